@@ -108,6 +108,7 @@ impl Agent {
             generic,
             api_sockets,
         } = config;
+
         let paths = Paths::new(&data_dir, &run_dir);
         let opening = paths.clone();
         let own_paths = paths.clone();
@@ -124,12 +125,14 @@ impl Agent {
             Ok((identity, images, database))
         })
         .await?;
+
         crate::cgroup::vacate_namespace_root();
         let mut host = executor::host(&runtimes);
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {
             host.cdi = directories;
         }
+
         if let Some(users) = users {
             let dir = paths.data().to_path_buf();
             let kernel = host.kernel;
@@ -137,6 +140,7 @@ impl Agent {
             let find = move || executor::load_id_map(&users, &dir, kernel);
             host.users = Some(blocking("reading subordinate ids", find).await?);
         }
+
         let boot_id = crate::identity::boot_id(&paths.secrets())?;
         let description = NodeDescription { boot_id, labels, generic, ..executor::describe(&host) };
         let events = Arc::new(Events::default());
@@ -145,6 +149,7 @@ impl Agent {
         let node_id = current_id.get();
         let default_network = default_network(identity.id, &networks, &paths, &mut contents)?;
         db.save_network(&default_network);
+
         let networks = NetworkController::new(
             (identity.id, node_id),
             paths.clone(),
@@ -154,6 +159,7 @@ impl Agent {
             contents.local_networks,
             repairs,
         );
+
         let local = LocalFacts { node: node_id, ingress_device: networks.ingress_device(), statuses: BTreeMap::new() };
         let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, local));
         let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
@@ -169,10 +175,12 @@ impl Agent {
         let images = Arc::new(images);
         let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
         let scanned = volumes.clone();
+
         for record in blocking("scanning volumes", move || Ok(scanned.rediscover())).await? {
             tracing::info!(volume = record.name, "found a volume that is missing from the database");
             db.save_volume(&record);
         }
+
         volumes.set_bindings(&networks.assignments().volumes);
         images.set_needed(&networks.assignments().images);
         let image_sources =
@@ -194,6 +202,7 @@ impl Agent {
             sources: image_sources.clone(),
             api_sockets,
         });
+
         let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone());
         let node = Arc::new(Node {
             containers: containers.clone(),
@@ -213,18 +222,21 @@ impl Agent {
             runtimes,
             build_caches: KeyedLocks::default(),
         });
+
         let mut loops = JoinSet::new();
         let controller = networks.clone();
         loops.spawn(watch_advertise_addr(managers.clone(), move |address| controller.set_advertise_addr(address)));
         loops.spawn(networks.clone().run());
         loops.spawn(networks.clone().track_path_mtu());
         loops.spawn(proxy_reconciler.run(networks.clone()));
+
         let used = !contents.containers.is_empty();
         let copied = Origin::if_copied(own_paths.data());
         if copied.is_some() {
             tracing::warn!("the data directory is a copy; tasks that write to volumes wait for a manager");
             contents.containers.iter_mut().for_each(hold_writer);
         }
+
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
@@ -233,6 +245,7 @@ impl Agent {
         loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(tag_replicator(&node).run_tag_sync());
         loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
+
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
         loops.spawn(mover.clone().run());
         let reconciler = AssignmentLoop {
@@ -244,6 +257,7 @@ impl Agent {
             contents: contents_sender,
             submitted: handled_tx,
         };
+
         loops.spawn(reconciler.run(assignments, copied));
         let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
@@ -268,6 +282,7 @@ impl Agent {
             proxy,
             mesh: networks.watch_mesh_endpoint(),
         };
+
         loops.spawn(session_loop.clone().run_for_projects(run_dir.join(PROJECTS_SOCKET)));
         loops.spawn(session_loop.run());
         Ok(Self { identity, current_id, description, paths: own_paths, node, loops, mover, services })
@@ -321,6 +336,7 @@ impl Agent {
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);
         }
+
         // The staging directory only has mounts inside the shims' mount namespaces.
         let _ = std::fs::remove_dir(executor::staging_dir(&self.identity.key));
         let name = format!("orca-{}", self.identity.key);

@@ -54,6 +54,7 @@ pub fn vacate_namespace_root() {
     if !root.join("cgroup.type").exists() {
         return;
     }
+
     // Repeat, because the processes may fork meanwhile.
     for _ in 0..10 {
         let pids = fs::read_to_string(root.join("cgroup.procs")).unwrap_or_default();

@@ -73,6 +73,7 @@ impl Check {
             // Docker does not use the image's `SHELL` either.
             HealthTest::Shell(text) => vec!["/bin/sh".into(), "-c".into(), text.clone()],
         };
+
         Some(Self {
             args,
             interval: either(|check| check.interval).unwrap_or(DEFAULT_INTERVAL),
@@ -164,9 +165,11 @@ impl Monitor {
                 self.health = Health::Unhealthy;
             }
         }
+
         if self.log.len() == LOG_LEN {
             self.log.pop_front();
         }
+
         self.log.push_back(probe);
         self.next = Some(now.monotonic + self.probe_interval(now));
     }
@@ -228,6 +231,7 @@ mod tests {
             retries: Some(7),
             ..Healthcheck::default()
         };
+
         let zero = Healthcheck { interval: Some(Duration::ZERO), retries: Some(0), ..Healthcheck::default() };
         let filled = Check::resolve(Some(&zero), Some(&image)).unwrap();
         assert_eq!((filled.interval, filled.retries), (Duration::from_secs(5), 7));

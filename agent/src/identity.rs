@@ -109,6 +109,7 @@ fn read_or_create(data_dir: &Path) -> Result<NodeId> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return create_id(&path),
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
+
     let document: IdentityFile = serde_json::from_slice(&bytes)
         .map_err(|error| Error::Damaged { path: path.clone(), reason: error.to_string() })?;
     if document.format != FORMAT {

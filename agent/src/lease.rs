@@ -55,12 +55,14 @@ impl Lease {
             if remaining.is_zero() == held {
                 return;
             }
+
             let end = async {
                 match held {
                     true => tokio::time::sleep(remaining).await,
                     false => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 () = end => {}
                 // This cannot fail, because `self` owns the sender.
@@ -80,11 +82,13 @@ mod tests {
         let file = dir.path().join("lease");
         let lease = Lease::load(file.clone());
         assert!(!lease.is_held());
+
         let until = clock::now().monotonic + Duration::from_secs(600);
         lease.renew(until);
         lease.wait_for_change(false).await;
         assert!(lease.is_held());
         assert!(Lease::load(file.clone()).is_held());
+
         // A late renewal does not shorten the lease.
         lease.renew(until - Duration::from_secs(600));
         assert!(lease.is_held());

@@ -35,6 +35,7 @@ pub fn metrics(node: &Node, data_dir: &Path, peers: &[PeerState], reader: &mut R
         let pid = pid?;
         Some(reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)))
     });
+
     let samples: Vec<Option<Sample>> = samples.collect();
     let mesh = mesh_metrics(&node.networks, peers, reader);
     reader.finish();
@@ -56,11 +57,13 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
     ];
     metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").with_value(images)));
     metrics.push(node.networks.drift().metric());
+
     let conditions = node.conditions.borrow().all().map(|it| (it.name.to_owned(), it.is_active));
     metrics.push(
         Metric::gauge("orca_node_condition", "Whether this node observes a condition on itself.")
             .with_labeled_values("condition", conditions),
     );
+
     if let Some((used, max)) = net::nft::conntrack_usage() {
         let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
         metrics.push(
@@ -68,6 +71,7 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
         );
         metrics.push(Metric::gauge("orca_connections_limit", limit).with_value(max));
     }
+
     if let Ok(disk) = rustix::fs::statvfs(data_dir) {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         metrics.push(
@@ -99,6 +103,7 @@ fn mesh_metrics(networks: &NetworkController, peers: &[PeerState], reader: &mut 
             keys.add(labels, seconds(Timestamp(now.0.saturating_sub(ago.saturating_mul(1_000_000)))));
         }
     }
+
     let (received, sent) = reader.device(&device);
     vec![
         Metric::gauge("orca_mesh_peers", "Number of other nodes in the WireGuard mesh.")
@@ -139,6 +144,7 @@ fn lifecycle_metrics(views: &[ContainerView]) -> Vec<Metric> {
         labels.extend([("image", view.spec.image.clone()), ("project", of(PROJECT)), ("service", of(SERVICE))]);
         info.add(labels, 1_u32);
     }
+
     let is_up = |view: &ContainerView| matches!(view.status.phase, ContainerPhase::Running | ContainerPhase::Paused);
     vec![
         info,

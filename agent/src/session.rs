@@ -165,6 +165,7 @@ impl Session {
         // Wait until the WireGuard endpoint from before the daemon restart is restored. If this node reported no
         // endpoint, other nodes would stop routing traffic to it.
         self.networks.wait_attempted(NETWORK_TIMEOUT).await;
+
         let mut receiver = AssignmentReceiver::default();
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
@@ -364,6 +365,7 @@ impl Session {
         let mut managers = self.managers.clone();
         let mut conditions = self.conditions.clone();
         let mut unreachable_peers = self.unreachable_peers.clone();
+
         // Container changes can add or remove volumes.
         let mut containers = self.containers.changes();
         // An address claim may have been added since the hello.
@@ -372,6 +374,7 @@ impl Session {
         let mut moves = self.move_reports.clone();
         let mut barrier = self.barrier.requested.subscribe();
         let mut networks = self.networks.watch_local_networks();
+
         // A network may have been created since the hello.
         networks.mark_changed();
         let mut next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;
@@ -433,6 +436,7 @@ impl Session {
                 Ok(None) => return Ok(()),
                 Err(status) => return Err(self.handle_rejection(node, status).await),
             };
+
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
                 Some(FromManager::Tables(tables)) => {
@@ -463,6 +467,7 @@ impl Session {
             if let Some(view) = message.cluster.map(view).transpose()? {
                 self.status.send_modify(|status| status.view = Some(view));
             }
+
             let diff = message.diff.unwrap_or_default();
             let assignments = receiver.apply(node, AssignmentsDiff::try_from(diff)?, message.full)?;
             let part = Part::new(MessageId { session, sequence: message.sequence }, assignments);
@@ -482,6 +487,7 @@ impl Session {
             self.status.send_modify(|status| status.clone_of = Some(node));
             self.drop_cluster_tasks(node, status.message().to_owned());
         }
+
         if let Some(node) = api::removal::removed_node(&status) {
             self.status.send_modify(|status| status.removed = Some(node));
         }
@@ -544,9 +550,11 @@ impl Session {
                     reports.push(TaskReport { task: task.to_string(), status: Some(status.into()) });
                 }
             }
+
             for batch in outgoing::batches(reports) {
                 send(outgoing, ToManager::Statuses(batch)).await?;
             }
+
             changes.changed().await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
             tokio::time::sleep(STATUS_DEBOUNCE).await;
         }

@@ -99,6 +99,7 @@ impl Reader {
                 Err(_) => drop(self.open.remove(path)),
             }
         }
+
         let Ok(file) = File::open(path) else { return 0 };
         let length = fill(&file, &mut self.buffer).unwrap_or(0);
         if OPEN_FILES.load(Ordering::Relaxed) < max_open_files() {
@@ -149,6 +150,7 @@ impl Reader {
             let io = self.text(&dir.join("io.stat"));
             (v2_block_bytes(io, "rbytes="), v2_block_bytes(io, "wbytes="))
         };
+
         Sample {
             cpu: value_of(self.text(&dir.join("cpu.stat")), "usage_usec").unwrap_or(0) * 1000,
             memory: self.number(&dir, "memory.current").unwrap_or(0),
@@ -171,6 +173,7 @@ impl Reader {
             let io = self.text(&blkio.join("blkio.throttle.io_service_bytes"));
             (v1_block_bytes(io, "Read"), v1_block_bytes(io, "Write"))
         };
+
         Sample {
             cpu: self.number(&cpuacct, "cpuacct.usage").unwrap_or(0),
             memory: self.number(&memory, "memory.usage_in_bytes").unwrap_or(0),
@@ -272,15 +275,18 @@ mod tests {
         let number = |reader: &mut Reader| reader.number(dir.path(), "cpuacct.usage");
         std::fs::write(&path, "1\n").unwrap();
         assert_eq!(number(&mut reader), Some(1));
+
         std::fs::write(&path, "22\n").unwrap();
         assert_eq!(number(&mut reader), Some(22));
         let large = "x".repeat(3 * BUFFER_BYTES);
         std::fs::write(&path, &large).unwrap();
         assert_eq!(reader.text(&path), large);
+
         std::fs::write(&path, "3").unwrap();
         assert_eq!(number(&mut reader), Some(3), "no data from the longer content remains");
         reader.finish();
         assert_eq!(reader.open.len(), 1);
+
         reader.finish();
         assert_eq!(reader.open.len(), 0, "unused files are closed");
         std::fs::remove_file(&path).unwrap();

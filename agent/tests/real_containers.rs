@@ -37,6 +37,7 @@ fn main() -> ExitCode {
         }
         _ => {}
     }
+
     isolate();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(all());
@@ -143,6 +144,7 @@ impl Drop for Node {
                 let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
             }
         }
+
         // The run directory's mounts disappear with this process's mount namespace.
         let _ = nix::mount::umount2(&self.dir.join("run/secrets"), nix::mount::MntFlags::MNT_DETACH);
         let _ = std::fs::remove_dir_all(&self.dir);
@@ -161,6 +163,7 @@ fn image() -> Vec<u8> {
     ] {
         tar.link(&format!("bin/{applet}"), "busybox");
     }
+
     tar.file("etc/passwd", 0o644, b"root:x:0:0:root:/root:/bin/sh\napp:x:1000:1000::/home/app:/bin/sh\n");
     tar.file("etc/group", 0o644, b"root:x:0:\napp:x:1000:\n");
     tar.file("srv/seed", 0o644, b"from the image\n");
@@ -188,6 +191,7 @@ impl Tar {
         put(156, &[kind]);
         put(157, link.as_bytes());
         put(257, b"ustar\x0000");
+
         let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
         header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
         self.0.extend(header);
@@ -261,6 +265,7 @@ async fn all() {
         source: "-".into(),
         now: 1,
     };
+
     agent.node().images.import(std::io::Cursor::new(image()), &options).unwrap();
     announce("a container's output and exit code are reported");
     runs_and_exits(&agent).await;
@@ -275,6 +280,7 @@ async fn all() {
     announce("a passing health check makes a container healthy");
     health(&agent).await;
     announce("containers survive a daemon restart");
+
     let agent = daemon_restart(&node, agent).await;
     announce("a container is cleaned up after its shim dies");
     dead_shim(&agent).await;
@@ -296,9 +302,11 @@ async fn runs_and_exits(agent: &Agent) {
     let lines: Vec<_> = text.lines().collect();
     assert_eq!((code, lines.len()), (37, 4), "{text}");
     assert_eq!((lines[0], lines[1], lines[3]), ("b", "/srv", "0"));
+
     let mut as_user = request("id -u; echo $HOME");
     as_user.spec.user = Some("app".into());
     assert_eq!(run(agent, as_user).await.1, "1000\n/home/app\n");
+
     // Print the duration of one run for information only. This is not a benchmark.
     let begin = Instant::now();
     let mut quick = request("true");
@@ -310,6 +318,7 @@ async fn runs_and_exits(agent: &Agent) {
         containers.wait(created.id, WaitCondition::NextExit).await.map(|waited| waited.exit_code).unwrap_or(0),
         0
     );
+
     println!("create, start, wait: {:?}", begin.elapsed());
     wait_until("auto-remove", || containers.get(created.id).is_err()).await;
     assert!(!containers.bundle(created.id).exists());
@@ -362,6 +371,7 @@ async fn volumes(agent: &Agent) {
     };
     assert_eq!(run(agent, with_volume("cat /srv/seed; echo changed > /srv/seed")).await.1, "from the image\n");
     assert_eq!(run(agent, with_volume("cat /srv/seed")).await.1, "changed\n");
+
     agent.node().containers.remove_volume("data", false).await.unwrap();
     inherited_volumes(agent).await;
 }
@@ -375,6 +385,7 @@ async fn inherited_volumes(agent: &Agent) {
         request.spec.mounts = vec![Mount { target: target.into(), read_only: false, source }];
         request
     };
+
     let volumes = || agent.node().volumes.list();
     for concurrently in [false, true] {
         let spec = VolumeSpec::default();
@@ -382,6 +393,7 @@ async fn inherited_volumes(agent: &Agent) {
         let first = containers.create(first).await.unwrap().id;
         assert_eq!(containers.get(first).unwrap().mounts[0].target, "/srv");
         assert!(agent.node().volumes.mountpoint(&volumes()[0].name).join("seed").exists());
+
         let second = containers.create(with("", MountSource::VolumesOf { container: first.to_string() }));
         let second = second.await.unwrap().id;
         if concurrently {
@@ -403,6 +415,7 @@ async fn network(agent: &Agent) {
     server.name = Some("server".into());
     let server = containers.create(server).await.unwrap();
     containers.start(server.id).await.unwrap();
+
     let address = containers.get(server.id).unwrap().attachments[0].addresses[0];
     let script = format!("for i in 1 2 3 4 5 6 7 8 9; do nc {address} 80 < /dev/null && break; sleep 0.1; done");
     assert_eq!(run(agent, request(&script)).await.1, "hello\n");
@@ -450,16 +463,19 @@ async fn health(agent: &Agent) {
         interval: Some(Duration::from_millis(100)),
         ..Healthcheck::default()
     });
+
     let created = containers.create(checked).await.unwrap();
     containers.start(created.id).await.unwrap();
     wait_until("healthy", || containers.get(created.id).unwrap().status.health == model::Health::Healthy).await;
     assert_eq!(containers.get(created.id).unwrap().health_log[0].output, "probed\n");
+
     let mut changes = containers.subscribe();
     for _ in 0..8 {
         let last_probe = || containers.get(created.id).unwrap().health_log.last().unwrap().start;
         let before = last_probe();
         wait_until("another probe", || last_probe() != before).await;
     }
+
     // The notifications of the start and of the first result may arrive late.
     let notified = std::iter::from_fn(|| changes.try_recv().ok()).filter(|change| change.id == created.id).count();
     assert!(notified < 8, "probes that changed nothing caused {notified} notifications");
@@ -472,6 +488,7 @@ async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     kept.name = Some("kept".into());
     let kept = containers.create(kept).await.unwrap();
     containers.start(kept.id).await.unwrap();
+
     let pid = containers.pid(kept.id);
     let ended = containers.create(request("exit 4")).await.unwrap();
     drop(containers);
@@ -479,11 +496,13 @@ async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     let agent = node.start().await;
     let containers = &agent.node().containers;
     assert_eq!(containers.pid(kept.id), pid);
+
     let waited = containers.wait(kept.id, WaitCondition::NotRunning).await.unwrap();
     assert_eq!(waited.exit_code, 37);
     assert_eq!(output(&containers.log_path(kept.id)).lines().count(), 40);
     containers.start(ended.id).await.unwrap();
     assert_eq!(containers.wait(ended.id, WaitCondition::NotRunning).await.unwrap().exit_code, 4);
+
     for id in [kept.id, ended.id] {
         containers.remove(id, false, true).await.unwrap();
     }

@@ -33,6 +33,7 @@ impl Namespaces {
             .process_group(0)
             .spawn()
             .unwrap();
+
         let children = format!("/proc/{0}/task/{0}/children", unshare.id());
         let start = Instant::now();
         let init = loop {
@@ -46,9 +47,11 @@ impl Namespaces {
             {
                 break init;
             }
+
             assert!(start.elapsed() < TIMEOUT, "timed out waiting for the namespaces");
             std::thread::sleep(Duration::from_millis(5));
         };
+
         let namespaces = Self { unshare, init };
         namespaces.run(&["ip", "link", "set", "lo", "up"]);
         namespaces
@@ -137,6 +140,7 @@ impl Host {
         let port = switch_port(self.number);
         let init = namespaces.init.to_string();
         let address = format!("{}/24", self.address());
+
         // The veth of a powered-off host disappears asynchronously, so retry.
         let start = Instant::now();
         loop {
@@ -147,9 +151,11 @@ impl Host {
             assert!(start.elapsed() < TIMEOUT, "timed out creating the host's veth pair");
             std::thread::sleep(Duration::from_millis(20));
         }
+
         switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
         namespaces.run(&["ip", "addr", "add", &address, "dev", "eth0"]);
         namespaces.run(&["ip", "link", "set", "eth0", "up"]);
+
         // The run directory does not survive a reboot.
         let _ = std::fs::remove_dir_all(self.run_dir());
         self.namespaces = Some(namespaces);
@@ -210,6 +216,7 @@ impl Host {
             .process_group(0)
             .spawn()
             .unwrap();
+
         self.daemon = Some(daemon);
         let start = Instant::now();
         while !self.orca(&["ps"]).status.success() {
@@ -355,10 +362,12 @@ impl Host {
         if self.daemon.is_none() && self.namespaces.is_some() {
             self.start_daemon();
         }
+
         let output = self.orca(&["system", "reset", "--force"]);
         if !output.status.success() {
             eprintln!("{}: {}", self.name(), String::from_utf8_lossy(&output.stderr));
         }
+
         let start = Instant::now();
         if let Some(mut daemon) = self.daemon.take() {
             while matches!(daemon.try_wait(), Ok(None)) && start.elapsed() < Duration::from_secs(15) {

@@ -138,6 +138,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.hosts.iter().for_each(Host::print_log_tail);
         }
+
         // Boot powered-off hosts first, because they leave state in this machine's kernel that only their daemon can
         // remove.
         self.heal();

@@ -39,6 +39,7 @@ pub fn run(run: RunConfig) -> Result<(), String> {
                 Command::CreateUser { user: Box::new(user), ca: Box::<UserCa>::default() }
             }
         };
+
         world.commit(Author::User, vec![command]);
         if let Some(violation) = world.violation() {
             return Err(format!("{}seed {}: {violation}", world.trace().text(), run.seed));

@@ -42,6 +42,7 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
             report_requests(world, &mut ledger);
             user_action(world);
         }
+
         world.heal();
         converge(world, divergence)?;
         release_good_version(world)?;
@@ -89,6 +90,7 @@ fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpe
         force_update: random.below(3),
         ..ServiceSpec::default()
     };
+
     (spec.container.image, spec.container.command) = (image.into(), Some(behaviour.command()));
     spec.container.restart.condition = RestartCondition::Always;
     spec
@@ -104,6 +106,7 @@ fn report_requests(world: &mut World, ledger: &mut CanaryLedger) -> Option<()> {
         (counts.responses[class], counts.latencies[0]) = (now.as_secs() * 10, now.as_secs() * 10);
         counts
     };
+
     let canary = counts(if service.spec.container.image == BAD { 4 } else { 1 });
     let stats =
         CanaryStats { service: service.id, release: service.traffic_split()?.release, stable: counts(1), canary };

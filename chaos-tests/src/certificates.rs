@@ -81,6 +81,7 @@ impl Simulation {
         if has_faults && self.random.chance(10) {
             self.change_leader()?;
         }
+
         let mut due = plan(&self.state, &self.active, self.now);
         let hosts = &self.state.certificates.hosts;
         match self.mutant {
@@ -91,6 +92,7 @@ impl Simulation {
             }
             _ => {}
         }
+
         due.delete.iter().try_for_each(|host| self.put(host, None))?;
         self.active.extend(due.order);
         self.active.clone().iter().try_for_each(|host| self.request(host, has_faults))?;
@@ -124,6 +126,7 @@ impl Simulation {
             kind: ServiceKind::Swarm(Default::default()),
             ..Default::default()
         });
+
         self.commit(match self.state.service_named("web") {
             Some(web) => Command::UpdateService { service: web.id, spec, expected_version: web.meta.version },
             None => Command::CreateService { spec, ids: IdSource::new(3) },
@@ -138,18 +141,21 @@ impl Simulation {
         if now < known.limited_until {
             return Err(format!("a request for {host} was sent before Retry-After"));
         }
+
         if has_faults && self.random.chance(15) {
             let retry_after = if self.random.chance(50) { STEP * 5 } else { Duration::ZERO };
             known.limited_until = now.plus(retry_after);
             let retry_after = if self.mutant == Some(Mutant::IgnoresRetryAfter) { Duration::ZERO } else { retry_after };
             return self.fail(host, FailureKind::Unavailable { retry_after });
         }
+
         let Some(order) = &record.order else {
             let url = self.random.next_u64().to_string();
             let key = SecretData::default();
             let order = Some(AcmeOrder { account: String::new(), url, key, challenge: None });
             return self.put(host, Some(HostCertificate { order, ..record }));
         };
+
         match known.finalized.clone() {
             Some((url, at)) if url == order.url => {
                 let expires_at = at.plus(LIFETIME);

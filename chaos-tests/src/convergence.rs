@@ -61,15 +61,18 @@ impl World {
         if service.removing {
             return Some(format!("service {name} is still being removed: {}", self.describe_tasks(service)));
         }
+
         // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
         if service.spec.is_swarm() && self.state().tasks_of(service.id).any(waits) {
             return self.serving_divergence(service);
         }
+
         // A singleton's next task is created only after the old one has stopped, and only if it would fit then.
         if service.spec.singleton && self.state().tasks_of(service.id).any(|old| self.has_no_successor(service, old)) {
             return self.serving_divergence(service);
         }
+
         // Only a user cancels a migration that never ends.
         let is_migration = service.spec.mode.is_job() || self.state().has_completion_dependents(service);
         let never_ends = |task: &Task| {
@@ -80,11 +83,13 @@ impl World {
         if is_migration && service.spec.is_swarm() && self.state().tasks_of(service.id).any(never_ends) {
             return None;
         }
+
         // An update whose dependency is never met stays in progress forever.
         let readiness = dependencies::check_start(self.state(), service);
         if readiness.is_met() && service.update.as_ref().is_some_and(|update| update.state.is_in_progress()) {
             return Some(format!("service {name} is still being updated: {}", self.describe_tasks(service)));
         }
+
         // A service with rolling updates keeps a task history, which is ignored here.
         let is_current = |task: &&Task| !service.spec.is_swarm() || task.is_live();
         // A job's task on a node stays even if the node no longer matches the constraints.
@@ -96,6 +101,7 @@ impl World {
         let current = self.state().tasks_of(service.id).filter(is_current).filter(|task| !is_past(task));
         let mut actual: Vec<SlotKey> = current.map(|task| task.slot_key()).collect();
         actual.sort_unstable();
+
         let desired: Vec<SlotKey> = match service.spec.mode.slots() {
             Some(slots) => service.slots.numbers(slots).map(SlotKey::Slot).collect(),
             None => self
@@ -106,14 +112,17 @@ impl World {
                 .map(|node| SlotKey::Node(node.id))
                 .collect(),
         };
+
         // An old task stays while its replacement waits for dependencies.
         if service.spec.is_swarm() && !readiness.is_met() {
             return self.serving_divergence(service);
         }
+
         if actual != desired {
             let tasks = self.describe_tasks(service);
             return Some(format!("service {name} has tasks in slots {actual:?} instead of {desired:?}: {tasks}"));
         }
+
         self.state().tasks_of(service.id).filter(is_current).find_map(|task| {
             let what = self.task_divergence(service, task)?;
             let id = short_id(&task.id);
@@ -222,14 +231,17 @@ impl World {
             let stray = node.containers.values().find(|record| !record.is_compose);
             return stray.map(|record| format!("removed node {index} still has {}", record.name));
         }
+
         let desired = assignments(self.state(), node.id);
         if node.daemon.assignments.as_ref().is_none_or(|readiness| !readiness.diff(&desired).is_empty()) {
             return Some(format!("the assignments of node {index} differ from the manager's"));
         }
+
         let action = worker::reconcile(&desired, &node.observed(self.now())).into_iter().next();
         if let Some(action) = action {
             return Some(format!("node {index} still has a pending action: {action:?}"));
         }
+
         let stray = node.containers.values().find(|record| !desired.tasks.contains_key(&record.task));
         stray.map(|record| format!("node {index} still has {}", record.name))
     }
@@ -261,6 +273,7 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
     if task.intent.stopped && (!record.is_swarm || state.is_terminal()) {
         return runs.then(|| "is running although a user stopped it".into());
     }
+
     let behaviour = Behaviour::from_spec(&record.spec);
     // A task that a fault stopped or kept from starting stays down if its restart policy allows that.
     let ended = match state {
@@ -280,6 +293,7 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
     if state != TaskState::Running {
         return Some("has not reached the running state".into());
     }
+
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
     match behaviour {
         Behaviour::Serves | Behaviour::IgnoresStopSignal if !runs => {

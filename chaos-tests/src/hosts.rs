@@ -32,6 +32,7 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
         world.commit(Author::User, vec![command]);
         world.run_until(world.now() + random.millis(1, 500));
     }
+
     converge(&mut world, |_| None)?;
     Ok(())
 }
@@ -46,6 +47,7 @@ fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
         let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, kind, ..ServiceSpec::default() });
         return Command::CreateService { spec, ids };
     };
+
     let service = found.id;
     let expected_version = found.meta.version;
     match random.below(8) {

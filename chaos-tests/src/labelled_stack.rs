@@ -22,6 +22,7 @@ pub fn run(mutant: Option<Mutant>, kill_point: Option<KillPoint>) -> Result<u64,
     world.run_until(Duration::from_secs(1));
     crate::malicious::init_swarm(&mut world);
     world.set_kill_point(kill_point);
+
     let labels = BTreeMap::from([(STACK_LABEL.to_owned(), "shop".to_owned())]);
     let secret = SecretSpec {
         name: "shop_key".into(),
@@ -30,12 +31,14 @@ pub fn run(mutant: Option<Mutant>, kill_point: Option<KillPoint>) -> Result<u64,
         data: SecretData::new(vec![1]),
         template: false,
     };
+
     let service = ServiceSpec {
         name: "shop_web".into(),
         labels,
         kind: ServiceKind::Swarm(UpdateConfig::default()),
         ..ServiceSpec::default()
     };
+
     for command in [
         Command::CreateSecret { spec: Box::new(secret), ids: IdSource::new(1) },
         Command::CreateService { spec: Box::new(service), ids: IdSource::new(2) },
@@ -44,6 +47,7 @@ pub fn run(mutant: Option<Mutant>, kill_point: Option<KillPoint>) -> Result<u64,
         world.commit(Author::User, vec![command]);
         world.run_until(world.now() + Duration::from_secs(5));
     }
+
     converge(&mut world, |world| {
         let left = world.state().services.len() + world.state().secrets.len();
         (left > 0).then(|| format!("{left} objects of the stack remain"))

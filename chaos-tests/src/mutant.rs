@@ -296,6 +296,7 @@ impl Mutant {
         if self == Self::ReclaimsHosts {
             hosts::reclaim(entry, state);
         }
+
         if let (Self::RecreatesAllReplicas, [Command::ApplyStack(apply)]) = (self, &entry.commands[..]) {
             for stale in apply.stale_tasks.iter().filter_map(|id| state.tasks.get(id)) {
                 if let Some(service) = state.services.get_mut(&stale.service).filter(|it| !it.spec.is_swarm()) {
@@ -303,6 +304,7 @@ impl Mutant {
                 }
             }
         }
+
         if let Self::Schedule(bug) = self {
             bug.break_state(entry, state);
         }
@@ -312,6 +314,7 @@ impl Mutant {
         if self == Self::ForgetsVolumes {
             state.volumes = Default::default();
         }
+
         for command in entry.commands.iter().filter(|_| self == Self::TakesStaleStatus) {
             let Command::ReportStatuses { reports, .. } = command else { continue };
             for (task, status) in reports {
@@ -448,6 +451,7 @@ fn redirect_assignments(state: &State, commands: &mut [Command], is_chosen: impl
         _ => None,
     });
     let new: BTreeMap<TaskId, ServiceId> = new.collect();
+
     for command in commands {
         let Command::AssignTask { task, node, .. } = command else { continue };
         let service = new.get(task).copied().or_else(|| state.tasks.get(task).map(|task| task.service));

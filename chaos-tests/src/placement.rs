@@ -24,6 +24,7 @@ pub fn run(rule: Rule, mutant: Option<Mutant>, kill_point: Option<KillPoint>) ->
     world.run_until(Duration::from_secs(1));
     world.set_kill_point(kill_point);
     let spec = initial_spec(rule);
+
     // The first tasks go to node 0.
     world.nodes[0].fails_starts = rule == Rule::RetriesMove;
     world.set_availability(world.nodes[1].id, Availability::Pause);

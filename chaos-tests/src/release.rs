@@ -89,6 +89,7 @@ impl Release {
             self.deploy(world, "two");
             converge(world, |world| mismatch(world, "two", Some(UpdateState::Completed)))?;
         }
+
         world.set_kill_point(kill_point);
         let (release, state) = match self.change {
             Change::Upgrade => (self.deploy(world, "two"), UpdateState::Completed),
@@ -144,12 +145,14 @@ impl Release {
             _ if release == BAD => (Behaviour::Fails, DependencyCondition::ServiceCompletedSuccessfully),
             _ => (Behaviour::Finishes, DependencyCondition::ServiceCompletedSuccessfully),
         };
+
         let mut gate = service("gate", release, behaviour);
         match self.gate {
             Gate::HealthyService => gate.container.healthcheck = Some(healthcheck()),
             Gate::Job => gate.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
             Gate::CompletedService => {}
         }
+
         let on = Dependency { condition, restart: false, required: true };
         let web = ServiceSpec {
             mode: ServiceMode::Replicated { replicas: REPLICAS },
@@ -167,6 +170,7 @@ fn service(key: &str, release: &str, behaviour: Behaviour) -> ServiceSpec {
         stop_grace_period: Some(Duration::from_secs(2)),
         ..ContainerSpec::default()
     };
+
     let update = UpdateConfig { monitor: Duration::from_secs(1), ..UpdateConfig::default() };
     let stack = Some(StackMember { stack: STACK.into(), key: key.into() });
     ServiceSpec {
@@ -190,11 +194,13 @@ fn mismatch(world: &World, release: &str, state: Option<UpdateState>) -> Option<
     if now != state {
         return Some(format!("the update state of web is {now:?}, expected {state:?}"));
     }
+
     let serving = all.iter().filter(|task| task.service == web.id && task.status.is_serving());
     let mut serving: Vec<(u32, &str)> = serving.map(|task| (task.slot, task.spec.container.image.as_str())).collect();
     serving.sort_unstable();
     let image = format!("web:{release}");
     let is_complete = serving.iter().copied().eq((1..=REPLICAS).map(|slot| (slot, image.as_str())));
+
     if is_complete {
         stray_process(world, &all)
     } else {
@@ -216,6 +222,7 @@ impl Invariant for Gated {
             }
             _ => return Ok(()),
         };
+
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
         match record.spec.image.split_once(':') {
             Some(("gate", release)) if !is_start => drop(self.0.insert(release.to_owned())),

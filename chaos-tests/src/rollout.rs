@@ -70,6 +70,7 @@ impl Rollout {
         })?;
         world.invariants.push(Box::new(MinRunning(self.min_running())));
         world.set_kill_point(kill_point);
+
         let service = world.state().service_named(NAME).ok_or("the service no longer exists")?;
         let (service, expected_version) = (service.id, service.meta.version);
         let update = Command::UpdateService { service, spec: Box::new(self.spec(NEW)), expected_version };
@@ -88,6 +89,7 @@ impl Rollout {
             stop_grace_period: Some(Duration::from_secs(2)),
             ..ContainerSpec::default()
         };
+
         let update = UpdateConfig {
             failure_action: self.action,
             order: self.order,
@@ -95,6 +97,7 @@ impl Rollout {
             progress_deadline: Duration::from_secs(30),
             ..UpdateConfig::default()
         };
+
         let rollback = UpdateConfig { failure_action: FailureAction::Pause, ..update };
         let mode = ServiceMode::Replicated { replicas: REPLICAS };
         ServiceSpec {
@@ -128,12 +131,14 @@ impl Rollout {
             FailureAction::Continue | FailureAction::Pause => (UpdateState::Paused, NEW),
             FailureAction::Rollback => (UpdateState::RollbackCompleted, OLD),
         };
+
         if state != Some(expected) || service.spec.container.image != image {
             return Some(format!(
                 "the update state is {state:?} with image {}, expected {expected:?}",
                 service.spec.container.image
             ));
         }
+
         let is_of = |task: &&&Task, image: &str| task.spec.container.image == image;
         let old = tasks.iter().filter(|task| is_of(task, OLD) && task.status.is_serving()).count();
         let new = tasks.iter().filter(|task| is_of(task, NEW)).count();

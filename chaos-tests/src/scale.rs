@@ -51,6 +51,7 @@ pub fn run(tasks: u32, join: Join) -> Result<ScaleStats, String> {
         let ids = IdSource::new(cluster.ids.next_id());
         cluster.commit(vec![Command::CreateService { spec: Box::new(service(number)), ids }])?;
     }
+
     while cluster.step(join)? {}
     let running = cluster.state.tasks.values().filter(|task| task.status.state == TaskState::Running).count();
     let expected = services * TASKS_PER_GROUP;
@@ -60,6 +61,7 @@ pub fn run(tasks: u32, join: Join) -> Result<ScaleStats, String> {
     if let Some(left) = plan(&cluster.state, cluster.now, &mut cluster.ids).plan.commands.first() {
         return Err(format!("all tasks are running, but the leader still plans {left:?}"));
     }
+
     let Cluster { entries, bytes, .. } = cluster;
     Ok(ScaleStats { nodes, services, tasks: expected, entries, bytes })
 }
@@ -106,6 +108,7 @@ impl Cluster {
             entries: 0,
             bytes: 0,
         };
+
         let id = ClusterId::from_random(1);
         let bridge = NetworkId::from_random(2);
         cluster.commit(vec![Command::Bootstrap { cluster: id, bridge }])?;
@@ -130,11 +133,13 @@ impl Cluster {
         if entry.len() > MAX_ENTRY_BYTES {
             return Err(format!("log entry is too large: {} bytes", entry.len()));
         }
+
         self.entries += 1;
         self.bytes += entry.len() as u64;
         let entry = codec::decode_entry(entry).map_err(|error| error.to_string())?;
         let before = self.state.clone();
         apply(&mut self.state, &entry).map_err(|refusal| refusal.to_string())?;
+
         let affected = AffectedNodes::between(&before, &self.state);
         self.shared.invalidate(&affected);
         let nodes_to_update: Vec<NodeId> = match affected.nodes() {
@@ -176,11 +181,13 @@ impl Cluster {
                 count += statuses.len();
                 reports.push(Command::ReportStatuses { node, reports: statuses });
             }
+
             if count >= MAX_REPORTS_PER_ENTRY {
                 count = 0;
                 self.commit(std::mem::take(&mut reports))?;
             }
         }
+
         if !reports.is_empty() {
             self.commit(reports)?;
         }
@@ -210,6 +217,7 @@ fn next_status(task: &model::Task, at: Timestamp) -> Option<TaskStatus> {
         TaskState::Preparing => TaskState::Running,
         _ => return None,
     };
+
     let container = ContainerStatus {
         id: ContainerId::from_random([7; 32]),
         phase: ContainerPhase::Running,
@@ -223,6 +231,7 @@ fn next_status(task: &model::Task, at: Timestamp) -> Option<TaskStatus> {
         finished_at: Timestamp::NEVER,
         attachments: Vec::new(),
     };
+
     let container = Some(container).filter(|_| state == TaskState::Running);
     Some(TaskStatus { state, revision: task.status.revision + 1, at, container, ..TaskStatus::default() })
 }

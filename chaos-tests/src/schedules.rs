@@ -23,10 +23,12 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
             let ids = IdSource::new(world.random.next_u128());
             world.commit(Author::User, vec![Command::CreateService { spec, ids }]);
         }
+
         while world.now() < CHAOS_DURATION && world.violation().is_none() {
             world.run_until(world.now() + Duration::from_millis(2700));
             user_action(world);
         }
+
         world.heal();
         for_each_job(world, |job| Command::PauseSchedule { service: job.id, paused: false });
         let healed = jobs(world);
@@ -35,6 +37,7 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
             let (stuck, _) = jobs(world).into_iter().zip(&healed).find(is_stuck)?;
             Some(format!("job {} no longer runs: {:?}", stuck.spec.name, stuck.runs))
         })?;
+
         for_each_job(world, |job| Command::WithdrawService { service: job.id, expected_version: job.meta.version });
         run_phases(world)
     })
@@ -50,6 +53,7 @@ fn job(overlap: OverlapPolicy, random: &mut Random) -> ServiceSpec {
         history: 2,
         ..Schedule::new("*/4 * * * * *")
     };
+
     let update = random.chance(70).then(model::UpdateConfig::default);
     let mode = match update.is_some() && random.chance(30) {
         true => ServiceMode::GlobalJob,
@@ -63,6 +67,7 @@ fn job(overlap: OverlapPolicy, random: &mut Random) -> ServiceSpec {
         schedule: Some(schedule),
         ..ServiceSpec::default()
     };
+
     spec.container.command = Some(behaviour.command());
     spec.container.restart.condition =
         if random.chance(30) { RestartCondition::OnFailure } else { RestartCondition::No };

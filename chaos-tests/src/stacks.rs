@@ -63,10 +63,12 @@ pub fn stack(name: &str, users: u32, random: &mut Random) -> Stack {
         data: SecretData::new(vec![u8::try_from(random.below(3)).unwrap_or_default()]),
         template: false,
     };
+
     for index in 0..count {
         let service = service((name, users), index, &services, &secret, random);
         services.push(service);
     }
+
     let uses =
         |secret: &SecretSpec| services.iter().any(|s| s.container.secrets.iter().any(|f| f.secret == secret.name));
     let secrets = Some(secret).filter(uses).into_iter().collect();
@@ -113,9 +115,11 @@ fn service(
     if let Some(other) = random.pick(before).filter(|_| random.chance(60)) {
         depends_on.insert(other.key().to_owned(), dependency(&other, random));
     }
+
     let attachment = AttachmentSpec { network: network(stack), ..AttachmentSpec::default() };
     let mut mode = ServiceMode::Replicated { replicas: replicas(random) };
     let mut container = container(secret, random);
+
     // Only the "jobs" stacks use swarm features such as rolling updates, global services and jobs.
     let update = stack.starts_with("jobs").then(|| update(random));
     if update.is_some() {
@@ -137,6 +141,7 @@ fn service(
             _ => mode,
         };
     }
+
     // A singleton has one replica and must use the stop-first update order.
     let singleton = update.is_some() && matches!(mode, ServiceMode::Replicated { replicas: 1 }) && random.chance(70);
     let update = update.map(|update| match singleton {
@@ -156,6 +161,7 @@ fn service(
         depends_on,
         ..ServiceSpec::default()
     };
+
     add_requirements(&mut service, index, random);
     // Every node receives the backends of a routed service, which would slow down the runs of large clusters.
     if index == 1 && users == 1 && !service.mode.is_job() {
@@ -177,11 +183,13 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
         max_replicas: if random.chance(10) { 2 } else { 0 },
         ..Placement::default()
     };
+
     service.placement.constraints.extend(random.chance(5).then(|| is(zone, "a")));
     let reservations = &mut service.container.resources.reservations;
     if random.chance(30) {
         (reservations.nano_cpus, reservations.memory) = (500_000_000 * random.below(4), random.below(4) << 30);
     }
+
     reservations.generic.extend(random.chance(5).then(|| ("gpu".to_owned(), 1)));
     if random.chance(20) {
         let name = match (random.below(3), &service.stack) {
@@ -191,6 +199,7 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
         };
         service.container.mounts = vec![volume_mount(&name)];
     }
+
     if random.chance(10) && !service.mode.is_job() {
         // Derive the port from the name, so that a redeployed service gets the same one.
         let sum = service.name.bytes().fold(0, |sum: u64, byte| (sum * 31 + u64::from(byte)) % 5_000);
@@ -243,6 +252,7 @@ fn container(secret: &SecretSpec, random: &mut Random) -> ContainerSpec {
         14..18 => 3,
         _ => 4,
     }];
+
     let checked = command == "sick" || random.chance(30);
     let healthcheck = Healthcheck {
         test: Some(HealthTest::Exec(vec!["probe".into()])),
@@ -250,6 +260,7 @@ fn container(secret: &SecretSpec, random: &mut Random) -> ContainerSpec {
         retries: Some(2),
         ..Healthcheck::default()
     };
+
     let file = FileTarget { path: "/run/secrets/key".into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };
     let hook = Hook { command: vec!["hook".into()], ..Hook::default() };
     let mut hooks = || vec![hook.clone(); usize::try_from(random.below(8).saturating_sub(5)).unwrap_or_default()];
@@ -257,6 +268,7 @@ fn container(secret: &SecretSpec, random: &mut Random) -> ContainerSpec {
     let pre_stop = hooks();
     let secrets =
         random.chance(30).then(|| SecretFile { secret: secret.name.clone(), id: None, template: false, file });
+
     ContainerSpec {
         image: format!("image:{}", random.below(3)),
         command: Some(vec![command.into()]),

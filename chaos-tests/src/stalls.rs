@@ -33,6 +33,7 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
     let mut stall_at = random.millis(10, 4000);
     let mut stall = random.millis(0, 20_000);
     step(&mut liveness, Event::Known(DEAD), now);
+
     let mut check_at = liveness.next_check(now);
     while running <= 2 * liveness.timeout() {
         if now >= stall_at {
@@ -42,6 +43,7 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
                 step(&mut liveness, Event::Heartbeat(DEAD), now);
             }
         }
+
         if let Some(due) = check_at.filter(|due| *due <= now) {
             if bug != Some(Bug::IgnoresStalls) {
                 step(&mut liveness, Event::Woke { due }, now);
@@ -52,6 +54,7 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
                 _ => return Err(format!("seed {seed}: the healthy node was marked down at {now:?}")),
             }
         }
+
         if now >= heartbeat_at {
             step(&mut liveness, Event::Heartbeat(HEALTHY), now);
             heartbeat_at = now + heartbeat_interval(liveness.timeout());

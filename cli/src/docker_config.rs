@@ -169,6 +169,7 @@ impl DockerConfig {
             ("FTP_PROXY", &configured.ftp_proxy),
             ("ALL_PROXY", &configured.all_proxy),
         ];
+
         let set = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let set = set.filter(|(_, value)| !value.is_empty());
         set.flat_map(|(name, value)| [name.to_owned(), name.to_lowercase()].map(|name| (name, value.clone()))).collect()

@@ -45,6 +45,7 @@ fn main() -> ExitCode {
             "orca: {panic}\nThis is a bug in Orca. Please report it with this output and the steps to reproduce it."
         );
     }));
+
     let mut args = std::env::args_os();
     let is_init = args.next().is_some_and(|program| program.as_encoded_bytes().ends_with(b"docker-init"));
     // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.

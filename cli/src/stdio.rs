@@ -120,14 +120,17 @@ async fn copy_streams<T: From<Input> + Send + 'static>(
     let (detach, mut detached) = mpsc::channel::<()>(1);
     let mut feeders = Vec::new();
     let (input, first) = pipes.unzip();
+
     if let Some(pipe) = input.filter(|_| options.stdin) {
         forward_stdin_to_pipe(inputs.downgrade(), pipe.into());
     } else if options.stdin {
         forward_stdin(inputs.downgrade(), options.detach.filter(|_| options.tty).zip(Some(detach.clone())));
     }
+
     if options.tty {
         feeders.push(tokio::spawn(forward_resizes(inputs.clone())));
     }
+
     let shown = Sink::open(options.stdout, options.stderr)?.copy_from(first, outputs);
     // Keep the sender alive, so that the container's input is only closed when `forward_stdin` closes it.
     let _inputs = inputs;
@@ -169,6 +172,7 @@ impl Sink {
             }
             Ok(file)
         };
+
         Ok(Self {
             stdout: stdout.then(|| file(std::io::stdout().as_fd())).transpose()?,
             stderr: stderr.then(|| file(std::io::stderr().as_fd())).transpose()?,
@@ -187,6 +191,7 @@ impl Sink {
         if let Some(first) = first {
             first.copy_to(stdout, stderr).await.map_err(error)?;
         }
+
         while let Some(message) = rest.message().await? {
             match message.output {
                 Some(Output::Stdout(bytes)) => write(stdout, &bytes).map_err(error)?,
@@ -220,6 +225,7 @@ fn forward_stdin<T: From<Input> + Send + 'static>(
             if !chunk.is_empty() && !send(Input::Stdin(chunk)) {
                 return;
             }
+
             if let Some(detach) = detach.as_ref().filter(|_| found) {
                 let _ = detach.blocking_send(());
                 return;

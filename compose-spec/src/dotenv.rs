@@ -38,6 +38,7 @@ pub fn parse(
             );
             warnings.push(Warning::new(Span::default(), message));
         }
+
         match statement {
             Ok(true) => {}
             Ok(false) => return Ok(()),
@@ -87,16 +88,19 @@ impl Parser<'_> {
         if !self.skip_to_statement() {
             return Ok(false);
         }
+
         let Some((key, inherited)) = self.key()? else { return Ok(false) };
         if key.contains(' ') {
             return Err(format!("key {key:?} cannot contain a space"));
         }
+
         if inherited {
             if let Some(value) = (self.lookup)(&key) {
                 self.into.insert(key, value);
             }
             return Ok(true);
         }
+
         let line = self.line;
         let mut unset = Vec::new();
         let value = self.value(&mut unset)?;
@@ -122,6 +126,7 @@ impl Parser<'_> {
         if let Some(rest) = self.rest.strip_prefix("export").filter(|rest| rest.starts_with(char::is_whitespace)) {
             self.rest = rest.trim_start_matches(is_blank);
         }
+
         for (at, c) in self.rest.char_indices() {
             match c {
                 '=' | ':' | '\n' => {
@@ -138,6 +143,7 @@ impl Parser<'_> {
                 }
             }
         }
+
         let key = self.rest.trim_end().to_owned();
         self.rest = "";
         Ok((!key.is_empty()).then_some((key, true)))
@@ -167,16 +173,20 @@ impl Parser<'_> {
                 self.rest = &self.rest[at + 1..];
                 return if quote == '"' { self.expand(&unescape(&value), unset) } else { Ok(value) };
             }
+
             if c == '\\' && !escaped {
                 escaped = true;
                 continue;
             }
+
             if escaped && c != quote {
                 value.push('\\');
             }
+
             escaped = false;
             value.push(c);
         }
+
         let line = self.rest.lines().next().unwrap_or_default();
         Err(format!("unterminated quoted value {line}"))
     }
@@ -207,6 +217,7 @@ fn unescape(text: &str) -> String {
             Some('$') => Some("$$"),
             _ => None,
         };
+
         rest = match (simple, octal(after)) {
             (Some(simple), _) => {
                 out.push_str(simple);
@@ -222,6 +233,7 @@ fn unescape(text: &str) -> String {
             }
         };
     }
+
     out.push_str(rest);
     out
 }
@@ -267,6 +279,7 @@ mod tests {
         ] {
             assert_eq!(read(text).unwrap(), [("A".to_owned(), expected.to_owned())], "{text:?}");
         }
+
         assert_eq!(read("A=1\nB=$A\nOUTER\nNONE\n# x\nC=$OUTER\n").unwrap().len(), 4);
         assert_eq!(read("OUTER").unwrap(), [("OUTER".to_owned(), "outer".to_owned())]);
     }

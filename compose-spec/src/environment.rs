@@ -38,6 +38,7 @@ pub fn resolve(
             }
         }
     }
+
     let mut variables = Variables::new();
     if let Some(list) = service.get("env_file").and_then(Node::as_list).filter(|_| options.env_files) {
         let environment = service.get("environment").and_then(Node::as_map);
@@ -50,6 +51,7 @@ pub fn resolve(
             env_file(file, options, &lookup, files, &mut variables, warnings)?;
         }
     }
+
     let mut labels = Variables::new();
     for file in service.get("label_file").and_then(Node::as_list).unwrap_or_default() {
         let path = file.as_str().unwrap_or_default();
@@ -57,6 +59,7 @@ pub fn resolve(
         let earlier = labels.clone();
         dotenv::parse(&bytes, path, &|name| earlier.get(name).cloned(), &mut labels, warnings)?;
     }
+
     add_missing(service, "environment", variables);
     add_missing(service, "labels", labels);
     if options.env_files {
@@ -78,6 +81,7 @@ fn env_file(
     let Some(bytes) = read(file, options, path, "env file", files)? else {
         return if required { Err(missing(file, path, "env file")) } else { Ok(()) };
     };
+
     match file.get("format").and_then(Node::as_str) {
         None | Some("") if options.is_stack => {
             let literal = literal_variables(&bytes, lookup);

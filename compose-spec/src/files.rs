@@ -94,6 +94,7 @@ pub fn clean(path: &Path) -> PathBuf {
             other => out.push(other),
         }
     }
+
     if out.as_os_str().is_empty() {
         out.push(".");
     }

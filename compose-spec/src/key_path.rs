@@ -43,6 +43,7 @@ impl<'a> KeyPath<'a> {
         if self.depth > MAX_RULE_DEPTH {
             return rule(&[]);
         }
+
         let mut at = self;
         for slot in segments[..self.depth].iter_mut().rev() {
             *slot = match at.segment {

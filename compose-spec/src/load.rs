@@ -94,6 +94,7 @@ pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<LoadResult, Erro
     loader.is_stack = options.is_stack;
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
     loader.warnings.extend_from_slice(&plan.warnings);
+
     let project = assemble(options, plan, &mut loader);
     let Loader { sources, warnings, .. } = loader;
     let mut project = project.map_err(|errors| errors.with_file_names(&sources))?;
@@ -115,6 +116,7 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
     loader.uninterpolated = true;
     loader.warnings.extend_from_slice(&plan.warnings);
+
     let model = assemble_model(options, plan, &mut loader);
     let Loader { sources, warnings, .. } = loader;
     let MergedModel { mut model, name, .. } = model.map_err(|errors| errors.with_file_names(&sources))?;
@@ -126,6 +128,7 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
             map.insert("name".into(), Node::string(name, Span::default()));
         }
     }
+
     Ok(UninterpolatedModel {
         model,
         warnings: warnings.into_iter().map(|warning| warning.with_file_name(&sources)).collect(),
@@ -163,30 +166,36 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     if !options.no_normalize {
         normalize::default_absent_keys(&mut model, &name);
     }
+
     typed::coerce(&mut model, &typed::PROJECT)?;
     if !options.no_normalize {
         normalize::normalize(&mut model, &env);
     }
+
     let mut project = Project::from_model(model, name, directory, env.to_map(), Default::default());
     if options.compatibility || project.environment.get("COMPOSE_COMPATIBILITY").is_some_and(|flag| is_truthy(flag)) {
         project.separator = '_';
     }
+
     project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();
     if options.is_stack {
         stack::ignore_inapplicable(&mut project, &mut loader.warnings);
     }
+
     let profiles = active_profiles(options, &env);
     profiles::activate(&mut project, &profiles);
     if !options.no_consistency {
         validate::check_consistency(&project, &options.services)?;
         normalize::copy_scale_to_replicas(project.services.values_mut());
     }
+
     profiles::select(&mut project, &options.services, !options.no_deps)?;
     if !options.keep_unused {
         profiles::prune(&mut project);
     }
+
     let mut errors = Vec::new();
     for service in project.services.values_mut().filter_map(Node::as_map_mut) {
         let read = environment::ResolveOptions {
@@ -200,6 +209,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
             loader.budget.charge_node(resolved)?;
         }
     }
+
     Errors(errors).into_result()?;
     Ok(project)
 }
@@ -229,6 +239,7 @@ fn project_name(
         let is_valid = normalized_name(&name) == name || options.is_stack && model::check_project_name(&name).is_ok();
         return if is_valid { Ok(name) } else { Err(Error::ProjectName { name }.into()) };
     }
+
     let mut declared = None;
     for file in files {
         for mut document in loader.peek(file)? {
@@ -238,20 +249,24 @@ fn project_name(
             }
         }
     }
+
     let Some(mut name) = declared else {
         loader.named_by_directory = true;
         let base = directory.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         return Ok(normalized_name(&base));
     };
+
     if loader.uninterpolated {
         let name = name.as_str().unwrap_or_default();
         return Ok(if options.no_normalize { name.to_owned() } else { normalized_name(name) });
     }
+
     let mut unused = Vec::new();
     let mut root = Node::map(name.span);
     if let Some(map) = root.as_map_mut() {
         map.insert("name".into(), std::mem::replace(&mut name, Node::new(Value::Null, Span::default())));
     }
+
     interpolate::interpolate(&mut root, &|name| env.get(name).cloned(), &mut unused, &mut loader.budget)?;
     let name = root.get("name").and_then(Node::as_str).unwrap_or_default();
     Ok(if options.no_normalize { name.to_owned() } else { normalized_name(name) })

@@ -27,6 +27,7 @@ impl Project {
                 Some((*path, service.node.get_path(&keys)?))
             })
         };
+
         let entry = set().find_map(|(path, node)| {
             if let Some(entry) = node.get(value) {
                 return Some((format!("{root}.{path}.{value}"), entry));
@@ -35,6 +36,7 @@ impl Project {
                 node.as_list()?.iter().enumerate().find(|(_, item)| self.refers_to(path, item, value))?;
             Some((format!("{root}.{path}[{index}]"), item))
         });
+
         let key = || set().next().map(|(path, node)| (format!("{root}.{path}"), node));
         let (path, node) = entry.or_else(key).unwrap_or_else(|| (root.clone(), service.node));
         (Position::new(node.key_span, &self.sources), path)
@@ -68,6 +70,7 @@ impl Project {
                     || has(item, "published");
             }
         };
+
         item.get("source")
             .and_then(Node::as_str)
             .and_then(|key| objects.get(key))

@@ -11,22 +11,27 @@ pub fn apply_defaults(model: &mut Node) {
         if let Some(build) = service.get_mut("build") {
             set_default(build, "context", Value::String(".".into()));
         }
+
         for secret in list(service, "secrets") {
             let source = secret.get("source").and_then(Node::as_str).unwrap_or_default().to_owned();
             set_default(secret, "target", Value::String(format!("/run/secrets/{source}")));
         }
+
         for port in list(service, "ports") {
             set_default(port, "protocol", Value::String("tcp".into()));
             set_default(port, "mode", Value::String("ingress".into()));
         }
+
         for mount in list(service, "volumes") {
             if let Some(bind) = mount.get_mut("bind") {
                 set_default(bind, "create_host_path", Value::Bool(true));
             }
         }
+
         for gpu in list(service, "gpus") {
             default_device_count(gpu);
         }
+
         let reservations = service
             .get_mut("deploy")
             .and_then(|node| node.get_mut("resources"))
@@ -103,6 +108,7 @@ fn add_default_network(model: &mut Node) {
         if service.contains_key("provider") || service.contains_key("network_mode") {
             continue;
         }
+
         let named = service.get("networks").and_then(Node::as_map).filter(|networks| !networks.is_empty());
         match named {
             Some(networks) if !networks.contains_key("default") => {}
@@ -115,6 +121,7 @@ fn add_default_network(model: &mut Node) {
         }
         at = span;
     }
+
     if uses_default && let Some(top) = model.as_map_mut() {
         let networks = top.entry("networks".into()).or_insert_with(|| Node::map(at));
         set_default(networks, "default", Value::Null);
@@ -127,6 +134,7 @@ fn service(service: &mut Map, env: &Env) {
     {
         *policy = "missing".into();
     }
+
     if let Some(build) = service.get_mut("build")
         && let Some(args) = build.get_mut("args")
     {
@@ -142,14 +150,17 @@ fn service(service: &mut Map, env: &Env) {
             build.shift_remove("args");
         }
     }
+
     if let Some(environment) = service.get_mut("environment") {
         fill_from_environment(environment, env);
     }
+
     for mount in list(service, "volumes") {
         if let Some(Node { value: Value::String(target), .. }) = mount.get_mut("target") {
             *target = if target.is_empty() { ".".into() } else { volume::clean(target) };
         }
     }
+
     add_implied_dependencies(service);
     let image = service.get("image").cloned();
     for hook in list(service, "pre_start") {
@@ -177,6 +188,7 @@ fn fill_from_environment(variables: &mut Node, env: &Env) {
             node.value = Value::String(value.clone());
         }
     }
+
     for item in variables.as_list_mut().into_iter().flatten() {
         if let Value::String(text) = &mut item.value
             && !text.contains('=')
@@ -198,6 +210,7 @@ fn add_implied_dependencies(service: &mut Map) {
         };
         implied.push((name.to_owned(), true, link.span));
     }
+
     for key in ["network_mode", "ipc", "pid", "uts", "cgroup"] {
         if let Some(node) = service.get(key)
             && let Some(name) = node.as_str().and_then(|mode| mode.strip_prefix("service:"))
@@ -205,12 +218,14 @@ fn add_implied_dependencies(service: &mut Map) {
             implied.push((name.to_owned(), true, node.span));
         }
     }
+
     for item in list(service, "volumes_from") {
         let text = item.as_str().unwrap_or_default();
         if !text.starts_with("container:") {
             implied.push((text.split(':').next().unwrap_or_default().to_owned(), false, item.span));
         }
     }
+
     for (name, restart, span) in implied {
         let dependencies = service.entry("depends_on".into()).or_insert_with(|| Node::map(span));
         let mut dependency = crate::canonical::object(

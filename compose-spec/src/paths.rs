@@ -69,11 +69,13 @@ pub fn resolve(model: &mut Node, resolver: PathResolver) {
     for service in entries(top, "services") {
         self::service(service, resolver);
     }
+
     for section in ["configs", "secrets"] {
         for resource in entries(top, section) {
             resolver.resolve_node(resource.get_mut("file"));
         }
     }
+
     for volume in entries(top, "volumes") {
         let local = volume.get("driver").and_then(Node::as_str) == Some("local");
         if let Some(options) = volume.get_mut("driver_opts").filter(|_| local)
@@ -105,15 +107,19 @@ fn service(service: &mut Node, resolver: PathResolver) {
             resolver.resolve_node(Some(key));
         }
     }
+
     for item in items(service, "env_file") {
         resolver.resolve_non_empty(item.get_mut("path"));
     }
+
     for item in items(service, "label_file") {
         resolver.resolve_non_empty(Some(item));
     }
+
     if let Some(extends) = service.get_mut("extends") {
         resolver.resolve_non_empty(extends.get_mut("file").filter(|file| !file.as_str().is_some_and(is_remote)));
     }
+
     if let Some(develop) = service.get_mut("develop") {
         for watch in develop.get_mut("watch").and_then(Node::as_list_mut).into_iter().flatten() {
             resolver.resolve_non_empty(watch.get_mut("path"));
@@ -125,6 +131,7 @@ fn service(service: &mut Node, resolver: PathResolver) {
             }
         }
     }
+
     for volume in items(service, "volumes") {
         if volume.get("type").and_then(Node::as_str) == Some("bind") {
             resolver.resolve_node(volume.get_mut("source"));

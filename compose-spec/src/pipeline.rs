@@ -92,6 +92,7 @@ impl<'f> Loader<'f> {
         if let Some(documents) = self.peeked.remove(file) {
             return Ok(documents);
         }
+
         let name = path_string(file);
         let unreadable =
             |reason: &str| Error::Read { at: from.into(), what: "open", file: name.clone(), reason: reason.to_owned() };
@@ -99,6 +100,7 @@ impl<'f> Loader<'f> {
         if self.opened > FILE_LIMIT {
             return Err(unreadable(&format!("the project loads more than {FILE_LIMIT} files")));
         }
+
         let bytes = match (name.as_str(), self.stdin) {
             ("-", Some(bytes)) => bytes.to_vec(),
             ("-", None) => return Err(unreadable("no standard input was given")),
@@ -108,6 +110,7 @@ impl<'f> Loader<'f> {
                 Err(error) => return Err(unreadable(&error.reason)),
             },
         };
+
         let source = self.sources.add(&name);
         let documents = yaml::parse(&bytes, source)?;
         documents.iter().try_for_each(|document| self.budget.charge_node(document))?;
@@ -131,11 +134,13 @@ impl<'f> Loader<'f> {
                 model = self.merge_document(model, document, &scope)?;
             }
         }
+
         normalize::apply_defaults(&mut model);
         validate::check_structure(&model)?;
         if self.relative_to.is_none() || !including.is_empty() {
             self.resolve_paths(&mut model, directory, env);
         }
+
         if !self.uninterpolated {
             normalize::resolve_listed_variables(&mut model, env);
             self.record_env_contents(&model, env);
@@ -180,11 +185,13 @@ impl<'f> Loader<'f> {
         if self.is_stack {
             self.ignore_invalid_container_names(&mut model);
         }
+
         schema::check(&model)?;
         if let Some(version) = model.as_map_mut().and_then(|map| map.shift_remove("version")) {
             let message = "the attribute `version` is obsolete, it will be ignored, please remove it to avoid potential confusion";
             self.warnings.push(Warning::new(version.key_span, message));
         }
+
         canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
         unicity::enforce(&mut model, &KeyPath::ROOT)?;
         Ok(model)
@@ -229,11 +236,13 @@ impl<'f> Loader<'f> {
             }
             .into());
         }
+
         let resets = Resets::take(document);
         if !self.uninterpolated {
             references::check(document, file, env, self.files)?;
             interpolate::interpolate(document, &|name| env.get(name).cloned(), &mut self.warnings, &mut self.budget)?;
         }
+
         if let Some(services) = document.get("services").filter(|node| !node.is_null()) {
             let map = services.as_map().ok_or_else(|| Error::wrong_type(services, "services", "a mapping"))?;
             if let Some((name, service)) =

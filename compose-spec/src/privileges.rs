@@ -28,6 +28,7 @@ pub fn privileges(project: &Project) -> Vec<Privilege> {
         collector.shared_namespaces(project, service);
         collector.mounts(service);
         collector.commands(service);
+
         if let Some(build) = service.node.get("build") {
             collector.build(build);
             // The built image replaces any local image of that name, which the user may later run with any privileges.
@@ -36,12 +37,14 @@ pub fn privileges(project: &Project) -> Vec<Privilege> {
                 .for_each(|image| collector.add(format!("builds and tags: {image}")));
         }
     }
+
     let sections: [(&str, &Map); 4] = [
         ("volume", &project.volumes),
         ("network", &project.networks),
         ("secret", &project.secrets),
         ("config", &project.configs),
     ];
+
     for (kind, resources) in sections {
         for (key, resource) in resources {
             collector.owner = format!("{kind} {key}");
@@ -97,14 +100,17 @@ impl PrivilegeCollector<'_> {
         for key in ["privileged", "use_api_socket", "gpus"].into_iter().filter(|key| is_enabled(service.node, key)) {
             self.add(key);
         }
+
         for key in ["network_mode", "pid", "ipc", "uts", "userns_mode", "cgroup"] {
             if let Some(mode) = service.text(key).filter(|mode| *mode == "host" || mode.starts_with("container:")) {
                 self.add(format!("{key}: {mode}"));
             }
         }
+
         for key in ["cgroup_parent", "runtime", "x-orca-api-role"] {
             text(service.node, key).into_iter().for_each(|value| self.add(format!("{key}: {value}")));
         }
+
         // `extra_hosts` gives a container access to the host's ports and to cloud metadata addresses (ADR 30).
         for key in ["cap_add", "device_cgroup_rules", "security_opt", "external_links", "extra_hosts"] {
             let is_harmless = |value: &str| key == "security_opt" && value.starts_with("no-new-privileges");
@@ -113,12 +119,15 @@ impl PrivilegeCollector<'_> {
                 .filter(|value| !is_harmless(value))
                 .for_each(|value| self.add(format!("{key}: {value}")));
         }
+
         for device in service.list(&["devices"]) {
             self.add(format!("devices: {}", text(device, "source").or(device.as_str()).unwrap_or_default()));
         }
+
         if !service.list(&["deploy", "resources", "reservations", "devices"]).is_empty() {
             self.add("deploy.resources.reservations.devices");
         }
+
         // Other logging drivers connect from the host and read TLS keys there.
         let driver = service.node.get("logging").and_then(|logging| text(logging, "driver"));
         if let Some(driver) = driver.filter(|driver| !["json-file", "local", "none"].contains(driver)) {
@@ -146,9 +155,11 @@ impl PrivilegeCollector<'_> {
                 false => self.add(format!("bind mount: {source}")),
             }
         }
+
         for container in service.texts("volumes_from").filter(|name| name.starts_with("container:")) {
             self.add(format!("volumes_from: {container}"));
         }
+
         for rule in service.list(&["develop", "watch"]) {
             self.read("watch", text(rule, "path").unwrap_or_default());
         }
@@ -161,6 +172,7 @@ impl PrivilegeCollector<'_> {
         if is_enabled(service.node, "models") {
             self.add("models: runs the model runner on this machine");
         }
+
         let hooks = ["pre_start", "post_start", "pre_stop"].into_iter();
         let hooks = hooks.flat_map(|key| service.list(&[key]).iter().map(move |hook| (key, hook)));
         let watched = service.list(&["develop", "watch"]).iter().filter_map(|rule| Some(("watch", rule.get("exec")?)));
@@ -181,18 +193,21 @@ impl PrivilegeCollector<'_> {
                 self.add(format!("build context: {context}"));
             }
         }
+
         if build.get("dockerfile_inline").is_none() {
             let dockerfile = text(build, "dockerfile").unwrap_or("Dockerfile");
             if context.starts_with('/') || dockerfile.starts_with('/') {
                 self.read("Dockerfile", Path::new(context).join(dockerfile));
             }
         }
+
         if is_enabled(build, "privileged") {
             self.add("build.privileged");
         }
         if text(build, "network") == Some("host") {
             self.add("build.network: host");
         }
+
         for key in ["ssh", "extra_hosts", "entitlements", "cache_from", "cache_to", "tags"] {
             let values = items(build, key).iter().filter_map(Node::as_str);
             // A cache source that is a plain image name is only pulled, so it needs no privilege.
@@ -206,15 +221,18 @@ impl PrivilegeCollector<'_> {
         if is_enabled(resource, "external") || name != default_name {
             self.add(format!("uses {name}, which may exist outside the project"));
         }
+
         if let Some(driver) = text(resource, "driver").filter(|driver| !["local", "bridge", "overlay"].contains(driver))
         {
             self.add(format!("driver: {driver}"));
         }
+
         for (key, value) in entries(resource, "driver_opts") {
             // Mount options can contain a password.
             let value = if key == "o" { "(not shown)".to_owned() } else { value.scalar_text().unwrap_or_default() };
             self.add(format!("driver_opts.{key}: {value}"));
         }
+
         // The host routes the subnet to the project's containers, even if those addresses previously led to other
         // machines.
         let ranges = resource.get("ipam").map(|ipam| items(ipam, "config")).unwrap_or_default();
@@ -222,6 +240,7 @@ impl PrivilegeCollector<'_> {
             .iter()
             .filter_map(|range| text(range, "subnet"))
             .for_each(|subnet| self.add(format!("subnet: {subnet}")));
+
         // Under `up` this is a bind mount, which also gives access to a directory or a socket.
         text(resource, "file").into_iter().for_each(|file| self.read_only_bind(file));
     }

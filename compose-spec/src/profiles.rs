@@ -25,12 +25,14 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
     if names.is_empty() {
         return Ok(());
     }
+
     let names = &project.expand(names);
     let mut profiles = project.profiles.clone();
     for name in names.iter().filter(|name| !project.services.contains_key(*name)) {
         let Some(node) = project.disabled.get(name) else { return Err(Error::NoSuchService { name: name.clone() }) };
         profiles.extend(Service { name, node }.texts("profiles").map(str::to_owned));
     }
+
     activate(project, &profiles);
     let mut selected: HashSet<String> = HashSet::new();
     let mut pending: Vec<(String, bool)> = names.iter().map(|name| (name.clone(), true)).collect();
@@ -45,6 +47,7 @@ pub fn select(project: &mut Project, names: &[String], with_dependencies: bool) 
             pending.extend(service.dependencies().map(|(name, dependency)| (name.to_owned(), dependency.required)));
         }
     }
+
     for (name, mut node) in std::mem::take(&mut project.services) {
         if selected.contains(&name) {
             if let Some(dependencies) = node.get_mut("depends_on").and_then(|node| node.as_map_mut()) {
@@ -72,6 +75,7 @@ pub fn prune(project: &mut Project) {
         configs.extend(service.sources(&["configs"]).map(|(name, _)| name.to_owned()));
         models.extend(service.map("models").map(|(name, _)| name.to_owned()));
     }
+
     let sections =
         [&mut project.networks, &mut project.volumes, &mut project.secrets, &mut project.configs, &mut project.models];
     for (section, used) in sections.into_iter().zip(used) {

@@ -88,6 +88,7 @@ impl Project {
         let configs = section("configs");
         let models = section("models");
         top.retain(|key, _| key.starts_with("x-"));
+
         Self {
             name,
             named_by_directory: false,
@@ -147,6 +148,7 @@ impl Project {
                 found.push(name.clone());
             }
         }
+
         let mut seen = HashSet::new();
         found.retain(|name| seen.insert(name.clone()));
         found
@@ -260,11 +262,13 @@ impl Project {
             ("configs", &self.configs),
             ("models", &self.models),
         ];
+
         for (key, section) in sections {
             if !section.is_empty() {
                 top.insert(key.into(), Node::new(Value::Map(section.clone()), span));
             }
         }
+
         top.extend(self.extensions.clone());
         Node::new(Value::Map(top), span)
     }

@@ -66,6 +66,7 @@ impl FileSummary {
             };
             self.includes.extend(paths.into_iter().map(|(path, _)| path).filter(|path| !is_remote(path)));
         }
+
         for (name, service) in entries(document, "services") {
             for (path, at) in service.get("env_file").map(env_files).unwrap_or_default() {
                 self.env_files.push(FileReference { service: name.clone(), path, at });
@@ -79,6 +80,7 @@ impl FileSummary {
                 self.services_with_env.push(name.clone());
             }
         }
+
         let contents = entries(document, "configs").filter(|(_, config)| config.get("content").is_some());
         self.inline_configs.extend(contents.map(|(name, _)| name.clone()));
     }
@@ -96,6 +98,7 @@ fn has_literal_secret(environment: &Node) -> bool {
         let is_literal = !value.is_empty() && (!value.starts_with('$') || value.starts_with("$$"));
         is_literal && ["pass", "pwd", "secret", "token", "key", "credential"].iter().any(|word| name.contains(word))
     };
+
     match (environment.as_map(), environment.as_list()) {
         (Some(map), _) => map.iter().any(|(name, value)| is_secret(name, &value.scalar_text().unwrap_or_default())),
         (_, Some(list)) => {
@@ -138,6 +141,7 @@ pub fn rewrite_references(name: &str, text: &str, names: &[(&FileReference, Stri
         };
         edits.insert(offset, (length, new));
     }
+
     let mut out = text.to_owned();
     for (offset, (length, new)) in edits.into_iter().rev() {
         out.replace_range(offset..offset + length, new);
@@ -154,11 +158,13 @@ fn find_reference(text: &str, reference: &FileReference) -> Option<(usize, usize
     let rest = text.get(start + bom..)?;
     let column = rest.char_indices().nth((reference.at.column as usize).checked_sub(1)?)?.0;
     let mut column = column;
+
     // Skip any anchors and tags before the value.
     while rest[column..].starts_with(['&', '!']) {
         let end = rest[column..].find(char::is_whitespace)?;
         column += end + rest[column + end..].find(|c: char| !c.is_whitespace())?;
     }
+
     let rest = &rest[column..];
     let quote = usize::from(rest.starts_with(['"', '\'']));
     rest[quote..].starts_with(&reference.path).then_some((start + bom + column + quote, reference.path.len()))
@@ -195,12 +201,14 @@ configs: {c: {content: x}, d: {file: x}}
             (&["b".into()][..], &["c".into()][..])
         );
         assert_eq!(found.extends.len(), 1);
+
         let names: Vec<(&FileReference, String)> = found
             .env_files
             .iter()
             .chain(&found.extends)
             .map(|reference| (reference, format!("new-{}", reference.path.len())))
             .collect();
+
         let text = rewrite_references("compose.yml", TEXT, &names).unwrap();
         assert!(text.contains("[new-9, {path: 'new-7', required: false}]"), "{text}");
         assert!(text.contains("file: new-10}"), "{text}");

@@ -19,6 +19,7 @@ pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Resu
     let included = included.flat_map(|path| path.as_list().unwrap_or(std::slice::from_ref(path)));
     let services = document.get("services").and_then(Node::as_map).into_iter().flat_map(Map::values);
     let extended = services.filter_map(|service| service.get_path(&["extends", "file"]));
+
     for (key, node) in included.map(|node| ("include", node)).chain(extended.map(|node| ("extends.file", node))) {
         let variables = RefCell::new(BTreeSet::new());
         let lookup = |name: &str| {
@@ -26,12 +27,14 @@ pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Resu
             variables.borrow_mut().insert(name.to_owned());
             Some(value.clone())
         };
+
         // Skip invalid templates. Interpolating the document reports them before anything is fetched.
         let Some(Ok(path)) =
             node.as_str().map(|text| template::substitute(text, &lookup, &mut Vec::new(), &mut Budget::default()))
         else {
             continue;
         };
+
         let checked = files.check_reference(file, &path, &variables.borrow());
         checked.map_err(|reason| Error::invalid(node.span, key, reason))?;
     }

@@ -11,6 +11,7 @@ pub fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
     let is_part = |name: &str| {
         (lower.len() > 2 && name.to_lowercase().contains(&lower)) || (name.len() > 3 && lower.contains(name))
     };
+
     candidates
         .filter_map(|name| match edit_distance(&lower, &name.to_lowercase()) {
             distance if distance <= allowed => Some((0, distance, name)),

@@ -107,11 +107,13 @@ fn trigger(service: &Service<'_>, item: &Node) -> Result<Trigger, &'static str> 
     };
     let action = text("action").as_deref().and_then(Action::parse).ok_or("action is required")?;
     let exec = item.get("exec").and_then(hook);
+
     match (action, &exec) {
         (Action::SyncExec, None) => return Err("exec is required for the action sync+exec"),
         (Action::SyncExec, Some(_)) | (_, None) => {}
         (_, Some(_)) => return Err("exec is allowed only with the action sync+exec"),
     }
+
     Ok(Trigger {
         service: service.name.to_owned(),
         action,

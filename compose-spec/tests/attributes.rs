@@ -45,6 +45,7 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
         "volumes": {"v": null},
         "secrets": {"s": {"file": "./f"}}, "configs": {"c": {"file": "./f"}}, "models": {"m": {"model": "y"}},
     });
+
     match (section, key) {
         ("services", Some(key)) => {
             if let Some(sample) = sample {
@@ -69,6 +70,7 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
             top[section][name] = sample.cloned().unwrap_or(Value::Null);
         }
     }
+
     top["services"]["a"] = service;
     top
 }
@@ -84,12 +86,14 @@ fn translate_project(project: &Value, is_stack: bool) -> Result<String, Option<V
         file("x.labels", "l=1\n"),
         file("f", "secret"),
     ]));
+
     let env = BTreeMap::from([("VARIABLE".to_owned(), "v".to_owned())]);
     let options = LoadOptions { working_dir: "/p".into(), env, ..LoadOptions::default() };
     let reported = |errors: compose_spec::Errors| println!("{errors}");
     let loaded = load(&options, &files).map_err(reported).ok().ok_or(None)?.project;
     let variables = model_variables(&loaded, "http://models");
     let options = TranslateOptions { variables, has_model_runner: true, is_stack, ..TranslateOptions::default() };
+
     match translate(&loaded, &options, &files) {
         Ok(Translation { warnings, .. }) if !warnings.is_empty() => {
             let inert = |row: ReportRow| match row.support {
@@ -110,6 +114,7 @@ fn translate_project(project: &Value, is_stack: bool) -> Result<String, Option<V
                     service.and_then(|a| a.node.get_path(&path)).map(|node| node.value.clone())
                 })
                 .collect();
+
             let policy = service.map(|a| format!("{:?} {:?}", a.text("pull_policy"), a.text("pull_refresh_after")));
             // Remove the config hash. It changes with every key, so it would make every key look supported.
             let mut stack = stack;
@@ -121,6 +126,7 @@ fn translate_project(project: &Value, is_stack: bool) -> Result<String, Option<V
                     }
                 }
             }
+
             for network in &mut stack.networks {
                 network.labels.remove(model::compose_label::CONFIG_HASH);
             }
@@ -151,6 +157,7 @@ fn schema_path(path: &str, known: &[String]) -> String {
         .enumerate()
         .map(|(at, part)| if at == 0 { part } else { part.split_once(']').map_or("", |(_, rest)| rest) })
         .collect();
+
     let mut at = String::new();
     for part in plain.split('.') {
         let key = if at.is_empty() { part.to_owned() } else { format!("{at}.{part}") };
@@ -238,12 +245,14 @@ fn classify_keys(
                         remove(remaining, &path.split('.').skip(steps).collect::<Vec<_>>());
                     }
                 }
+
                 if whole {
                     return;
                 }
             }
         }
     }
+
     let stack = stack.unwrap_or_else(|| panic!("{target} never translates"));
     let Some(remaining) = remaining else { return };
     for path in known.iter().filter(|path| *path == target || path.starts_with(&format!("{target}."))) {
@@ -251,6 +260,7 @@ fn classify_keys(
         if !has(&remaining, &below) || matches!(statuses.get(path), Some(KeyStatus::Supported)) {
             continue;
         }
+
         let mut without = remaining.clone();
         remove(&mut without, &below);
         let without = if below.is_empty() { None } else { Some(&without) };
@@ -260,6 +270,7 @@ fn classify_keys(
         };
         let inert =
             NO_EFFECT.iter().find(|(name, _)| name == path).map(|(_, why)| KeyStatus::NoEffect((*why).to_owned()));
+
         match (differs, inert) {
             (true, _) => statuses.insert(path.clone(), KeyStatus::Supported),
             (false, Some(inert)) => statuses.insert(path.clone(), inert),
@@ -303,6 +314,7 @@ fn render_tables(known: &[String], statuses: &BTreeMap<String, KeyStatus>, notes
             if let Some(note) = notes.get(path) {
                 cell.push_str(&format!(" — {note}"));
             }
+
             let same = |a: &str, b: &str| statuses.get(a) == statuses.get(b);
             let reported = |other: &str| other.rsplit_once('.').is_some_and(|(parent, _)| same(parent, other));
             let odd = below.iter().filter(|other| !same(other, path) && !reported(other));
@@ -315,10 +327,12 @@ fn render_tables(known: &[String], statuses: &BTreeMap<String, KeyStatus>, notes
                     KeyStatus::Rejected(hint) => cell.push_str(&format!("; `{name}` rejected: {hint}")),
                 }
             }
+
             let names: Vec<String> = below.iter().map(|other| format!("`{}`", &other[prefix.len()..])).collect();
             let with = if names.is_empty() { String::new() } else { format!(" with {}", names.join(" ")) };
             out.push_str(&format!("| `{}`{with} | {cell} |\n", &path[section.len() + 3..]));
         }
+
         if let Some(note) = notes.get(&format!("{section}.*")) {
             out.push_str(&format!("\n{note}.\n"));
         }
@@ -346,19 +360,23 @@ fn every_key_is_handled_as_documented() {
             notes.insert(target.to_owned(), note.to_owned());
         }
     }
+
     ignored.retain(|line| !statuses.contains_key(line.split(' ').next().unwrap()));
     assert!(ignored.is_empty(), "keys are accepted but silently ignored:\n{}", ignored.join("\n"));
     let missing: Vec<&String> = known.iter().filter(|path| !statuses.contains_key(*path)).collect();
     assert!(missing.is_empty(), "no sample covers {missing:?}");
+
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/compose.md");
     let text = std::fs::read_to_string(&page).unwrap();
     let (before, rest) = text.split_once(BEGIN).unwrap();
     let (written, after) = rest.split_once(END).unwrap();
     let tables = render_tables(&known, &statuses, &notes);
+
     if std::env::var_os("ORCA_BLESS").is_some() {
         std::fs::write(&page, format!("{before}{BEGIN}{tables}{END}{after}")).unwrap();
         return;
     }
+
     assert!(!text.contains("ignored"));
     assert_eq!(
         written, tables,

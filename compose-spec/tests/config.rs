@@ -116,10 +116,12 @@ fn uninterpolated_model_keeps_variable_references() {
     for expected in ["image: ${IMAGE:-nginx}:${TAG?say which}", "published: \"8080\"", "name: shop_default"] {
         assert!(text.contains(expected), "{text}");
     }
+
     assert_eq!(model.service_names(), ["db", "web"]);
     let variables = model.variables();
     let rows: Vec<_> = variables.iter().map(|v| (v.name.as_str(), v.required, v.default.as_str())).collect();
     assert_eq!(rows, [("IMAGE", false, "nginx"), ("TAG", true, "")]);
+
     let odd = files(&[(
         "compose.yaml",
         "services: {a: {image: x, ports: ['${P}:80'], volumes: ['${V}'], devices: ['${D}']}}",
@@ -137,11 +139,13 @@ fn included_project_has_separate_environment() {
         ),
         ("sub/.env", "OWN=inner\n"),
     ]);
+
     let project = load(&options(|_| {}), &files).unwrap().project;
     let value =
         |service: &str| project.service(service).unwrap().node.get_path(&["environment", "OWN"]).unwrap().clone();
     assert!(value("a").is_null());
     assert_eq!(value("b").as_str(), Some("inner"));
+
     let stack = compose_spec::translate(&project, &TranslateOptions::default(), &files).unwrap().stack;
     assert_eq!(stack.secrets[0].data.reveal(), b"inner");
     assert!(!project.config_yaml().contains("content"), "secret values must not be printed");
@@ -158,6 +162,7 @@ fn report_lists_supported_and_rejected_attributes() {
     assert_eq!(outcome("services.a.tty"), Some(&Support::Supported));
     assert!(matches!(outcome("services.a.scale"), Some(Support::Indirect(_))));
     assert!(matches!(outcome("services.a.credential_spec"), Some(Support::NoEffect(_))));
+
     for refused in ["services.a.networks.n.link_local_ips", "networks.n.driver"] {
         assert!(matches!(outcome(refused), Some(Support::Rejected(_))), "{refused}: {rows:?}");
     }
@@ -177,6 +182,7 @@ fn normalization_edge_cases_match_compose_go() {
         2,
         "the number 8080 and the string must not be deduplicated: {ports}"
     );
+
     let replicas = one("services: {a: {image: x, scale: 2, deploy: {mode: replicated}}}");
     assert!(replicas.contains("replicas: 2"), "{replicas}");
     assert!(replicas.contains("scale: 2"), "{replicas}");
@@ -197,6 +203,7 @@ fn variables_without_value_are_filled_from_the_environment() {
     };
     assert!(with(&|_| {}).contains("FOO: \"1\""));
     assert!(with(&|options| options.no_env_resolution = true).contains("FOO: null"));
+
     let shared = [("compose.yaml", "services: {a: {image: x, pid: 'service:b'}}")];
     assert!(config(&shared, |options| options.no_normalize = true).contains("service:b"));
     assert!(load(&options(|_| {}), &files(&shared)).unwrap_err().to_string().contains("undefined service \"b\""));
@@ -283,6 +290,7 @@ fn errors_include_position_and_hint() {
         assert!(found.contains("/shop/compose.yaml:"), "{text}:\n{found}");
         assert_eq!(found.lines().count(), 1, "{found}");
     }
+
     let both = messages("services: {a: {image: x, network_mode: 'service:b'}}");
     assert_eq!(both.lines().count(), 1, "the error must be reported once: {both}");
 }

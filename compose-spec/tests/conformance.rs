@@ -56,6 +56,7 @@ fn options(case: &Value) -> LoadOptions {
     for (key, value) in case["env"].as_object().into_iter().flatten() {
         env.insert(key.clone(), value.as_str().unwrap_or_default().replace("@CASE_DIR@", ROOT));
     }
+
     let flags = strings(&case["flags"]);
     LoadOptions {
         files: strings(&case["files"]).into_iter().map(PathBuf::from).collect(),
@@ -133,6 +134,7 @@ fn run(directory: &Path) -> Option<Result<(), String>> {
     if case["kind"] != "compose" {
         return None;
     }
+
     let mut files = MemoryFiles::default();
     files.add(&directory.join("proj"), &directory.join("proj"));
     let accepted = case["expect"] == "ok";

@@ -54,6 +54,7 @@ fn compose_file(services: usize) -> Vec<u8> {
             10_000 + at
         ));
     }
+
     text.push_str("volumes:\n");
     (0..services).for_each(|at| text.push_str(&format!("  d{at:05}: {{}}\n")));
     text.into_bytes()
@@ -78,11 +79,13 @@ fn memory_use_is_linear_in_input_size() {
     let small = peak(200);
     let large = peak(2000);
     println!("peak bytes: 200 services {small}, 2000 services {large}");
+
     let ratio = large as f64 / small as f64;
     assert!(
         (8.0..12.0).contains(&ratio),
         "ten times the services take {ratio:.1} times the memory ({small} and {large} bytes)"
     );
+
     let each = large / 2000;
     assert!(each < 60_000, "{each} bytes per service");
 }

@@ -55,6 +55,7 @@ services:
     secrets: [key]
 secrets: {key: {environment: IN_SECRET}}
 ";
+
     let (loaded, _) = load(&[
         ("/app/compose.yaml", main),
         ("/app/.env", "A=${IN_DOT_ENV:-}"),
@@ -64,12 +65,14 @@ secrets: {key: {environment: IN_SECRET}}
         ("/app/part/compose.yaml", "services: {part: {image: x, environment: {MAPPED: null}}}"),
         ("/app/part/.env", "C=${IN_INCLUDED_ENV:-}"),
     ]);
+
     let loaded = loaded.unwrap();
     assert_eq!(
         Vec::from_iter(loaded.variables).join(" "),
         "BARE_IN_ENV_FILE BUILD_ARG IN_BASE IN_DOT_ENV IN_ENV_FILE IN_INCLUDED_ENV IN_NAME IN_SECRET IN_VALUE LISTED \
          MAPPED NESTED"
     );
+
     let read = ["base.yaml", "part/.env", "part/compose.yaml", "web.env", "web.labels"];
     assert_eq!(loaded.files_read, read.map(|name| Path::new("/app").join(name)).into());
 }
@@ -87,6 +90,7 @@ fn rejected_include_or_extends_path_is_never_fetched() {
         assert!(loaded.unwrap_err().to_string().contains("would send TOKEN"), "{text}");
         assert_eq!(fetched, Vec::<String>::new(), "{text}");
     }
+
     let (loaded, fetched) = load(&[("/app/compose.yaml", "include: ['oci://host/${TAG:-app}']"), remote]);
     assert!(loaded.is_ok());
     assert_eq!(fetched, ["oci://host/app"]);
@@ -182,6 +186,7 @@ volumes:
 networks: {lan: {external: true}}
 secrets: {key: {file: ../home/ann/.netrc}}
 ";
+
     let expected = [
         "volume root: driver_opts.device: /",
         "volume root: driver_opts.o: (not shown)",

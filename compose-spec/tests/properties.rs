@@ -57,11 +57,13 @@ fn projects() -> impl Strategy<Value = Value> {
             "networks": {"n": {}, "net": {}}, "volumes": {"v": {}, "data": {}},
             "configs": {"c": {"content": "x"}}, "secrets": {"s": {"environment": "S"}},
         });
+
         for (index, attributes) in services.into_iter().enumerate() {
             let mut service = Map::from_iter([("image".to_owned(), json!("busybox"))]);
             service.extend(attributes);
             document["services"][["web", "db", "c"][index]] = Value::Object(service);
         }
+
         for (part, value) in others {
             document[&part]["more"] = value;
         }
@@ -135,6 +137,7 @@ fn mutated_projects_never_panic_or_hang() {
         "\u{feff}",
         "99999999999999999999",
     ];
+
     let cut = (any::<prop::sample::Index>(), 0usize..6, prop::sample::select(WORDS));
     let inputs = (projects(), prop::collection::vec(cut, 1..6));
     for _ in 0..rounds * 1000 {

@@ -47,6 +47,7 @@ fn realistic_files_load_and_match_golden_output() {
         if path.extension().is_none_or(|extension| extension != "yaml") {
             continue;
         }
+
         seen += 1;
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let project = loaded(&name, &directory(&std::fs::read_to_string(&path).unwrap()));
@@ -56,15 +57,18 @@ fn realistic_files_load_and_match_golden_output() {
             canonical,
             "{name}: the canonical form changes when it is loaded again"
         );
+
         let golden = path.with_extension("canonical");
         if std::env::var_os("ORCA_BLESS").is_some() {
             std::fs::write(&golden, &canonical).unwrap();
         } else if std::fs::read_to_string(&golden).unwrap_or_default() != canonical {
             wrong.push(name.clone());
         }
+
         translate(&project, &TranslateOptions::default(), &directory(""))
             .unwrap_or_else(|errors| panic!("{name}: {errors}"));
     }
+
     assert!(seen >= 15, "{seen} files");
     assert!(wrong.is_empty(), "the canonical forms of {wrong:?} have changed");
 }

@@ -122,6 +122,7 @@ fn resolves_env_files_across_includes() {
         (".env", b"IMAGE=outer\n"),
         ("a.env", b"FROM_FILE=${IMAGE}!\nIMAGE=lost\n"),
     ]);
+
     let project = read(&files).unwrap().project;
     assert_eq!(project.name, "shop");
     let a = project.service("a").unwrap();
@@ -139,12 +140,14 @@ fn long_extends_include_and_dependency_chains_do_not_overflow_the_stack() {
     (0..20_000).for_each(|at| text.push_str(&format!("  s{at}: {{extends: s{}}}\n", at + 1)));
     let message = read(&project(&[("compose.yaml", text.as_bytes())])).unwrap_err().to_string();
     assert!(message.contains("extends chain is longer than"), "{message}");
+
     let names: Vec<String> = (0..200).map(|at| format!("f{at}.yaml")).collect();
     let texts: Vec<String> = (0..200).map(|at| format!("include: [f{}.yaml]", at + 1)).collect();
     let mut files: Vec<(&str, &[u8])> =
         names.iter().zip(&texts).map(|(name, text)| (&**name, text.as_bytes())).collect();
     files.push(("compose.yaml", b"include: [f0.yaml]"));
     assert!(read(&project(&files)).unwrap_err().to_string().contains("includes are nested more than"));
+
     let mut dependencies = String::from("services:\n");
     (0..5_000).for_each(|at| dependencies.push_str(&format!("  s{at}: {{image: x, depends_on: [s{}]}}\n", at + 1)));
     dependencies.push_str("  s5000: {image: x}\n");
@@ -170,6 +173,7 @@ fn a_thousand_services_load_in_linear_time() {
         (0..count).for_each(|index| text.push_str(&format!("  d{index}: {{}}\n")));
         text
     };
+
     let time = |count: usize| {
         let files = project(&[("compose.yaml", app(count).as_bytes())]);
         let run = || {
@@ -183,9 +187,11 @@ fn a_thousand_services_load_in_linear_time() {
         };
         (0..3).map(|_| run()).min().unwrap()
     };
+
     let small = time(250);
     let large = time(1000);
     println!("250 services: {small:?}, 1000 services: {large:?}");
+
     // Four times the input; a quadratic stage would take sixteen times as long.
     assert!(large < small * 9 + Duration::from_millis(50), "{small:?} {large:?}");
 }
@@ -239,17 +245,20 @@ fn discovers_compose_files_and_project_directory_and_name_like_docker() {
         ("other/two.yaml", b"services: {a: {image: two}}"),
         ("vars.env", b"COMPOSE_PROFILES=p\n"),
     ]);
+
     let options = |change: &dyn Fn(&mut LoadOptions)| {
         let mut options = LoadOptions { working_dir: "/shop/deep/er".into(), ..LoadOptions::default() };
         change(&mut options);
         load(&options, &files).map(|loaded| loaded.project)
     };
+
     let env = |options: &mut LoadOptions, key: &str, value: &str| {
         options.env.insert(key.into(), value.into());
     };
     let upward = options(&|_| {}).unwrap();
     assert_eq!((upward.name.as_str(), upward.files[0].as_str()), ("shop", "/shop/compose.yml"));
     assert!(upward.named_by_directory);
+
     let listed = options(&|o| {
         env(o, "COMPOSE_FILE", "../../other/one.yaml;../../other/two.yaml");
         env(o, "COMPOSE_PATH_SEPARATOR", ";");
@@ -258,12 +267,14 @@ fn discovers_compose_files_and_project_directory_and_name_like_docker() {
     let a = listed.service("a").unwrap();
     assert_eq!((listed.name.as_str(), a.image()), ("somename", Some("two")));
     assert_eq!(a.list(&["volumes"])[0].get("source").unwrap().as_str(), Some("/shop/other/d"));
+
     let given = options(&|o| env(o, "COMPOSE_PROJECT_NAME", "given")).unwrap();
     assert_eq!((given.name.as_str(), given.named_by_directory, listed.named_by_directory), ("given", false, false));
     assert!(
         options(&|o| o.project_name = Some("Bad".into())).unwrap_err().to_string().contains("invalid project name")
     );
     assert_eq!(options(&|o| env(o, "COMPOSE_ENV_FILES", "../../vars.env")).unwrap().profiles, ["p"]);
+
     let stdin = options(&|o| (o.files, o.stdin) = (vec!["-".into()], Some(app.to_vec())));
     assert_eq!(stdin.unwrap().directory, Path::new("/shop/deep/er"));
 }
@@ -275,10 +286,12 @@ fn naming_a_service_activates_its_profiles_and_its_dependencies() {
         let files = project(&[("compose.yaml", text.as_bytes())]);
         load(&LoadOptions { working_dir: "/shop".into(), services, ..LoadOptions::default() }, &files)
     };
+
     let text = "services:\n  a: {image: x, profiles: [p], depends_on: [b]}\n  b: {image: x}\n  c: {image: x}\n";
     assert_eq!(named(text, &[]).unwrap().project.service_names(), ["b", "c"]);
     assert_eq!(named(text, &["a"]).unwrap().project.service_names(), ["a", "b"]);
     assert_eq!(named(text, &["nope"]).unwrap_err().to_string(), "no such service: nope");
+
     let text = "services:\n  db: {image: x, profiles: [p]}\n  web: {image: x, depends_on: [db]}\n";
     assert_eq!(
         named(text, &["db"]).unwrap().project.service_names(),

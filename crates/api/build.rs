@@ -15,10 +15,12 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
             file.message_type.iter().map(|message| (format!(".{}.{}", file.package(), message.name()), message)),
         );
     }
+
     while let Some((name, message)) = rest.pop() {
         rest.extend(message.nested_type.iter().map(|nested| (format!("{name}.{}", nested.name()), nested)));
         messages.insert(name, message);
     }
+
     let mut text = String::new();
     let mut seen = BTreeSet::new();
     let mut rest = vec![".orca.log.v1.State", ".orca.log.v1.Entry"];
@@ -33,6 +35,7 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
             rest.extend(inner);
         }
     }
+
     std::fs::write(std::path::Path::new(&std::env::var("OUT_DIR")?).join("log-fields.txt"), text)?;
     Ok(())
 }
@@ -51,9 +54,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "swarm.proto",
         "daemon.proto",
     ];
+
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(protos, ["proto"])?;
     write_log_fields(&descriptors)?;
+
     // `BTreeMap` gives map fields a stable order, so that equal values encode to equal bytes. Messages that hold
     // secrets have a custom `Debug` in `src/convert/secret.rs`.
     let secret = [
@@ -74,6 +79,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.swarm.v1.IssueNodeCertificateRequest",
         "orca.image.v1.BuildStart",
     ];
+
     // Use `Bytes` for stream data, so that it is forwarded without copying.
     let streams = [".orca.node.v1.StreamOutput", ".orca.node.v1.AttachInput", ".orca.node.v1.ExecInput"];
     let build = streams.into_iter().fold(tonic_prost_build::configure(), |build, path| build.bytes(path));

@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if fs::create_dir(bundle).is_ok() {
         File::open(bundle)?.set_modified(UNIX_EPOCH)?;
     }
+
     println!("cargo::rerun-if-changed={}", if bundle.is_dir() { BUNDLE } else { "build.rs" });
     let paths = if bundle.join("index.html").is_file() { files(bundle)? } else { Vec::new() };
     let mut table = String::new();

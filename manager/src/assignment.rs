@@ -108,6 +108,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
     let concerns_node = |claim: &&AddressClaim| {
         claim.node == node || claim.is_active() && blocks.iter().any(|block| block.contains(claim.address))
     };
+
     Some(NetworkAssignment {
         id: network.id,
         name: network.spec.name.clone(),
@@ -172,12 +173,14 @@ fn peer_containers(
     if data_path_port(state).is_none() {
         return BTreeMap::new();
     }
+
     let others = shared.nodes_with_containers(state).iter().filter(|other| **other != node);
     let is_valid = |other: &Node, attached: &StandaloneEndpoint| {
         let network = state.networks.get(&attached.network).filter(|network| network.leases.contains_key(&node));
         let network = network.filter(|network| network.spec.attachable && !network.spec.is_shared_link());
         network.is_some_and(|network| attached.addresses.iter().all(|at| is_address_owned_by(network, *at, other.id)))
     };
+
     let others: Vec<&Node> = others.filter_map(|other| state.nodes.get(other)).collect();
     let share = PEER_CONTAINERS_MAX_BYTES / others.len().max(1);
     let attached = |other: &Node| -> Vec<StandaloneEndpoint> {
@@ -186,6 +189,7 @@ fn peer_containers(
             used += attached_size(attached);
             used <= share
         };
+
         other
             .description
             .attached
@@ -234,6 +238,7 @@ fn prefixes(state: &State, network: &Network) -> BTreeMap<NodeId, Vec<IpSubnet>>
     if is_per_node(network) {
         return BTreeMap::new();
     }
+
     let mut prefixes = network.leases.clone();
     for task in state.static_ip_tasks() {
         let Some(at) = task.node else { continue };
@@ -245,6 +250,7 @@ fn prefixes(state: &State, network: &Network) -> BTreeMap<NodeId, Vec<IpSubnet>>
             blocks.extend(host_range.filter(|host_range| !blocks.contains(host_range)));
         }
     }
+
     for &AddressClaim { node: at, address, .. } in granted(network) {
         prefixes.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
     }
@@ -309,6 +315,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     if view == View::Metadata {
         return metadata_only_endpoint(service);
     }
+
     let networks = service.attachments().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
         let network = found.id;
@@ -326,6 +333,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         let aliases = attachment.aliases.iter().chain(kept).chain(hostname).cloned().collect();
         Some(EndpointNetwork { network, vips, aliases, internal, bypasses_host })
     });
+
     let metadata = metadata_only_endpoint(service);
     let mut version = service.meta.version;
     let backend = |task: &Task| {
@@ -338,13 +346,16 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         version = version.max(task.meta.version);
         Some(backend)
     };
+
     let mut backends: Vec<Backend> = state.tasks_of(service.id).filter_map(backend).collect();
     canary::isolate(state, service, &mut backends);
     let networks: Vec<EndpointNetwork> = networks.collect();
+
     // Traffic on macvlan and ipvlan networks does not pass through the mesh.
     if networks.is_empty() || networks.iter().any(|network| !network.bypasses_host) {
         avoid_broken_mesh(state, view, &mut backends);
     }
+
     avoid_down_nodes(state, &mut backends);
     avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::has_failed_disk));
     avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
@@ -359,6 +370,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         version,
         ..metadata
     };
+
     retarget::apply(state, service, &mut endpoint);
     endpoint
 }

@@ -129,6 +129,7 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, Denial
     if known.is_some_and(|known| known.id != *cluster) {
         return Err(Denial::OtherCluster { node: *node, cluster: *cluster });
     }
+
     let is_initialized = known.is_some_and(|known| known.identity.is_some());
     let removed_error = || Denial::Removed { node: *node };
     match state.nodes.get(node) {
@@ -198,6 +199,7 @@ pub fn check(path: &str, caller: Caller) -> Result<(), Denial> {
                 || path.starts_with(CONTROL)
         }
     };
+
     match (allowed, caller) {
         (true, _) => Ok(()),
         (false, Caller::Anonymous) => Err(Denial::CertificateRequired { path: path.to_owned() }),
@@ -234,15 +236,18 @@ mod tests {
         assert_eq!(role(Manager, Manager), node(Manager));
         assert_eq!(role(Worker, Manager), node(Worker), "demoted");
         assert_eq!(role(Manager, Worker), node(Worker), "promoted, without its new certificate");
+
         let other = Peer { key: vec![2], ..peer(Worker) };
         assert!(identify(&state(Worker), &other, SESSION).unwrap_err().to_string().contains("another key"));
         let stranger = Peer { cluster: ClusterId::from_random(8), ..peer(Worker) };
         assert!(identify(&state(Worker), &stranger, SESSION).unwrap_err().to_string().contains("another cluster"));
+
         // Anyone with access to a locked manager's disk has its agent key.
         let mut locked = state(Manager);
         locked.nodes.modify(NODE, |it| it.agent_key = vec![2]);
         let second = Peer { key: vec![2], ..peer(Manager) };
         assert_eq!(identify(&locked, &second, "/orca.swarm.v1.Raft/Append"), node(Worker));
+
         let mut left = state(Worker);
         left.nodes.modify(NODE, |it| it.key.clear());
         assert!(identify(&left, &peer(Worker), SESSION).unwrap_err().to_string().contains("has left"));
@@ -269,6 +274,7 @@ mod tests {
         assert!(identify(&early, &peer(NodeRole::Manager), append).is_ok());
         assert!(identify(&early, &peer(NodeRole::Worker), append).is_err());
         assert!(identify(&early, &peer(NodeRole::Manager), SESSION).is_err());
+
         let none = || model::SecretData::new(Vec::new());
         early.cluster_mut().identity = Some(model::RootCa {
             ca: String::new(),
@@ -292,10 +298,12 @@ mod tests {
         assert!(!may_be_new_manager(&state, &manager, JOIN_RAFT));
         assert!(!may_be_new_manager(&state, &peer(NodeRole::Worker), append));
         assert!(!may_be_new_manager(&state, &Peer { cluster: ClusterId::from_random(8), ..manager.clone() }, append));
+
         state.nodes.modify(NODE, |it| it.manager = Some(model::RaftMember { raft: 1, address: String::new() }));
         assert!(is_from_known_leader(&state, &manager, append));
         assert!(is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/AppendStream"));
         assert!(!is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "a candidate is not a leader");
+
         state.cluster_mut().removed.insert(NODE, Timestamp(1));
         assert!(!may_be_new_manager(&state, &manager, append));
     }
@@ -320,10 +328,12 @@ mod tests {
             );
             assert!(may(path, node(NodeRole::Manager)), "{path}");
         }
+
         for path in ["/orca.node.v1.Node/ListContainers", "/orca.swarm.v1.Swarm/Leave", "/x"] {
             assert!(!may(path, node(NodeRole::Manager)), "{path}");
             assert!(!may(path, Caller::Anonymous), "{path}");
         }
+
         assert!(!may("/orca.swarm.v1.Raft/Vote", Caller::Local));
         assert!(may(TUNNEL, node(NodeRole::Worker)));
         assert!(!may(TUNNEL, Caller::Anonymous));

@@ -76,6 +76,7 @@ async fn run(store: Arc<Store>, key: watch::Sender<Option<UnlockKey>>) {
             tracing::info!(locked = next.is_some(), "rewrote the raft key file");
             key.send_replace(next);
         }
+
         if changes.changed().await.is_err() {
             return;
         }

@@ -131,12 +131,14 @@ impl Iterator for BackupChunks {
             let encrypted = self.cipher.encrypt(RecordAad::BackupHeader, &header).map_err(failed);
             return Some(encrypted.map(|encrypted| [MAGIC.as_slice(), &framed(&encrypted)].concat()));
         }
+
         // An empty state still has one final chunk.
         let count = self.state.len().div_ceil(CHUNK_SIZE).max(1) as u64;
         let index = self.next;
         if index == count {
             return None;
         }
+
         self.next += 1;
         let start = usize::try_from(index).unwrap_or(usize::MAX).saturating_mul(CHUNK_SIZE);
         let chunk = &self.state[start..self.state.len().min(start + CHUNK_SIZE)];
@@ -155,6 +157,7 @@ pub fn open(mut input: impl Read, key: &UnlockKey) -> Result<Backup, BackupError
     if magic != *MAGIC {
         return Err(BackupError::InvalidFormat);
     }
+
     let cipher = ClusterCipher::new(key.reveal(), ANY_CLUSTER).map_err(BackupError::Cipher)?;
     let encrypted = read_record(&mut input)?.ok_or(BackupError::Truncated)?;
     let header = cipher.decrypt(RecordAad::BackupHeader, &encrypted).map_err(|_| BackupError::WrongKey)?;
@@ -169,10 +172,12 @@ pub fn open(mut input: impl Read, key: &UnlockKey) -> Result<Backup, BackupError
         version: header.version,
         digest: header.digest.as_slice().try_into().map_err(|_| bad("digest"))?,
     };
+
     let encoded = read_chunks(&mut input, &cipher, nonce)?;
     if codec::digest_of(&encoded) != metadata.digest {
         return Err(BackupError::DigestMismatch);
     }
+
     let state = codec::decode_state(&encoded).map_err(|error| unknown(&metadata.release, error.to_string()))?;
     let HeaderRecord { certificate: cert, key, .. } = header;
     let external_ca_identity = Some(Identity { ca: String::new(), cert, key })
@@ -209,10 +214,12 @@ fn read_record(input: &mut impl Read) -> Result<Option<Vec<u8>>, BackupError> {
             count => filled += count,
         }
     }
+
     let length = u32::from_le_bytes(length) as usize;
     if length > MAX_RECORD_LEN {
         return Err(BackupError::InvalidFormat);
     }
+
     let mut record = vec![0; length];
     input.read_exact(&mut record).map_err(|error| map_eof(error, BackupError::Truncated))?;
     Ok(Some(record))
@@ -283,6 +290,7 @@ mod tests {
         if std::env::var_os("ORCA_BLESS").is_some() && !golden.exists() {
             std::fs::write(&golden, backup_bytes(&state, 1)).unwrap();
         }
+
         let backup = open(std::fs::File::open(&golden).unwrap(), &UnlockKey::new([1; 32])).unwrap();
         assert_eq!(backup.state, state);
         let metadata = backup.metadata;

@@ -112,13 +112,16 @@ impl DirtySet {
             *self = Self::everything();
             return;
         }
+
         let mut touched = BTreeSet::new();
         self.mark_task_changes(before, after, &mut touched);
         self.mark_service_changes(before, after, &mut touched);
+
         // A release decides what its services wait for, even if it changes none of them.
         for release in before.releases.diff(&after.releases).filter_map(new_value).filter_map(|all| all.back()) {
             self.services.extend(after.services_of_stack(&release.stack).map(|service| service.id));
         }
+
         self.mark_node_changes(before, after);
         self.mark_network_changes(before, after);
         // A secret or config needs garbage collection only if it is superseded or belongs to a stack. Others are kept
@@ -135,17 +138,20 @@ impl DirtySet {
             let Some(task) = new.or(old) else { continue };
             touched.insert(task.service);
             old.into_iter().chain(new).for_each(|task| self.add_slot(task.service, task.slot_key()));
+
             // A task counts towards its node's address usage from the moment it is assigned, regardless of its later
             // status.
             let is_new_on_node = old.is_none_or(|old| old.node != task.node || old.spec != task.spec);
             if is_new_on_node && !task.spec.network.attachments().is_empty() {
                 self.nodes.extend(task.node);
             }
+
             // The node may lose its address blocks along with this task.
             let left = old.filter(|old| old.needs_networks() && !old.spec.network.attachments().is_empty());
             if is_new_on_node || !new.is_some_and(|new| new.needs_networks()) {
                 self.nodes.extend(left.and_then(|old| old.node));
             }
+
             // Removing a task frees nothing if its service references the same objects. The spec version proves that
             // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
             let is_declared = |service: &Service| {
@@ -171,6 +177,7 @@ impl DirtySet {
                 DiffItem::Update { old: (_, old), new: (_, new) } => (Some(old), Some(new)),
                 DiffItem::Remove(_, old) => (Some(old), None),
             };
+
             touched.extend(old.or(new).map(|service| service.id));
             self.services.extend(old.or(new).map(|service| service.id));
             let claims =
@@ -184,6 +191,7 @@ impl DirtySet {
                 }
                 _ => false,
             };
+
             self.claims_changed |= !declares_the_same;
             // A service that is pinned to a node keeps that node's address blocks allocated.
             self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
@@ -209,9 +217,11 @@ impl DirtySet {
                 }
             }
         }
+
         if changed.is_empty() {
             return;
         }
+
         for service in after.services.values() {
             if service.spec.placement.node.is_some_and(|node| changed.contains(&node)) {
                 self.add(service.id);
@@ -219,6 +229,7 @@ impl DirtySet {
                 changed.iter().for_each(|node| self.add_slot(service.id, SlotKey::Node(*node)));
             }
         }
+
         for task in changed.iter().flat_map(|node| after.tasks_on(*node)) {
             self.add_slot(task.service, task.slot_key());
         }
@@ -233,6 +244,7 @@ impl DirtySet {
             blocks
                 .all(|(node, blocks)| new.leases.get(node).is_some_and(|now| blocks.iter().all(|it| now.contains(it))))
         };
+
         for item in before.networks.diff(&after.networks) {
             let new = match item {
                 DiffItem::Update { old: (_, old), new: (_, new) }
@@ -244,12 +256,14 @@ impl DirtySet {
                 DiffItem::Add(_, new) | DiffItem::Update { new: (_, new), .. } => new,
                 DiffItem::Remove(..) => continue,
             };
+
             self.needs_gc = true;
             self.claims_changed = true;
             for service in after.services_on(&new.spec.name) {
                 self.services.insert(service.id);
                 self.nodes.extend(after.tasks_of(service.id).filter_map(|task| task.node));
             }
+
             if new.spec.attachable {
                 self.nodes.extend(after.nodes.keys());
             }
@@ -262,6 +276,7 @@ impl DirtySet {
         let service = |id: &ServiceId| after.services.get(id).or_else(|| before.services.get(id));
         let members = touched.iter().filter_map(service).filter_map(|service| service.spec.stack.as_ref());
         let stacks: BTreeSet<&str> = members.map(|member| member.stack.as_str()).collect();
+
         // Include removed services, because their dependencies may now stop.
         for (stack, state) in stacks.iter().flat_map(|stack| [(*stack, before), (*stack, after)]) {
             for service in state.services_of_stack(stack) {

@@ -105,12 +105,14 @@ pub fn dry_run(
     let declared = draft.clone();
     compare(ObjectKind::Route, &routes(state, stack), &routes(&declared, stack), &mut steps);
     touched.extend(service_diff::affected_services(&declared, &events));
+
     // Scaling a service or draining a node does not decide a canary release that is in progress.
     let keeps_canary = |id: &ServiceId| {
         let both = state.services.get(id).zip(declared.services.get(id));
         stack.is_empty()
             && both.is_some_and(|(old, new)| new.stable().is_some() && old.spec_version == new.spec_version)
     };
+
     promote_canaries(&mut draft, touched.iter().copied().filter(|id| !keeps_canary(id)));
     skip_update_delays(&mut draft, &touched);
     pause_schedules(&mut draft);
@@ -124,12 +126,14 @@ pub fn dry_run(
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
+
         let observed =
             touched.iter().filter(|&id| declared.services.get(id).is_some_and(|it| !merges_batches(&declared, it)));
         interrupted.extend(interrupted_services(state, &draft, observed));
         let is_due = queue.mark_committed();
         diff_objects(&previous, &draft, stack, &mut steps);
         previous = draft.clone();
+
         let simulated: Vec<&Service> = match stack {
             "" => touched.iter().filter_map(|id| draft.services.get(id)).collect(),
             _ => draft.services_of_stack(stack).collect(),
@@ -138,6 +142,7 @@ pub fn dry_run(
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
+
         if draft.version == version && !is_due && !remove_retiring(&mut draft, stack, now)? {
             if !std::mem::take(&mut awaits_deadline) {
                 break;
@@ -145,9 +150,11 @@ pub fn dry_run(
             lift_budgets(&mut draft, &touched);
         }
     }
+
     if lists_unchanged {
         prepend_unchanged(&draft, stack, &mut steps);
     }
+
     let restored =
         declared.services_of_stack(stack).filter(|service| is_rollback && !service.removing && !service.retiring);
     let restored = restored.map(|service| service.spec.clone()).collect();
@@ -229,6 +236,7 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
         if let Some(config) = service.spec.update_config_mut() {
             *config = without_delays(*config);
         }
+
         // A rollback without its own settings uses the defaults.
         let defaults = service.spec.update_config().map(|_| UpdateConfig::default());
         service.spec.rollback = service.spec.rollback.or(defaults).map(without_delays);
@@ -251,6 +259,7 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         };
         compare(ObjectKind::Network, &networks(before), &networks(after), steps);
     }
+
     if !before.secrets.ptr_eq(&after.secrets) {
         let secrets = |state: &State| -> BTreeMap<String, _> {
             let own = state.secrets.values().filter(|secret| !secret.superseded && in_stack(&secret.spec.stack));
@@ -258,6 +267,7 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         };
         compare(ObjectKind::Secret, &secrets(before), &secrets(after), steps);
     }
+
     if !before.configs.ptr_eq(&after.configs) {
         let configs = |state: &State| -> BTreeMap<String, _> {
             let own = state.configs.values().filter(|config| !config.superseded && in_stack(&config.spec.stack));
@@ -265,6 +275,7 @@ fn diff_objects(before: &State, after: &State, stack: &str, steps: &mut Vec<Step
         };
         compare(ObjectKind::Config, &configs(before), &configs(after), steps);
     }
+
     let continued: BTreeSet<TaskId> = after.tasks.values().filter_map(|task| task.predecessor).collect();
     let is_removed = |task: &&Task| {
         task.status.container.is_some() && !after.tasks.contains_key(&task.id) && !continued.contains(&task.id)
@@ -304,6 +315,7 @@ fn simulate_agents(state: &State, services: &[&Service], steps: &mut Vec<Step>) 
             DependencyCondition::ServiceCompletedSuccessfully => drop(end.insert(key.as_str())),
         }
     }
+
     for service in services {
         let key = service.spec.key();
         let is_job = service.spec.is_swarm() && service.spec.mode.is_job();
@@ -332,6 +344,7 @@ fn simulate_task(task: &Task, awaits: AwaitedConditions) -> Option<(TaskStatus, 
     if task.status.state.is_terminal() {
         return None;
     }
+
     let mut status = task.status.clone();
     status.revision = status.revision.saturating_add(1);
     let is_created = status.container.is_some() || task.predecessor.is_some();
@@ -375,6 +388,7 @@ fn simulate_task(task: &Task, awaits: AwaitedConditions) -> Option<(TaskStatus, 
     if matches!(actions.first(), Some(Action::Started)) {
         container.started_at = Timestamp(1);
     }
+
     status.container = Some(container).filter(|_| is_created || status.state < TaskState::Shutdown);
     Some((status, actions))
 }
@@ -489,6 +503,7 @@ mod tests {
             (40, 1, StopFirst, false),
             (40, 0, StopFirst, true),
         ];
+
         for (count, parallelism, order, expected) in cases {
             let web = rolling("web", |update| (update.parallelism, update.order) = (parallelism, order));
             let web = ServiceSpec { mode: replicas(count), ..web };
@@ -551,10 +566,12 @@ mod tests {
             planned_steps(&world, intent(IntentAction::Restart)),
             ["shop-db-1 Restarted", "shop-web-1 Restarted"]
         );
+
         let web = world.task("web");
         world.exit(&web, TaskState::Failed, 1);
         let start = Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids: IdSource::new(5) };
         assert_eq!(planned_steps(&world, start), ["shop-web-1 Started"], "the existing container is reused");
+
         let steps = planned_steps(&world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
         let expected = ["shop-db-1 Stopped", "shop-db-1 Removed", "shop-web-1 Removed", "shop_default Removed"];
         assert!(expected.iter().all(|step| index_of(&steps, step) < 4), "{steps:?}");

@@ -239,6 +239,7 @@ mod tests {
             (liveness.next_deadline(), liveness.since_heartbeat(node, Duration::from_secs(99))),
             (None, Duration::from_secs(89))
         );
+
         step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(100));
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(105)), [Down(node)]);
     }
@@ -266,6 +267,7 @@ mod tests {
         for node in (1..=251).map(id) {
             state.nodes.insert(node, Node::new(node, Meta::default(), Default::default(), NodeState::Down));
         }
+
         assert_eq!(timeout(&state), 15);
         state.nodes.modify(id(1), |node| node.state = NodeState::Unknown);
         assert_eq!(timeout(&state), 5);
@@ -273,6 +275,7 @@ mod tests {
         state.cluster_mut().removed.insert(id(1), Timestamp(9));
         assert_eq!((timeout(&state), longest_lease(&state, Timestamp(1)).as_secs()), (5, 15));
         assert_eq!(Timing::for_size(&state, usize::MAX).heartbeat_timeout.as_secs(), 30);
+
         state.cluster_mut().spec.heartbeat = Duration::from_secs(60);
         assert_eq!(Timing::for_size(&state, usize::MAX).heartbeat_timeout.as_secs(), 60);
     }
@@ -296,6 +299,7 @@ mod tests {
         let seconds = Duration::from_secs;
         liveness.set_timeout(seconds(60), seconds(1));
         assert_eq!(liveness.max_lease(seconds(6)), seconds(60));
+
         liveness.set_timeout(seconds(20), seconds(10));
         liveness.set_timeout(seconds(5), seconds(11));
         // Leases granted before the change last until 70 s. Later leases do not extend beyond that, except by the new
@@ -305,6 +309,7 @@ mod tests {
             [30, 65, 99].map(|last_heartbeat| liveness.max_lease(seconds(last_heartbeat))),
             [40, 5, 5].map(seconds)
         );
+
         // 15 s for the lease and grace period, plus 1% clock drift, plus the safety margin.
         assert_eq!(fencing_delay(seconds(5), seconds(10)), Duration::from_millis(17_150));
     }

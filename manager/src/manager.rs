@@ -98,10 +98,12 @@ impl Manager {
             swarm: Arc::default(),
             signers,
         };
+
         // A swarm member does not wait: there may be no leader yet, and the node must serve requests regardless.
         if joins.is_some() {
             return Ok(manager);
         }
+
         if let Err(error) = manager.wait_for_cluster().await {
             manager.shutdown().await;
             return Err(error);
@@ -239,6 +241,7 @@ impl Manager {
         if is_initialized {
             return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.to_string() }.into());
         }
+
         let identity = ca::new_identity(cluster, now)?;
         let node = self.store.node();
         let role = NodeRole::Manager;

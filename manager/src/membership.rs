@@ -82,6 +82,7 @@ impl MembershipApi {
                 unreachable.join(", ")
             )));
         }
+
         let mut changes = self.store.watch();
         let is_out = |state: &State| state.nodes.get(&node).is_none_or(|node| node.manager.is_none());
         let out = async { while !is_out(&self.store.snapshot()) && changes.changed().await.is_ok() {} };

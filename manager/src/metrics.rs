@@ -31,6 +31,7 @@ fn raft_metrics(view: &RaftStatus) -> Vec<Metric> {
         Metric::gauge("orca_raft_members", "Raft members, by kind (voter or learner).")
             .with_labeled_values("kind", members.map(|(kind, count)| (kind.to_owned(), count))),
     ];
+
     if view.is_leader {
         let unreachable = Metric::gauge(
             "orca_raft_unreachable_members",
@@ -47,6 +48,7 @@ fn certificate_metrics(state: &State) -> [Metric; 2] {
     let per_host = |metric: Metric, value: fn(&model::CertificateStatus) -> u64| {
         metric.with_labeled_values("host", hosts.iter().map(|(host, status)| ((*host).to_owned(), value(status))))
     };
+
     [
         per_host(
             Metric::gauge(
@@ -85,6 +87,7 @@ fn state_metrics(state: &State) -> Vec<Metric> {
         ("secret", state.secrets.len()),
         ("config", state.configs.len()),
     ];
+
     vec![
         Metric::gauge("orca_state_version", "Version of the state.").with_value(state.version),
         Metric::gauge("orca_objects", "Objects in the state, by kind.")
@@ -126,6 +129,7 @@ fn schedule_metrics(state: &State) -> [Metric; 5] {
         let jobs = state.services.values().filter(|service| service.is_scheduled());
         metric.with_labeled_values("service", jobs.map(|job| (job.spec.name.clone(), value(job))))
     };
+
     [
         per_job(
             Metric::gauge("orca_job_last_success_timestamp_seconds", "When a scheduled job last succeeded, or 0."),
@@ -208,6 +212,7 @@ mod tests {
         world.up(stack([web, service("db")])).unwrap();
         let text = model::exposition(&state_metrics(&world.state));
         assert!(text.contains("orca_service_wanted_tasks{service=\"shop-web\"} 0\n"), "{text}");
+
         world.converge();
         let text = model::exposition(&state_metrics(&world.state));
         for line in [
@@ -234,6 +239,7 @@ mod tests {
         world.report(&tasks[3], TaskState::Running, |status| {
             (status.at, status.container.as_mut().unwrap().restart_count) = (model::Timestamp(i64::MAX), 2);
         });
+
         let text = model::exposition(&state_metrics(&world.state));
         assert!(text.contains("orca_service_running_tasks{service=\"shop-web\"} 1\n"), "{text}");
     }
@@ -246,6 +252,7 @@ mod tests {
         job.container.restart.condition = model::RestartCondition::OnFailure;
         world.up(stack([job, service("web"), rolling("db", |_| ())])).unwrap();
         world.converge();
+
         let counts = |world: &TestCluster, key: &str| {
             let text = model::exposition(&state_metrics(&world.state));
             ["wanted", "running"].map(|which| {
@@ -254,12 +261,14 @@ mod tests {
             })
         };
         assert_eq!(counts(&world, "job"), ["1", "1"]);
+
         world.exit(&world.task("job"), TaskState::Complete, 0);
         world.converge();
         assert_eq!(counts(&world, "job"), ["0", "0"]);
         let tasks = vec![world.task("web").id];
         world.apply([Command::SetIntent { tasks, action: IntentAction::Stop, ids: IdSource::new(9) }]);
         assert_eq!(counts(&world, "web"), ["0", "0"]);
+
         world.exit(&world.task("db"), TaskState::Failed, 1);
         assert_eq!(counts(&world, "db"), ["1", "0"]);
     }

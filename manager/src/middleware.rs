@@ -167,6 +167,7 @@ impl AuthProxyLayer {
                 return Err(Status::permission_denied("only managers can forward requests on behalf of other callers"));
             }
         };
+
         accept_forwarding_headers(&mut request, matches!(direct_caller, Caller::Node { role: NodeRole::Manager, .. }));
         if let Some(node) = request.headers().get(node_proxy::NODE_HEADER) {
             authz::check_node_proxy(&path, caller)?;
@@ -180,12 +181,14 @@ impl AuthProxyLayer {
                 Some(leader) => self.forward_dedicated(&leader, add_forwarding_headers(request, &origin)?).await,
             };
         }
+
         authz::check(&path, caller)?;
         request.extensions_mut().insert(caller);
         if !authz::requires_leader(&path) {
             let request = request.map(|body| self.authorize_each_frame(body, &origin, path));
             return serve_locally(&mut self.inner, request).await;
         }
+
         let permit = self.shared.in_flight.acquire(caller, &path)?;
         if authz::is_client_streaming(&path) {
             let response = match self.leader(&origin).await? {
@@ -200,6 +203,7 @@ impl AuthProxyLayer {
                 None => response,
             });
         }
+
         let reply = match self.serve_via_leader(request, &origin, authz::request_max(caller)).await {
             Err(status) if status.code() == Code::Unavailable && caller == Caller::Local => {
                 let Some(tls) = self.shared.tls.borrow().clone() else { return Err(status) };
@@ -207,6 +211,7 @@ impl AuthProxyLayer {
             }
             reply => reply?,
         };
+
         Ok(if authz::is_long_lived(&path) {
             self.close_when_unauthorized(reply, &origin, &path, authz::check)
         } else {
@@ -270,6 +275,7 @@ impl AuthProxyLayer {
             let drawn = id_source().map_err(|error| to_status(&error))?;
             parts.extensions.insert(RequestId(drawn.position() as u64));
         }
+
         let body = Limited::new(body, max_bytes).collect().await;
         let failed = |error: Box<dyn std::error::Error + Send + Sync>| match error.is::<LengthLimitError>() {
             true => Status::resource_exhausted(format!("the request is larger than the limit of {max_bytes} bytes")),
@@ -277,6 +283,7 @@ impl AuthProxyLayer {
         };
         let body = body.map_err(failed)?.to_bytes();
         parts.extensions.insert(RequestBytes(body.len()));
+
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut is_retry = false;
         loop {
@@ -290,6 +297,7 @@ impl AuthProxyLayer {
                 (leader, Leadership::Follower { leader: now }) => leader != now,
                 _ => true,
             };
+
             let failure = tokio::select! {
                 reply = self.call_leader(leader.as_deref(), request, origin) => match reply {
                     // The earlier attempt may still commit. A retry by the client would have a new request ID.
@@ -306,12 +314,14 @@ impl AuthProxyLayer {
                     Some(LeaderUnavailable::new(leader.as_deref(), "the leader changed".into()))
                 }
             };
+
             if let Some(failure) = failure {
                 self.clear_leader_channel();
                 if Instant::now() > deadline {
                     return Err(failure.into_status());
                 }
             }
+
             is_retry = true;
             let _ = tokio::time::timeout(RETRY_DELAY, leadership.wait_for(leader_changed)).await;
         }
@@ -348,6 +358,7 @@ impl AuthProxyLayer {
                 if authz::requires_leader(path) && store.snapshot().cluster.is_none() {
                     return Err(Status::unavailable("this manager is not up to date yet: try another one"));
                 }
+
                 leader_contact.identify(store, &peer, path).map_err(|denial| {
                     let state = store.snapshot();
                     match denial {
@@ -375,6 +386,7 @@ impl AuthProxyLayer {
                 "the cluster has no leader: more than half of the managers must be running and able to reach each other (check their daemon logs)",
             ))
         })?;
+
         let store = &self.shared.store;
         let is_demoted =
             || store.snapshot().nodes.get(&store.node()).is_some_and(|it| it.spec.role == NodeRole::Worker);
@@ -463,15 +475,18 @@ fn add_forwarding_headers(mut request: Request<Body>, origin: &Origin) -> Result
     {
         request.headers_mut().insert(ACTOR_HEADER, actor);
     }
+
     if let Some(RequestId(request_id)) = request.extensions().get::<RequestId>().copied() {
         request.headers_mut().insert(REQUEST_ID_HEADER, request_id.into());
     }
+
     let value = match origin {
         Origin::Local => return Ok(request),
         Origin::Network(None) => HeaderValue::from_static(NO_CERTIFICATE),
         Origin::Network(Some(certificate)) => HeaderValue::from_str(&api::identity::to_base64(certificate))
             .map_err(|error| Status::internal(error.to_string()))?,
     };
+
     request.headers_mut().insert(ON_BEHALF_HEADER, value);
     Ok(request)
 }
@@ -486,6 +501,7 @@ fn accept_forwarding_headers(request: &mut Request<Body>, is_manager: bool) {
             .extensions_mut()
             .insert(Actor(String::from_utf8_lossy(actor.as_bytes()).chars().take(MAX_ACTOR_LEN).collect()));
     }
+
     let request_id = request_id.and_then(|request_id| request_id.to_str().ok()?.parse().ok());
     if let Some(request_id) = request_id.filter(|_| is_manager) {
         request.extensions_mut().insert(RequestId(request_id));

@@ -119,6 +119,7 @@ impl TestCluster {
             expected_version: None,
             ids: IdSource::new(self.ids.next_id()),
         };
+
         change(&mut apply);
         Command::ApplyStack(Box::new(apply))
     }
@@ -132,15 +133,18 @@ impl TestCluster {
             if has_orphaned {
                 self.apply(lost.commands);
             }
+
             self.work_queue.set_clock(self.now, Duration::from_nanos((self.now.0 - self.clock_offset).unsigned_abs()));
             let expected = self.work_queue.without_shortcuts().plan(&self.state, self.now, &mut { self.ids }).plan;
             let outcome = self.work_queue.plan(&self.state, self.now, &mut self.ids);
             assert_eq!((&outcome.plan.commands, outcome.plan.wake_at), (&expected.commands, expected.wake_at));
             assert_eq!(outcome.refused, None, "a reconciler planned a command that the state rejects");
+
             let is_done = outcome.plan.commands.is_empty() && !has_orphaned;
             if !outcome.plan.commands.is_empty() {
                 self.apply(outcome.plan.commands);
             }
+
             if !self.work_queue.mark_committed() && is_done {
                 let mut full = self.work_queue.clone();
                 full.mark_all_dirty();
@@ -234,6 +238,7 @@ impl TestCluster {
             if task.node.is_none() || task.status.state.is_terminal() {
                 continue;
             }
+
             match task.desired {
                 TaskState::Running if task.status.state < TaskState::Running && !task.intent.stopped => {
                     self.run(&task, Health::None)

@@ -47,6 +47,7 @@ impl TestManager {
             signers: None,
             acme: None,
         };
+
         let manager = Manager::start(config).await.unwrap();
         let socket: PathBuf = dir.path().join("orca.sock");
         // Remove the socket left by a previous manager.
@@ -60,6 +61,7 @@ impl TestManager {
             let stopped = async { drop(stopped.await) };
             router.serve_with_incoming_shutdown(UnixListenerStream::new(listener), stopped).await.unwrap();
         });
+
         let channel = api::client::connect_unix(&socket).await.unwrap();
         Self { dir, manager, channel, stop: Some(stop), server }
     }
@@ -145,6 +147,7 @@ impl FakeAgent {
         };
         assert_eq!(assignments.sequence, self.sequence + 1);
         assert_eq!(assignments.full, self.sequence == 0);
+
         self.sequence = assignments.sequence;
         let diff = assignments.diff.unwrap().try_into().unwrap();
         self.assignments = Assignments::clone(&self.receiver.apply(node(), diff, assignments.full).unwrap());
@@ -174,6 +177,7 @@ impl FakeAgent {
             finished_at: Timestamp::NEVER,
             attachments: attachment.collect(),
         };
+
         let status =
             TaskStatus { state, revision, at: Timestamp(1), container: Some(container), ..TaskStatus::default() };
         let report = TaskReport { task: task.id.to_string(), status: Some(status.into()) };
@@ -203,6 +207,7 @@ fn stack(replicas: u32) -> Stack {
         }],
         ..ServiceSpec::default()
     };
+
     let network = NetworkSpec { name: "shop_default".into(), stack: Some("shop".into()), ..NetworkSpec::default() };
     Stack { name: "shop".into(), services: vec![web], networks: vec![network], ..Stack::default() }
 }
@@ -265,6 +270,7 @@ async fn watch_stack_reports_why_task_is_pending_until_it_runs() {
     let watch = WatchStackRequest { stack: "shop".into(), ..Default::default() };
     let mut states = control.watch_stack(watch).await.unwrap().into_inner();
     assert!(states.message().await.unwrap().unwrap().services.is_empty());
+
     control.apply_stack(apply(1)).await.unwrap();
     let waiting = loop {
         let state = states.message().await.unwrap().unwrap();
@@ -273,6 +279,7 @@ async fn watch_stack_reports_why_task_is_pending_until_it_runs() {
         }
     };
     assert!(waiting.contains("no node"), "{waiting}");
+
     let mut agent = FakeAgent::join(&server.channel).await;
     agent.wait_until(|assigned| assigned.tasks.len() == 1).await;
     let task = agent.assignments.tasks.values().next().unwrap().clone();
@@ -288,6 +295,7 @@ async fn watch_stack_reports_why_task_is_pending_until_it_runs() {
             break;
         }
     }
+
     let stop = ControlTasksRequest { tasks: vec![task.id.to_string()], action: IntentAction::Stop.into() };
     control.control_tasks(stop).await.unwrap();
     agent.wait_until(|assigned| assigned.tasks[&task.id].intent.stopped).await;
@@ -316,6 +324,7 @@ async fn new_session_aborts_the_old_one() {
     older.receive().await;
     let mut newer = FakeAgent::join(&server.channel).await;
     newer.receive().await;
+
     let end = loop {
         match older.rx.message().await {
             Ok(Some(_)) => {}
@@ -323,6 +332,7 @@ async fn new_session_aborts_the_old_one() {
         }
     };
     assert!(end.is_err_and(|status| status.code() == Code::Aborted && status.message().contains("newer session")));
+
     newer.send(FromAgent::Heartbeat(Heartbeat { at: 0 })).await;
     server.control().apply_stack(apply(1)).await.unwrap();
     newer.wait_until(|assigned| assigned.tasks.len() == 1).await;
@@ -366,16 +376,19 @@ async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
         stack.services[0].container.labels = [("change".to_owned(), change.to_string().repeat(200_000))].into();
         let request = ApplyStackRequest { stack: Some(stack.into()), ..ApplyStackRequest::default() };
         server.control().apply_stack(request).await.unwrap();
+
         if change == 1 {
             agent.wait_until(|assigned| assigned.tasks.len() == 1).await;
             let task = agent.assignments.tasks.values().next().unwrap().clone();
             agent.report(&task, TaskState::Running, 1).await;
         }
+
         // Stop the old task so that the new one can replace it.
         for task in server.tasks().await.iter().filter(|task| task.desired > TaskState::Running) {
             agent.report(task, TaskState::Shutdown, 9).await;
         }
     }
+
     let newest = |assigned: &Assignments| {
         let label = |task: &Task| task.spec.container.labels["change"].starts_with(&CHANGES.to_string());
         assigned.tasks.len() == 1 && assigned.tasks.values().all(|task| label(task))
@@ -389,6 +402,7 @@ async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
             break;
         }
     }
+
     assert!(agent.sequence < u64::from(CHANGES), "{} assignment diffs for {CHANGES} changes", agent.sequence);
     // The server cannot close a stream that still has unread messages.
     drop(agent);
@@ -404,6 +418,7 @@ async fn singleton_lease_is_renewed_on_each_heartbeat() {
     let request = ApplyStackRequest { stack: Some(stack.into()), ..ApplyStackRequest::default() };
     server.control().apply_stack(request).await.unwrap();
     agent.wait_until(|assigned| assigned.tasks.values().any(|task| task.fencing_token.is_some())).await;
+
     for at in [77, 88] {
         agent.send(FromAgent::Heartbeat(Heartbeat { at })).await;
         let lease = loop {
@@ -446,11 +461,13 @@ async fn tunnel_ticket_is_single_use() {
     let mut client = api::node::node_client::NodeClient::new(server.manager.authorized_services());
     let mut request = tonic::Request::new(api::node::TopContainerRequest::default());
     request.metadata_mut().insert(api::tunnel::NODE_HEADER, node().to_string().parse().unwrap());
+
     let calls = tokio::spawn(async move { client.top_container(request).await });
     let ticket = next_ticket(&mut agent).await;
     assert_eq!(open_tunnel(&server.channel, vec![7; ticket.len()]).await.unwrap_err().code(), Code::NotFound);
     let opened = open_tunnel(&server.channel, ticket.clone()).await.unwrap();
     assert_eq!(open_tunnel(&server.channel, ticket).await.unwrap_err().code(), Code::NotFound);
+
     drop(opened);
     assert!(calls.await.unwrap().is_err(), "the call must fail when the tunnel closes without a response");
     server.close().await;
@@ -469,11 +486,13 @@ async fn log_streaming_rpcs_share_tunnels_to_a_node() {
         request.metadata_mut().insert(api::tunnel::NODE_HEADER, node().to_string().parse().unwrap());
         calls.spawn(async move { client.logs_batched(request).await.map(drop) });
     }
+
     let mut opened = Vec::new();
     while opened.len() < 13 {
         let ticket = next_ticket(&mut agent).await;
         opened.push(open_tunnel(&server.channel, ticket).await.unwrap());
     }
+
     drop(opened);
     while let Some(result) = calls.join_next().await {
         let error = result.unwrap().unwrap_err();
@@ -508,11 +527,13 @@ async fn known_node_can_open_session_while_disk_is_full() {
     let ballast = disk.0.path().join("ballast");
     let stat = rustix::fs::statvfs(disk.0.path()).unwrap();
     std::fs::write(&ballast, vec![0u8; (stat.f_bavail * stat.f_frsize) as usize - (1 << 20)]).unwrap();
+
     let mut agent = FakeAgent::join(&server.channel).await;
     agent.receive().await;
     let renamed = NodeDescription { hostname: "renamed".into(), ..Default::default() };
     agent.send(FromAgent::Description(renamed.into())).await;
     std::fs::remove_file(&ballast).unwrap();
+
     let is_written = async {
         loop {
             let reply = server.control().get_cluster(GetClusterRequest::default()).await.unwrap().into_inner();
@@ -523,6 +544,7 @@ async fn known_node_can_open_session_while_disk_is_full() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     tokio::time::timeout(Duration::from_secs(30), is_written)
         .await
         .expect("the same session should store the description once there is space");

@@ -36,6 +36,7 @@ fn handle_request() -> Result<ArchiveResponse, HelperError> {
     if matches!(request.task, FileOperation::Extract { .. }) {
         rootfs.enter_userns()?;
     }
+
     let mut output = BufWriter::with_capacity(OUTPUT_BUFFER, io::stdout().lock());
     let response = execute(&request, &rootfs, input, &mut output)?;
     output.flush().map_err(protocol_error)?;
@@ -59,11 +60,13 @@ fn execute(
             for removed in remove {
                 fs_archive::remove(rootfs.root()?, &[path.as_slice(), b"/", removed].concat())?;
             }
+
             let owner = match owner {
                 Some(ids) => rootfs.user(*ids)?,
                 None if *keep_owners => Owner::Preserve(rootfs.ids.clone()),
                 None => rootfs.superuser(),
             };
+
             let on_conflict = if *replace { OnConflict::Replace } else { OnConflict::Fail };
             let keep_directories = *keep_directories;
             let options = ExtractOptions {
@@ -73,6 +76,7 @@ fn execute(
                 resolve_mode: ResolveMode::InRoot,
                 rename: None,
             };
+
             let extracted = fs_archive::extract(input, rootfs.root()?, path, options)?;
             Ok(ArchiveResponse::Extracted(extracted))
         }

@@ -49,6 +49,7 @@ impl HelperProcess {
         let report = tokio::spawn(read_stderr(stderr));
         let mut line = serde_json::to_vec(request).map_err(|error| failed(error.into()))?;
         line.push(b'\n');
+
         // Ignore write errors. If the helper has already exited, its report contains the reason.
         let _ = input.write_all(&line).await;
         let process = Self { container: container.to_owned(), child, input: Some(input), report };

@@ -11,6 +11,7 @@ pub fn clean(path: &[u8]) -> Vec<u8> {
             name => parts.push(name),
         }
     }
+
     let mut cleaned = [b"/".to_vec(), parts.join(&b'/')].concat();
     if path == b"." || path.ends_with(b"/.") {
         cleaned.extend_from_slice(if parts.is_empty() { b"." } else { b"/." });

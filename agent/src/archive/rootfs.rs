@@ -212,6 +212,7 @@ fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) 
             scratch(target)?
         }
     };
+
     let target_fd = directory(target)?;
     let number = |fd: &OwnedFd| fd.as_raw_fd().to_string();
     let layers: Vec<String> = layers.iter().map(number).collect();
@@ -221,6 +222,7 @@ fn overlay(lower: &[PathBuf], upper: &Path, work: Option<&Path>, target: &Path) 
         number(&upper),
         number(&work)
     );
+
     let enter = |path: &str| std::env::set_current_dir(path).map_err(|error| failed("enter", Path::new(path), error));
     enter("/proc/self/fd")?;
     let at = number(&target_fd);
@@ -258,6 +260,7 @@ fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), HelperError> {
     let target = mount_point(&directory(rootfs)?, &source, &point.target).map_err(error("open"))?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     move_mount(&source, "", &target, "", flags).map_err(error("mount on"))?;
+
     if point.read_only {
         let path = format!("/proc/self/fd/{}", source.as_raw_fd());
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
@@ -296,17 +299,20 @@ fn create_first_missing(root: &OwnedFd, target: &str, is_dir: bool) -> Result<St
     let name = names[index];
     let rest = names[index + 1..].join("/");
     let above = open_in_root(root, &parent)?;
+
     if let Ok(link) = rustix::fs::readlinkat(&above, name, Vec::new()) {
         let link = link.into_string().map_err(|_| Errno::ILSEQ)?;
         let base = if link.starts_with('/') { "" } else { &parent };
         return Ok(format!("{base}/{link}/{rest}").trim_end_matches('/').to_owned());
     }
+
     let made = if rest.is_empty() && !is_dir {
         let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
         openat(&above, name, flags, Mode::from_raw_mode(0o644)).map(drop)
     } else {
         rustix::fs::mkdirat(&above, name, Mode::from_raw_mode(0o755))
     };
+
     match made {
         Ok(()) | Err(Errno::EXIST) => Ok(target.to_owned()),
         Err(errno) => Err(errno),

@@ -39,6 +39,7 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
     if *block_io == BlockIo::default() {
         return Ok((None, None));
     }
+
     let weight = weight(block_io)?;
     let mut builder = LinuxBlockIoBuilder::default()
         .throttle_read_bps_device(throttles(&block_io.read_bps, numbers)?)
@@ -46,6 +47,7 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
         .throttle_read_iops_device(throttles(&block_io.read_iops, numbers)?)
         .throttle_write_iops_device(throttles(&block_io.write_iops, numbers)?)
         .weight_device(weights(&block_io.weight_devices, numbers)?);
+
     let mut unified = None;
     match (weight, host.unified_cgroups, &host.io_weight) {
         (Some(weight), true, Some(file)) => {

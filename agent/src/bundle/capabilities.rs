@@ -84,11 +84,13 @@ pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BT
     if spec.privileged {
         return Ok(host.clone());
     }
+
     let mut set: BTreeSet<&str> = match (add.contains("ALL"), drop.contains("ALL")) {
         (true, _) => host.clone(),
         (false, true) => BTreeSet::new(),
         (false, false) => DEFAULT.into_iter().filter(|name| host.contains(name)).collect(),
     };
+
     for name in add.iter().filter(|name| **name != "ALL") {
         if !host.contains(name) {
             return Err(Error::Capability {
@@ -98,6 +100,7 @@ pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BT
         }
         set.insert(name);
     }
+
     // As in Docker, a capability that is both added and dropped is added, unless all are added.
     for name in drop.iter().filter(|name| add.contains("ALL") || !add.contains(*name)) {
         set.remove(name);

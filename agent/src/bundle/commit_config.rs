@@ -14,22 +14,27 @@ pub fn commit_run_config(record: &ContainerRecord, image: &RunConfig) -> RunConf
     for (key, value) in &spec.env {
         config.set_env(key, value);
     }
+
     if let Some(entrypoint) = &spec.entrypoint {
         config.entrypoint = Some(entrypoint.clone()).filter(|args| !args.is_empty());
         // As in Docker, overriding the entrypoint clears the image's command.
         config.cmd = None;
     }
+
     if let Some(command) = &spec.command {
         config.cmd = Some(command.clone()).filter(|args| !args.is_empty());
     }
+
     for (given, field) in [(&spec.user, &mut config.user), (&spec.working_dir, &mut config.working_dir)] {
         if let Some(given) = given {
             field.clone_from(given);
         }
     }
+
     if spec.stop_signal.is_some() {
         config.stop_signal.clone_from(&spec.stop_signal);
     }
+
     for port in &record.ports {
         let protocol = match port.protocol {
             Protocol::Tcp => "tcp",
@@ -38,10 +43,12 @@ pub fn commit_run_config(record: &ContainerRecord, image: &RunConfig) -> RunConf
         };
         config.exposed_ports.insert(format!("{}/{protocol}", port.target), Unit {});
     }
+
     let anonymous = |source: &MountSource| matches!(source, MountSource::Volume { name: None, .. });
     for mount in spec.mounts.iter().filter(|mount| anonymous(&mount.source)) {
         config.volumes.insert(mount.target.clone(), Unit {});
     }
+
     if let Some(check) = &spec.healthcheck {
         config.healthcheck = Some(healthcheck(check, config.healthcheck.take().unwrap_or_default()));
     }
@@ -53,15 +60,18 @@ pub fn override_run_config(config: &mut RunConfig, given: RunConfig) {
     for (key, value) in given.env.iter().filter_map(|entry| entry.split_once('=')) {
         config.set_env(key, value);
     }
+
     let is_set = |args: &Option<Vec<String>>| args.as_ref().is_some_and(|args| !args.is_empty());
     if is_set(&given.entrypoint) || is_set(&given.cmd) {
         config.cmd = given.cmd;
     }
+
     for (given, field) in [(given.user, &mut config.user), (given.working_dir, &mut config.working_dir)] {
         if !given.is_empty() {
             *field = given;
         }
     }
+
     config.entrypoint = given.entrypoint.or(config.entrypoint.take());
     config.healthcheck = given.healthcheck.or(config.healthcheck.take());
     config.stop_signal = given.stop_signal.or(config.stop_signal.take());
@@ -81,6 +91,7 @@ fn healthcheck(check: &model::Healthcheck, image: Healthcheck) -> Healthcheck {
         Some(HealthTest::Exec(args)) => std::iter::once("CMD".into()).chain(args.iter().cloned()).collect(),
         Some(HealthTest::Shell(command)) => vec!["CMD-SHELL".into(), command.clone()],
     };
+
     Healthcheck {
         test,
         interval: nanos(check.interval, image.interval),

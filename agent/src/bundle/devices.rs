@@ -62,17 +62,21 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
     if spec.privileged {
         return Ok(vec![rule(true, LinuxDeviceType::A, None, None, "rwm")?]);
     }
+
     let mut rules = vec![
         rule(false, LinuxDeviceType::A, None, None, "rwm")?,
         rule(true, LinuxDeviceType::C, None, None, "m")?,
         rule(true, LinuxDeviceType::B, None, None, "m")?,
     ];
+
     for (major, minor) in CHARACTER_DEVICES {
         rules.push(rule(true, LinuxDeviceType::C, Some(major), minor, "rwm")?);
     }
+
     for device in devices {
         rules.push(rule(true, kind(device), Some(device.major), Some(device.minor), &device.access)?);
     }
+
     for text in &spec.device_cgroup_rules {
         rules.push(parse_rule(text)?);
     }
@@ -88,6 +92,7 @@ pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
             "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\""
                 .into(),
     };
+
     let mut fields = text.split(' ');
     let (Some(kind), Some(numbers), Some(access), None) = (fields.next(), fields.next(), fields.next(), fields.next())
     else {
@@ -99,6 +104,7 @@ pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
         "c" => LinuxDeviceType::C,
         _ => return Err(invalid()),
     };
+
     let number = |text: &str| match text {
         "*" => Ok(None),
         digits => digits.parse::<u32>().map(|number| Some(i64::from(number))).map_err(|_| invalid()),

@@ -64,10 +64,12 @@ impl DiscardLog {
             self.discard(Setting::MemoryReservation, &mut spec.resources.reservations.memory, reason);
             self.discard(Setting::MemorySwap, &mut limits.memory_swap, reason);
         }
+
         if !host.swap_accounting {
             let reason = "swap accounting is disabled in this kernel; boot it with swapaccount=1";
             self.discard(Setting::MemorySwap, &mut limits.memory_swap, reason);
         }
+
         if let Some(reason) = missing.as_deref().or(host.unified_cgroups.then_some("cgroup v2 does not support it")) {
             self.discard(Setting::MemorySwappiness, &mut limits.memory_swappiness, reason);
             self.discard(Setting::OomKillDisable, &mut limits.oom_kill_disable, reason);
@@ -79,19 +81,23 @@ impl DiscardLog {
         if let Some(reason) = missing_controller("pids", host) {
             self.discard(Setting::PidsLimit, &mut limits.pids, &reason);
         }
+
         // As in dockerd, `cpus` is an error instead.
         if let Some(reason) = missing_controller("cpu", host) {
             self.discard(Setting::CpuShares, &mut limits.cpu_shares, &reason);
             self.discard(Setting::CpuPeriod, &mut limits.cpu_period, &reason);
             self.discard(Setting::CpuQuota, &mut limits.cpu_quota, &reason);
         }
+
         if let Some(reason) = missing_controller("cpuset", host) {
             self.discard(Setting::Cpuset, &mut limits.cpuset, &reason);
             self.discard(Setting::CpusetMems, &mut limits.cpuset_mems, &reason);
         }
+
         if let Some(reason) = missing_controller(if host.unified_cgroups { "io" } else { "blkio" }, host) {
             self.discard::<BlockIo>(Setting::BlockIoLimit, &mut limits.block_io, &reason);
         }
+
         if host.io_weight.is_none() {
             let reason = "this kernel has no I/O scheduler that supports weights (BFQ)";
             self.discard(Setting::BlkioWeight, &mut limits.block_io.weight, reason);

@@ -38,6 +38,7 @@ pub fn environment(input: &BundleInput<'_>) -> Vec<String> {
     if input.spec.systemd == model::SystemdMode::Always {
         variables.extend(super::systemd::variables(input.id));
     }
+
     let is_kept = |key: &str| !input.spec.unset_env.iter().any(|unset| unset == key);
     variables.retain(|(key, _)| is_kept(key));
     let image = input.image.env.iter().filter_map(|entry| entry.split_once('=')).filter(|(key, _)| is_kept(key));

@@ -66,6 +66,7 @@ pub fn log_config(input: LogInput<'_>) -> Result<LogConfig> {
     if options.tag.is_some() {
         attrs.insert("tag".into(), tag);
     }
+
     let (max_size, max_files, compress) =
         options.file.map_or((0, 0, false), |file| (file.max_size, file.max_files, file.compress));
     let driver = match (options.file, log.driver) {
@@ -104,6 +105,7 @@ fn remote(
                 }
                 address => address?,
             };
+
             let own = [
                 ("container_id".into(), record.id.to_string()),
                 ("container_name".into(), format!("/{}", record.name)),
@@ -220,6 +222,7 @@ fn tag_fields(input: &LogInput<'_>) -> Value {
         "ContainerCreated": record.created_at.to_rfc3339_trimmed(),
         "ContainerEnv": env,
     }));
+
     if let Value::Struct(info) = &mut fields {
         // Converted from JSON, labels whose names are all capitalized would become a struct.
         let labels = record.labels.iter().map(|(key, value)| (key.clone(), Value::Text(value.clone())));

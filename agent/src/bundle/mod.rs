@@ -218,6 +218,7 @@ pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
         .process(process(input)?)
         .mounts(mounts::mounts(input)?)
         .linux(linux(input)?);
+
     // Do not set a hostname in the host's UTS namespace.
     if input.spec.uts == NamespaceMode::Private {
         builder = builder.hostname(input.hostname);
@@ -225,15 +226,18 @@ pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
     if let Some(domain) = &input.spec.domainname {
         builder = builder.domainname(domain.clone());
     }
+
     if !input.spec.annotations.is_empty() {
         let annotations: HashMap<_, _> = input.spec.annotations.clone().into_iter().collect();
         builder = builder.annotations(annotations);
     }
+
     let mut config = builder.build()?;
     if input.spec.uts == NamespaceMode::Host {
         // Clear the builder's default hostname.
         config.set_hostname(None);
     }
+
     if !input.edits.hooks.is_empty() {
         config.set_hooks(Some(hooks(&input.edits.hooks)?));
     }
@@ -253,6 +257,7 @@ fn hooks(hooks: &[cdi::Hook]) -> Result<Hooks> {
         };
         (!own.is_empty()).then(|| own.iter().map(build).collect()).transpose()
     };
+
     let mut built = Hooks::default();
     // `prestart` is the deprecated name of `createRuntime`. Both run at the same point.
     #[allow(deprecated)]
@@ -271,6 +276,7 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
     let mut groups: Vec<u32> = input.user.additional_gids.iter().chain(input.groups).copied().collect();
     groups.sort_unstable();
     groups.dedup();
+
     let user = UserBuilder::default().uid(input.user.uid).gid(input.user.gid).additional_gids(groups).build()?;
     let mut builder = ProcessBuilder::default()
         .terminal(spec.tty)
@@ -280,6 +286,7 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
         .cwd(environment::working_dir(spec, input.image))
         .capabilities(process_capabilities(input)?)
         .rlimits(resources::rlimits(spec)?);
+
     // Containers must not inherit the daemon's protection from the OOM killer.
     if let Some(score) = spec.oom_score_adj.or((input.host.oom_score_adj < 0).then_some(0)) {
         builder = builder.oom_score_adj(score);
@@ -287,6 +294,7 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
     if let Some(profile) = apparmor_profile(spec, input.host) {
         builder = builder.apparmor_profile(profile);
     }
+
     let mut process = builder.build()?;
     // The runtime rejects `Some(false)` together with a seccomp filter, so use `None` or `Some(true)`.
     process.set_no_new_privileges(spec.security.no_new_privileges.then_some(true));
@@ -346,10 +354,12 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
     let visible = spec.privileged || spec.security.systempaths_unconfined;
     let (mut masked, read_only) = mounts::masked_and_readonly_paths(visible);
     masked.extend(input.host.thermal_paths.iter().filter(|_| !visible).cloned());
+
     let mut cgroup = PathBuf::from(input.cgroup);
     if input.host.unified_cgroups && systemd::has_delegated_cgroup(spec) {
         cgroup.push(model::cgroup::DELEGATED_CHILD);
     }
+
     let mut builder = LinuxBuilder::default()
         .namespaces(namespaces(input)?)
         .cgroups_path(cgroup)
@@ -357,16 +367,19 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
         .devices(devices)
         .masked_paths(masked)
         .readonly_paths(read_only);
+
     if input.mounts.iter().any(mounts::needs_propagation) {
         // The built-in runtime applies the OCI mode `slave` recursively. Other runtimes need mount(8)'s name `rslave`
         // for the same effect.
         let built_in = spec.runtime.is_none();
         builder = builder.rootfs_propagation(if built_in { "slave" } else { "rslave" });
     }
+
     if !spec.sysctls.is_empty() {
         let sysctls: HashMap<_, _> = spec.sysctls.clone().into_iter().collect();
         builder = builder.sysctl(sysctls);
     }
+
     if let Some((_, map)) = input.users {
         builder = builder.uid_mappings(userns::mappings(&map.uids)?).gid_mappings(userns::mappings(&map.gids)?);
     }
@@ -387,6 +400,7 @@ fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
         architecture: &input.host.architecture,
         kernel: input.host.kernel,
     };
+
     match &input.spec.security.seccomp {
         SeccompProfile::Unconfined => Ok(None),
         SeccompProfile::Default if input.spec.privileged => Ok(None),
@@ -418,16 +432,19 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
     if input.spec.uts == NamespaceMode::Private {
         list.push(own(LinuxNamespaceType::Uts)?);
     }
+
     match input.spec.pid {
         PidMode::Private => list.push(own(LinuxNamespaceType::Pid)?),
         PidMode::Host => {}
         PidMode::Container(_) => list.push(of(LinuxNamespaceType::Pid, "pid", input.peers.pid)?),
     }
+
     match input.spec.ipc {
         IpcMode::Private | IpcMode::None | IpcMode::Shareable => list.push(own(LinuxNamespaceType::Ipc)?),
         IpcMode::Host => {}
         IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", input.peers.ipc)?),
     }
+
     if has_private_cgroupns(input.spec, input.host) {
         list.push(own(LinuxNamespaceType::Cgroup)?);
     }

@@ -50,6 +50,7 @@ pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
     own.sort_by_key(|mount| mount.target.split('/').filter(|part| !part.is_empty()).count());
     let is_at = |point: &MountPoint, target: &str| point.target.trim_end_matches('/') == target;
     let of = |point: &MountPoint| mount(&point.target, point.kind, point.source.clone(), point.options.clone());
+
     // A user's `/dev` mount must come before `/dev/pts` and `/dev/shm`, which are mounted inside it.
     let devices = own.iter().position(|point| is_at(point, DEV_DIR)).map(|index| own.remove(index));
     let replaced = |target: &str| own.iter().any(|point| is_at(point, target));
@@ -61,17 +62,20 @@ pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
             _ => mounts.push(mount(target, kind, source, options)?),
         }
     }
+
     if !replaced(CGROUP_DIR) {
         for (target, kind, source, options) in cgroup_mounts(input) {
             mounts.push(mount(&target, kind, source, options)?);
         }
     }
+
     if input.users.is_some() {
         let options = || ["bind", "nosuid", "noexec"].map(String::from).to_vec();
         for device in input.devices {
             mounts.push(mount(&device.target, "bind", device.source.clone().into(), options())?);
         }
     }
+
     for point in own {
         mounts.push(of(point)?);
     }
@@ -110,6 +114,7 @@ fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf,
         false if input.spec.security.writable_cgroups => "rw",
         _ => "ro",
     };
+
     let options = |text: String| text.split(',').map(String::from).collect();
     let safe = "nosuid,noexec,nodev";
     if input.host.unified_cgroups {
@@ -120,6 +125,7 @@ fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf,
             options(format!("{safe},relatime,{}", access(false))),
         )];
     }
+
     let hierarchies = input.host.cgroup_hierarchies.iter().filter(|_| input.users.is_none());
     let below = input.cgroup.strip_prefix("/").unwrap_or(input.cgroup);
     let bind = |(name, point): (&String, &PathBuf)| {
@@ -130,6 +136,7 @@ fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf,
     if binds.is_empty() {
         return binds;
     }
+
     // The tmpfs must stay writable until everything is mounted. Limit its inodes so that nothing else can be created in
     // it.
     let directory = options(format!("{safe},mode=755,size=4k,nr_inodes={}", binds.len() + 1));

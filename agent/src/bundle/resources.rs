@@ -38,6 +38,7 @@ pub fn resources(
     if let Some(pids) = limits.pids.filter(|pids| *pids > 0) {
         builder = builder.pids(LinuxPidsBuilder::default().limit(pids).build()?);
     }
+
     let (block_io, unified) = block_io::limits(&limits.block_io, host, numbers)?;
     if let Some(block_io) = block_io {
         builder = builder.block_io(block_io);
@@ -59,10 +60,12 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
             cpu = cpu.quota(quota);
         }
     }
+
     if let Some(shares) = limits.cpu_shares.filter(|shares| *shares > 0) {
         is_limited = true;
         cpu = cpu.shares(shares);
     }
+
     if limits.cpu_rt_period.is_some() || limits.cpu_rt_runtime.is_some() {
         if !host.realtime_cpu {
             let value = limits.cpu_rt_runtime.unwrap_or_default();
@@ -72,6 +75,7 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
                 "this kernel does not support real-time CPU limits for cgroups",
             ));
         }
+
         is_limited = true;
         if let Some(period) = limits.cpu_rt_period {
             cpu = cpu.realtime_period(period);
@@ -80,10 +84,12 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
             cpu = cpu.realtime_runtime(runtime);
         }
     }
+
     if let Some(cpus) = limits.cpuset.as_ref().filter(|cpus| !cpus.is_empty()) {
         is_limited = true;
         cpu = cpu.cpus(checked_set(Setting::Cpuset, cpus, &host.cpus)?);
     }
+
     if let Some(nodes) = limits.cpuset_mems.as_ref().filter(|nodes| !nodes.is_empty()) {
         is_limited = true;
         cpu = cpu.mems(checked_set(Setting::CpusetMems, nodes, &host.memory_nodes)?);
@@ -103,12 +109,14 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
                 "this kernel has no cpu cgroup controller",
             ));
         }
+
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
             let value = format_cpus(nano_cpus);
             let reason = format!("the node has {online} CPU(s)");
             return Err(Error::Spec { key: Setting::Cpus, value, reason });
         }
+
         if period.is_some() || quota.is_some_and(|quota| quota > 0) {
             return Err(invalid_spec(
                 Setting::Cpus,
@@ -116,12 +124,14 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
                 "cpus conflicts with cpu_period and cpu_quota: set only one of them",
             ));
         }
+
         let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
         let quota = i64::try_from(quota).ok().filter(|quota| *quota >= 1000);
         let quota =
             quota.ok_or_else(|| invalid_spec(Setting::Cpus, format_cpus(nano_cpus), "the minimum is 0.01 CPUs"))?;
         return Ok(Some((Some(quota), CPU_PERIOD)));
     }
+
     if let Some(period) = period.filter(|period| !(1000..=1_000_000).contains(period)) {
         return Err(invalid_spec(Setting::CpuPeriod, period, "expected a value from 1000 to 1000000 microseconds"));
     }
@@ -177,6 +187,7 @@ fn memory(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runt
         }
         memory.get_or_insert_default().set_swappiness(Some(swappiness));
     }
+
     if limits.oom_kill_disable {
         memory.get_or_insert_default().set_disable_oom_killer(Some(true));
     }
@@ -196,6 +207,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     if limit < MEMORY_MIN {
         return Err(invalid_spec(Setting::Memory, limit, "the minimum is 6 MiB"));
     }
+
     let bytes =
         i64::try_from(limit).map_err(|_| invalid_spec(Setting::Memory, limit, "the memory limit is too large"))?;
     let mut memory = LinuxMemoryBuilder::default().limit(bytes);
@@ -205,6 +217,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     if reserved > 0 {
         memory = memory.reservation(i64::try_from(reserved).unwrap_or(bytes));
     }
+
     // As in Docker, the swap allowance defaults to the size of the memory limit.
     match limits.memory_swap.filter(|swap| *swap != 0) {
         Some(swap) if swap > 0 && swap < bytes => {
@@ -230,6 +243,7 @@ pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
             value => u64::try_from(value)
                 .map_err(|_| invalid_spec(Setting::Ulimit, name, "a limit must be non-negative, or -1 for unlimited")),
         };
+
         let soft = bound(limit.soft)?;
         let hard = bound(limit.hard)?;
         if soft > hard {
@@ -237,6 +251,7 @@ pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
         }
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };
+
     let mut ulimits = spec.ulimits.clone();
     if let Some(original) = crate::open_files::original() {
         ulimits.entry("nofile".into()).or_insert(original);

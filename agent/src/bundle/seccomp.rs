@@ -110,16 +110,19 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
     if profile.len() > MAX_PROFILE_BYTES {
         return Err(invalid("the profile is larger than 1 MiB".into()));
     }
+
     let profile: Profile = serde_json::from_str(profile).map_err(|error| invalid(error.to_string()))?;
     if !profile.arch_map.is_empty() && !profile.architectures.is_empty() {
         return Err(invalid("the profile has both architectures and archMap: use only one of them".into()));
     }
+
     if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
         return Err(invalid(format!(
             "each syscall rule needs exactly one of the fields name and names, found {:?} and {:?}",
             rule.name, rule.names
         )));
     }
+
     if profile.default_action == LinuxSeccompAction::ScmpActAllow && profile.syscalls.is_empty() {
         return Ok(None);
     }
@@ -132,15 +135,18 @@ fn translate(profile: Profile, target: Target<'_>) -> Result<LinuxSeccomp, Error
         "aarch64" => (Arch::ScmpArchAarch64, "arm64"),
         other => return Err(Error::Architecture { found: other.into() }),
     };
+
     let mut architectures = profile.architectures;
     if architectures.is_empty() {
         architectures.push(architecture);
     }
+
     for map in profile.arch_map {
         if map.architecture == architecture {
             architectures.extend(map.sub_architectures);
         }
     }
+
     let rules = profile.syscalls.into_iter().filter(|rule| rule.applies(target, arch_name));
     let syscalls = rules.map(Rule::translate).collect::<Result<Vec<_>, _>>()?;
     let mut builder = LinuxSeccompBuilder::default()
@@ -237,6 +243,7 @@ mod tests {
             {"names":["chmod"],"action":"SCMP_ACT_ERRNO","excludes":{"caps":["CAP_SYS_ADMIN"]}},
             {"names":["chown"],"action":"SCMP_ACT_ERRNO","includes":{"minKernel":"5.11"}},
             {"names":["statx"],"action":"SCMP_ACT_ERRNO","includes":{"arches":["arm64"]}}]}"#;
+
         let names = |filter: &LinuxSeccomp| {
             filter.syscalls().iter().flatten().flat_map(|rule| rule.names().clone()).collect::<Vec<_>>()
         };
@@ -245,6 +252,7 @@ mod tests {
         assert_eq!(plain.architectures().as_ref().map(Vec::len), Some(2));
         assert_eq!(names(&super::filter(profile, target(&admin)).unwrap().unwrap()), ["mkdir"]);
         assert_eq!(super::filter(r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#, target(&none)).unwrap(), None);
+
         for bad in [
             "",
             "{}",

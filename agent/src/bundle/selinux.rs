@@ -24,12 +24,14 @@ pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
     if options.is_empty() || options.iter().any(|option| option == "disable") {
         return None;
     }
+
     // The last occurrence of a key wins.
     let lookup = |key: &str| options.iter().rev().find_map(|option| option.strip_prefix(key)?.strip_prefix(':'));
     let level = lookup("level").map_or_else(|| level(container), str::to_owned);
     let part = |key, default| lookup(key).unwrap_or(default);
     let [user, role, kind] = PROCESS;
     let [owner, object, files] = FILES;
+
     Some(Labels {
         process: format!("{}:{}:{}:{level}", part("user", user), part("role", role), part("type", kind)),
         mount: format!("{}:{object}:{}:{level}", part("user", owner), part("filetype", files)),
@@ -74,10 +76,12 @@ mod tests {
         };
         assert_eq!(of(&[]), None);
         assert_eq!(of(&["type:svirt_t", "disable"]), None);
+
         let expected = |process: &str, level: &str| {
             Some(Labels { process: format!("{process}:{level}"), mount: file_label(level) })
         };
         assert_eq!(of(&["type:svirt_t"]), expected("system_u:system_r:svirt_t", "s0:c257,c258"));
+
         let level = "s0:c1,c2";
         let all = of(&["user:u", "role:r", "type:first", "type:t", "filetype:f", "level:s0:c1,c2"]).unwrap();
         assert_eq!((all.process, all.mount.clone()), (format!("u:r:t:{level}"), format!("u:object_r:f:{level}")));

@@ -19,6 +19,7 @@ pub fn candidate<'a>(spec: &ContainerSpec, args: &'a [String]) -> Option<&'a str
     if spec.systemd != SystemdMode::Detect || spec.init || spec.pid != PidMode::Private {
         return None;
     }
+
     let program = match args {
         // The shell form of CMD and ENTRYPOINT. Without `exec`, some shells would stay PID 1.
         [shell, flag, script] if shell == "/bin/sh" && flag == "-c" => {
@@ -57,6 +58,7 @@ pub fn adjust_mounts(spec: &ContainerSpec, mounts: &[MountPoint]) -> Vec<MountPo
     if spec.systemd != SystemdMode::Always {
         return mounts;
     }
+
     for (target, mode) in [("/run", "755"), ("/run/lock", "1777"), ("/tmp", "1777"), (JOURNAL, "2755")] {
         // A volume on /var or /var/log is meant to keep the journal.
         let replaces = |point: &MountPoint| match target {
@@ -86,9 +88,11 @@ mod tests {
         {
             assert!(is_candidate(&spec, args), "{args:?}");
         }
+
         for args in [&["/init"][..], &["systemd-analyze"], &["/bin/sh", "-c", "ls /sbin/init"], &[]] {
             assert!(!is_candidate(&spec, args), "{args:?}");
         }
+
         for spec in [
             ContainerSpec { init: true, ..spec.clone() },
             ContainerSpec { pid: PidMode::Host, ..spec.clone() },

@@ -60,6 +60,7 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &HostInfo) -> Value {
         source: "/volumes/data/_data".into(),
         options: vec!["rbind".into(), "rw".into(), "rprivate".into()],
     }];
+
     let input = BundleInput {
         id: ContainerId::from_random([0xcd; 32]),
         spec,
@@ -80,6 +81,7 @@ fn config(spec: &ContainerSpec, user: &ExecUser, host: &HostInfo) -> Value {
         users: None,
         host,
     };
+
     let mut config = serde_json::to_value(runtime_spec(&input).unwrap()).unwrap();
     for set in config["process"]["capabilities"].as_object_mut().unwrap().values_mut() {
         set.as_array_mut().unwrap().sort_by_key(|name| name.as_str().unwrap().to_owned());
@@ -140,6 +142,7 @@ fn full_config_on_cgroup_v2_matches_golden() {
         },
         ..ContainerSpec::default()
     };
+
     let user = ExecUser { uid: 1000, gid: 1000, additional_gids: vec![] };
     golden("full-v2", &config(&spec, &user, &host(true)));
 }
@@ -184,6 +187,7 @@ fn shared_namespaces_and_all_limits_match_golden() {
         },
         ..ContainerSpec::default()
     };
+
     let host =
         HostInfo { realtime_cpu: true, io_weight: Some("blkio.bfq.weight".into()), apparmor: true, ..host(false) };
     check(&spec, &model::NetworkMode::None, &host).unwrap();
@@ -209,6 +213,7 @@ fn privileged_container_is_unrestricted() {
     assert_eq!(config["linux"]["seccomp"], Value::Null);
     assert_eq!(config["linux"]["maskedPaths"], serde_json::json!([]));
     assert_eq!(config["linux"]["resources"]["devices"][0]["allow"], true);
+
     let namespaces = config["linux"]["namespaces"].as_array().unwrap();
     assert!(
         namespaces.iter().any(|namespace| namespace["type"] == "cgroup"),
@@ -256,6 +261,7 @@ fn validation_errors_name_the_option() {
     assert!(rejected(|spec| spec.oom_score_adj = Some(-5)).contains("oom_score_adj -5"), "no CAP_SYS_RESOURCE");
     assert!(rejected(|spec| spec.resources.limits.memory = Some(1)).contains("memory"));
     assert!(rejected(|spec| spec.resources.limits.memory_swap = Some(1 << 30)).contains("memory_swap"));
+
     let files = |spec: &mut ContainerSpec| spec.ulimits = [("files".into(), Ulimit { soft: 1, hard: 1 })].into();
     let nofile = |spec: &mut ContainerSpec| spec.ulimits = [("nofile".into(), Ulimit { soft: 2, hard: 1 })].into();
     assert!(rejected(files).contains("files"));
@@ -272,6 +278,7 @@ fn invalid_or_unsupported_options_report_the_reason() {
         let text = check(&spec, &model::NetworkMode::Host, &host(unified)).unwrap_err().to_string();
         assert!(expected.iter().all(|part| text.contains(part)), "{text} lacks {expected:?}");
     };
+
     rejected(false, &["memory_swappiness", "100"], |spec| spec.resources.limits.memory_swappiness = Some(101));
     rejected(false, &["cpu_rt"], |spec| spec.resources.limits.cpu_rt_runtime = Some(1));
     rejected(false, &["cpuset", "0-7", "0,1"], |spec| spec.resources.limits.cpuset = Some("0-7".into()));
@@ -313,6 +320,7 @@ fn settings_that_the_host_cannot_apply_are_discarded() {
         assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{expected}: {warnings:?}");
         assert_eq!(EffectiveSpec::new(&effective.spec, host).discarded, []);
     };
+
     discarded(&bare, "no cpuset cgroup", |spec| spec.resources.limits.cpuset = Some("0".into()));
     discarded(&bare, "no pids cgroup", |spec| spec.resources.limits.pids = Some(1));
     discarded(&bare, "no memory cgroup", |spec| spec.resources.limits.memory = Some(64 << 20));
@@ -357,6 +365,7 @@ fn swap_limit_defaults_to_twice_memory_and_is_validated() {
         resources::resources(&spec, &[], &host, &Default::default())
             .map(|resources| resources.memory().as_ref().and_then(|memory| memory.swap()))
     };
+
     let mib = 1 << 20;
     assert_eq!(resources(64 << 20, None, true).unwrap(), Some(128 * mib));
     assert_eq!(resources(64 << 20, Some(-1), true).unwrap(), Some(-1));

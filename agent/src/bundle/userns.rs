@@ -46,6 +46,7 @@ pub fn remap(wanted: &str, from: IdFiles<'_>) -> Result<IdMap> {
     if user.is_empty() || group.is_empty() {
         return Err(bad("expected default, USER[:GROUP] or UID[:GID]".into()));
     }
+
     let (user, group) = if wanted == "default" {
         (vec![user.to_owned()], vec![group.to_owned()])
     } else {
@@ -53,6 +54,7 @@ pub fn remap(wanted: &str, from: IdFiles<'_>) -> Result<IdMap> {
         let group = name_and_id(group, from.group).ok_or_else(|| bad(format!("/etc/group has no group {group}")))?;
         (user, group)
     };
+
     let map = IdMap {
         uids: ranges(&user, from.subuid).map_err(|reason| bad(format!("/etc/subuid {reason}")))?,
         gids: ranges(&group, from.subgid).map_err(|reason| bad(format!("/etc/subgid {reason}")))?,
@@ -105,6 +107,7 @@ fn ranges(owner: &[String], text: &str) -> Result<Vec<IdRange>, String> {
         found.push(IdRange { container: next, host: range.first, count: range.count });
         next = next.checked_add(range.count).ok_or_else(too_many)?;
     }
+
     match found.len() {
         0 => Err(format!(
             "has no ids for {}: add the line {0}:{SUBID_MIN}:{SUBID_COUNT}",
@@ -141,24 +144,29 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     if id_map(spec, host).is_none() {
         return Ok(());
     }
+
     let host_users = "run the container with --userns host";
     if spec.privileged {
         let reason = format!("privileged mode is incompatible with user namespaces: {host_users}");
         return Err(invalid_spec(Setting::Privileged, true, reason));
     }
+
     if *network == NetworkMode::Host {
         let reason =
             format!("cannot share the host's network namespace when user namespaces are enabled: {host_users}");
         return Err(invalid_spec(Setting::Network, "host", reason));
     }
+
     if spec.pid == PidMode::Host {
         let reason = format!("cannot share the host PID namespace when user namespaces are enabled: {host_users}");
         return Err(invalid_spec(Setting::Pid, "host", reason));
     }
+
     if spec.ipc == IpcMode::Host {
         let reason = format!("cannot share the host's IPC namespace when user namespaces are enabled: {host_users}");
         return Err(invalid_spec(Setting::Ipc, "host", reason));
     }
+
     for mount in &spec.mounts {
         if let MountSource::Bind { path, propagation: Propagation::Shared | Propagation::Rshared, .. } = &mount.source {
             let reason = format!("mounts cannot propagate from a user namespace to the host: {host_users}");
@@ -231,6 +239,7 @@ pub fn stage_host_paths(config: &mut Spec, stage: &Path, ids: impl Fn(&Path) -> 
             binds.push(StagedBind { source, target, idmapped, volume, namespace: false });
         }
     }
+
     config.set_mounts(Some(mounts));
     let mut linux = config.linux().clone().ok_or(Error::NamespaceOwnerNotRunning)?;
     let mut namespaces = linux.namespaces().clone().unwrap_or_default();
@@ -243,6 +252,7 @@ pub fn stage_host_paths(config: &mut Spec, stage: &Path, ids: impl Fn(&Path) -> 
             binds.push(StagedBind { source, target, idmapped: false, volume: false, namespace: true });
         }
     }
+
     linux.set_namespaces(Some(namespaces));
     config.set_linux(Some(linux));
     Ok(binds)
@@ -275,6 +285,7 @@ mod tests {
             [range(0, 400_000, 5)],
             "ranges can be listed under the numeric ID"
         );
+
         for (wanted, why) in [
             ("nobody", "/etc/passwd has no user nobody"),
             ("alice:wheel", "/etc/group has no group wheel"),
@@ -288,6 +299,7 @@ mod tests {
             assert!(error.contains(why), "{wanted}: {error}");
             assert!(error.contains("--userns-remap"), "{wanted}: {error}");
         }
+
         let subuid = "alice:4294967295:2\n";
         assert!(remap("alice", IdFiles { subuid, ..FROM }).unwrap_err().to_string().contains("exceeds the maximum ID"));
     }

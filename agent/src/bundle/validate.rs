@@ -33,6 +33,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     for rule in &spec.device_cgroup_rules {
         devices::parse_rule(rule)?;
     }
+
     if let Some(parent) = &spec.cgroup_parent {
         cgroup_parent(parent)?;
     }
@@ -42,6 +43,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     if let Some(signal) = &spec.stop_signal {
         crate::signal::parse(signal)?;
     }
+
     for mount in &spec.mounts {
         let inherits = matches!(mount.source, model::MountSource::VolumesOf { .. });
         if !mount.target.starts_with('/') && !inherits {
@@ -80,6 +82,7 @@ fn healthcheck(check: &Healthcheck) -> Result<()> {
         (Setting::HealthCheckStartPeriod, check.start_period),
         (Setting::HealthCheckStartInterval, check.start_interval),
     ];
+
     for (key, duration) in durations {
         if let Some(nanos @ 1..1_000_000) = duration.map(|duration| duration.as_nanos()) {
             return Err(invalid_spec(key, format!("{nanos}ns"), "the minimum is 1ms"));
@@ -123,6 +126,7 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
                 format!("with ipc {} this sysctl would change a shared IPC namespace", spec.ipc),
             ));
         }
+
         if is_net && *network == NetworkMode::Host {
             return Err(invalid_spec(
                 Setting::Sysctl,
@@ -130,6 +134,7 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
                 "with host networking this sysctl would change the host's setting",
             ));
         }
+
         if !is_ipc && !is_net {
             return Err(invalid_spec(
                 Setting::Sysctl,
@@ -152,6 +157,7 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
             return Err(invalid_spec(Setting::Label, label, format!("{odd:?} is not allowed in an SELinux label")));
         }
     }
+
     if security.writable_cgroups && !super::systemd::has_delegated_cgroup(spec) {
         let reason = match () {
             () if !host.unified_cgroups => {
@@ -169,6 +175,7 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
             return Err(invalid_spec(Setting::WritableCgroups, true, reason));
         }
     }
+
     if let SeccompProfile::Custom(profile) = &security.seccomp {
         let capabilities = capabilities::resolve(spec, &host.capabilities)?;
         let target =

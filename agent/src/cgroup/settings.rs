@@ -35,6 +35,7 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
                 }
             }
         }
+
         // Cgroup v2 has no real-time limits, and validation has already rejected them there.
         if let Some(period) = cpu.realtime_period().filter(|_| !unified) {
             put("cpu", "cpu.rt_period_us", period.to_string());
@@ -42,12 +43,14 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
         if let Some(runtime) = cpu.realtime_runtime().filter(|_| !unified) {
             put("cpu", "cpu.rt_runtime_us", runtime.to_string());
         }
+
         if let Some(shares) = cpu.shares() {
             match unified {
                 true => put("cpu", "cpu.weight", weight(shares).to_string()),
                 false => put("cpu", "cpu.shares", shares.to_string()),
             }
         }
+
         if let Some(cpus) = cpu.cpus() {
             put("cpuset", "cpuset.cpus", cpus.clone());
         }
@@ -55,12 +58,14 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
             put("cpuset", "cpuset.mems", nodes.clone());
         }
     }
+
     if let Some(memory) = resources.memory() {
         let bytes = |value: i64| if value < 0 && unified { "max".to_owned() } else { value.to_string() };
         let limit = memory.limit();
         if let Some(limit) = limit {
             put("memory", if unified { "memory.max" } else { "memory.limit_in_bytes" }, bytes(limit));
         }
+
         if let Some(swap) = memory.swap() {
             match unified {
                 // On v2, this limit covers only swap, not memory plus swap.
@@ -70,17 +75,21 @@ pub fn settings(resources: &LinuxResources, unified: bool, io_weight: Option<&st
                 false => put("memory", "memory.memsw.limit_in_bytes", bytes(swap)),
             }
         }
+
         if let Some(reserved) = memory.reservation() {
             put("memory", if unified { "memory.low" } else { "memory.soft_limit_in_bytes" }, bytes(reserved));
         }
     }
+
     if let Some(pids) = resources.pids() {
         let limit = pids.limit();
         put("pids", "pids.max", if limit > 0 { limit.to_string() } else { "max".into() });
     }
+
     if let (Some(weight), Some(file)) = (resources.block_io().as_ref().and_then(|io| io.weight()), io_weight) {
         put("blkio", file, weight.to_string());
     }
+
     for (file, value) in resources.unified().iter().flatten() {
         put("io", file, value.clone());
     }
@@ -172,6 +181,7 @@ mod tests {
                 "pids.max=7"
             ]
         );
+
         let free = |unified| {
             let removed = reset_removed(settings(&resources(), unified, None), &[]);
             removed
@@ -180,12 +190,14 @@ mod tests {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
+
         let expected = "cpu.cfs_period_us=100000 cpu.cfs_quota_us=-1 cpu.rt_runtime_us=0 cpu.shares=1024 cpuset.cpus= cpuset.mems= \
                         memory.limit_in_bytes=-1 memory.memsw.limit_in_bytes=-1 memory.soft_limit_in_bytes=-1 pids.max=max";
         assert_eq!(free(false), expected);
         let expected = "cpu.max=max 100000 cpu.weight=100 cpuset.cpus= cpuset.mems= memory.max=max memory.swap.max=max memory.low=0 \
                         pids.max=max";
         assert_eq!(free(true), expected);
+
         let period = LinuxCpuBuilder::default().period(50_000u64).build().unwrap();
         let period = LinuxResourcesBuilder::default().cpu(period).build().unwrap();
         assert_eq!(settings(&period, true, None)[0].value, "max 50000");

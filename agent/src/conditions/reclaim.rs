@@ -44,6 +44,7 @@ async fn reclaim(node: &Arc<Node>, data_dir: &Path) -> Result<()> {
             blocking("pruning the build cache", move || prune_cache(&node, now - age)).await?;
         }
     }
+
     let candidates = node.images.eviction_candidates(&node.containers.image_users(), now - MIN_AGE_SECONDS);
     for candidate in candidates {
         if needs_space(data_dir).await && can_pull_again(node, &candidate).await {

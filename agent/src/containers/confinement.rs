@@ -25,6 +25,7 @@ pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<V
             return Ok(());
         }
     };
+
     let reason = format!(
         "a deployer's service cannot mount this volume, because it {problem}; use another name, or ask an admin to \
          remove the service's label {CONFINED_LABEL}"
@@ -84,6 +85,7 @@ mod tests {
             anonymous: false,
             owner: None,
         };
+
         let mut planted = volume(BTreeMap::new());
         confine_volume("a", &mut planted, None).unwrap();
         let may_mount = |stack, declared| check_creator(&of(stack), &volume(declared), Some(planted.clone())).is_ok();

@@ -33,6 +33,7 @@ impl ContainerManagerInner {
         if let Some(name) = &name {
             check_object_name("container", name)?;
         }
+
         unset_empty_settings(&mut spec);
         spec.log = spec.log.with_defaults(self.executor.default_log());
         self.executor.check(&spec, &network).await?;
@@ -41,10 +42,12 @@ impl ContainerManagerInner {
         let effective = bundle::EffectiveSpec::new(&spec, self.executor.host());
         warnings.extend(effective.discarded.iter().map(ToString::to_string));
         warnings.extend(crate::cgroup::reservation::warning(spec.resources.reservations.memory));
+
         if let NetworkMode::Networks(specs) = &network {
             warnings.extend(specs.iter().filter_map(|on| self.executor.networks().ignored_address_warning(on)));
             warnings.extend(self.executor.networks().creation_warnings(publish_all || !ports.is_empty()).await);
         }
+
         let image = self.executor.image(&spec.image).await?;
         check_hostname_and_workdir(&spec)?;
         check_exposed(&spec)?;
@@ -54,11 +57,13 @@ impl ContainerManagerInner {
         if publish_all && matches!(network, NetworkMode::Networks(_)) {
             publish_exposed(&mut ports, &spec.exposed);
         }
+
         check_port_count(ports.len()).map_err(|error| Error::Spec {
             key: Setting::PublishedPorts,
             value: ports.len().to_string(),
             reason: error.to_string(),
         })?;
+
         let id = ContainerId::from_random(random::bits256()?);
         let mut record = ContainerRecord {
             id,
@@ -87,6 +92,7 @@ impl ContainerManagerInner {
             status: TaskStatus { state: TaskState::Accepted, ..TaskStatus::default() },
             spec,
         };
+
         record.labels.clone_from(&record.spec.labels);
         let (mut mounts, inherited) = volumes_from::mounts(&self.state.lock(), &record)?;
         record.volumes = inherited;
@@ -94,6 +100,7 @@ impl ContainerManagerInner {
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
         warnings.extend(mounts.iter().filter_map(|mount| self.executor.volumes().mount_warning(mount)));
         record.spec.mounts = mounts;
+
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
         self.executor.check_paths(&record.spec, image.clone()).await?;
         let registered = match self.executor.store_payloads(&record, contents).await {
@@ -103,10 +110,12 @@ impl ContainerManagerInner {
         if registered.is_err() {
             self.executor.discard_payloads(id).await;
         }
+
         let record = registered?;
         if let Err(error) = self.executor.initialize(&record, image).await {
             warnings.push(format!("{error}; this is tried again when the container starts"));
         }
+
         self.event_log.record_container(&record, "create", &[]);
         self.notify_changed(id, false);
         Ok(CreatedContainer { id, name: record.name, warnings })
@@ -131,6 +140,7 @@ impl ContainerManagerInner {
                 other if record.project().is_some() => self.executor.networks().canonicalize(other)?,
                 other => resolve_links(&state, self.executor.networks().canonicalize(other)?)?,
             };
+
             self.executor.networks().allocate_addresses(&mut record, &state.entries.held_addresses(id))?;
             self.executor.networks().set_default_host_ip(&mut record)?;
             check_families(&record)?;
@@ -141,6 +151,7 @@ impl ContainerManagerInner {
             state.entries.insert(id, Entry::new(record.clone(), machine));
             (record, created)
         };
+
         let volumes = self.executor.volumes().for_container(&record);
         if let Err(error) = self.db.create_container(&record, &volumes).await {
             let mut state = self.state.lock();
@@ -152,6 +163,7 @@ impl ContainerManagerInner {
             }
             return Err(error);
         }
+
         self.emit_volume_events("create", &created);
         Ok(record)
     }
@@ -176,6 +188,7 @@ impl ContainerManagerInner {
         unset_empty_settings(&mut spec);
         spec.stop_signal.as_deref().map(signal::parse).transpose()?;
         spec.log = spec.log.with_defaults(self.executor.default_log());
+
         let mut record = ContainerRecord {
             id,
             name: task.name.clone(),
@@ -206,6 +219,7 @@ impl ContainerManagerInner {
             },
             status: TaskStatus { revision: first_revision(task, clock::wall()), ..TaskStatus::default() },
         };
+
         let machine = StateMachine::resume(policy(&record, None)?, record.lifecycle.clone());
         let mut state = self.state.lock();
         record.name = choose_name(&state, Some(record.name))?;
@@ -281,6 +295,7 @@ fn required_volumes(
         };
         Ok(VolumeRecord { name, spec: spec.clone(), created_at, anonymous: true, owner })
     };
+
     let mut wanted = Vec::new();
     for mount in &record.spec.mounts {
         let MountSource::Volume { name, spec, .. } = &mount.source else { continue };
@@ -294,11 +309,13 @@ fn required_volumes(
         };
         wanted.push((mount.target.clone(), volume));
     }
+
     for target in image_volumes(&record.spec, run) {
         check_image_volume(&record.spec.image, &target)?;
         let volume = anonymous(&target, &VolumeSpec::default())?;
         wanted.push((target, volume));
     }
+
     for (_, volume) in &mut wanted {
         if let Some(stack) = record.spec.labels.get(model::confinement::CONFINED_LABEL) {
             volumes.restore_owner(&volume.name, stack);
@@ -417,6 +434,7 @@ pub fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
         let reason = format!("it has {} bytes, but Linux allows at most {HOST_NAME_MAX}", name.len());
         return Err(Error::Spec { key, value: name.chars().take(HOST_NAME_MAX).collect(), reason });
     }
+
     match &spec.working_dir {
         Some(path) if !path.is_empty() && !path.starts_with('/') => {
             let reason = "it needs to be an absolute path".into();
@@ -455,11 +473,13 @@ pub fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Resu
     if !network.is_shared() {
         return Ok(());
     }
+
     let own = [
         (Setting::Hostname, spec.hostname.clone()),
         (Setting::ExtraHosts, spec.extra_hosts.first().map(|entry| entry.host.clone())),
         (Setting::Dns, spec.dns.first().map(ToString::to_string)),
     ];
+
     match own.into_iter().find_map(|(key, value)| Some((key, value?))) {
         None => Ok(()),
         Some((key, value)) => {
@@ -476,6 +496,7 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
         let reason = "SCTP ports cannot be published on ::1: use 127.0.0.1 or another address of the node".into();
         return Err(Error::Spec { key: Setting::PublishedAddress, value, reason });
     }
+
     let any = SocketAddr::from(([0, 0, 0, 0], 0));
     if ports.iter().any(|port| port.protocol == Protocol::Sctp)
         && net::netd::can_bind(Protocol::Sctp, any).is_err_and(|error| error.kind() == ErrorKind::Unsupported)
@@ -484,6 +505,7 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
         let reason = "this host's kernel has no SCTP support: load the sctp module".into();
         return Err(Error::Spec { key: Setting::PublishedPortProtocol, value, reason });
     }
+
     match network {
         NetworkMode::Networks(_) => Ok(Vec::new()),
         _ if ports.is_empty() => Ok(Vec::new()),
@@ -508,6 +530,7 @@ fn check_families(record: &ContainerRecord) -> Result<()> {
         Some(IpAddr::V6(_)) => !has(false) && port.protocol == Protocol::Sctp,
         None => false,
     };
+
     match record.ports.iter().find(is_unroutable).filter(|_| !record.attachments.is_empty()) {
         None => Ok(()),
         Some(port) => {
@@ -530,6 +553,7 @@ fn choose_name(state: &State, name: Option<String>) -> Result<String> {
         }
         return Ok(format!("container_{:032x}", random::bits128()?));
     };
+
     match state.by_name(&name) {
         None => Ok(name),
         Some(holder) => Err(Error::NameInUse { name, holder: holder.short() }),
@@ -549,6 +573,7 @@ mod tests {
             let created_at = clock::wall();
             (format!("/{name}"), VolumeRecord { name: name.into(), spec, created_at, anonymous: false, owner: None })
         };
+
         let (uses, created) = ensure_volumes(&volumes, vec![wanted("old", false)]).unwrap();
         assert_eq!((uses[0].target.as_str(), created), ("/old", vec!["old".to_owned()]));
         assert!(ensure_volumes(&volumes, vec![wanted("new", false), wanted("missing", true)]).is_err());

@@ -27,6 +27,7 @@ impl ContainerManagerInner {
         if self.is_stopping_unhealthy(record.id) {
             self.leave_balancers(record).await;
         }
+
         let mut drain = None;
         let is_proxied = self.proxied_connections(record);
         let drained = |found: &[Connection]| {
@@ -117,6 +118,7 @@ impl ContainerManagerInner {
         if !receives_traffic() {
             return;
         }
+
         while receives_traffic() && self.is_stopping_unhealthy(record.id) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

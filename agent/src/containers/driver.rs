@@ -38,10 +38,12 @@ impl ContainerManagerInner {
             for (action, attributes) in transitions::events_between(before, StateSnapshot::capture(&entry.machine)) {
                 self.event_log.record_container(&entry.record, action, &attributes);
             }
+
             // The actions run concurrently, so only here is the order of their events certain.
             for signal in outcome.actions.iter().filter_map(Action::signal) {
                 self.event_log.record_container(&entry.record, "kill", &[("signal", signal.to_string())]);
             }
+
             if outcome.removed {
                 self.event_log.record_container(&entry.record, "destroy", &[]);
                 if let Some(entry) = state.entries.remove(&id)
@@ -55,6 +57,7 @@ impl ContainerManagerInner {
             }
             outcome
         };
+
         let only_probes = outcome.actions.iter().all(|action| matches!(action, Action::Probe(_)));
         if is_periodic && only_probes && outcome.save.is_none() {
             // Only the deadline has changed. Watchers scan all containers, which is too much work for every probe.
@@ -62,6 +65,7 @@ impl ContainerManagerInner {
         } else {
             self.notify_changed(id, outcome.removed);
         }
+
         for action in outcome.actions {
             // Each action leads to the next, so a span with a parent would form an endless chain.
             let span = tracing::info_span!(parent: None, "container", id = %id.short());
@@ -75,13 +79,16 @@ impl ContainerManagerInner {
         if record.labels.contains_key(BUILD_LABEL) {
             return;
         }
+
         let id = record.id.to_string();
         if let Some(name) = mode_network(&record.network) {
             self.emit_endpoint_event(network, name, record.id);
         }
+
         for attachment in &record.attachments {
             self.emit_endpoint_event(network, &attachment.network.to_string(), record.id);
         }
+
         for used in &record.volumes {
             let mut attributes = vec![("container", id.clone()), ("driver", "local".into())];
             if volume == "mount" {
@@ -181,6 +188,7 @@ impl ContainerManagerInner {
             }
             None => self.executor.image(reference).await?,
         };
+
         self.await_volume_sharers(id, Sharers::Sources).await;
         // This comes before volumes are created, so that a missing volume is not replaced by an empty one.
         self.check_volumes(id, Volumes::verify).await?;
@@ -189,12 +197,14 @@ impl ContainerManagerInner {
         for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {
             tracing::warn!(container = %record.name, "{warning}");
         }
+
         let record = {
             let mut state = self.state.lock();
             let held = state.entries.held_addresses(id);
             let pending_removal = volumes_pending_removal(&state);
             let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
             entry.record.spec.mounts = mounts;
+
             let (policy, created) =
                 complete_record(&mut entry.record, &image, self.executor.volumes(), &pending_removal)?;
             self.emit_volume_events("create", &created);
@@ -203,6 +213,7 @@ impl ContainerManagerInner {
             self.executor.networks().set_default_host_ip(&mut entry.record)?;
             entry.record.clone()
         };
+
         self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
         self.check_data_locations(&record).await?;
         self.await_volume_sharers(id, Sharers::Dependencies).await;
@@ -232,17 +243,20 @@ impl ContainerManagerInner {
         if let Err(error) = allocated {
             return Some(Err(error));
         }
+
         if has_dynamic_ports(&record)
             && let Err(error) = self.choose_ports(&state, id, &mut record.ports)
         {
             return Some(Err(error));
         }
+
         if record.network.is_shared() {
             match state.netns_owner(&record, self.executor.paths()) {
                 Ok(netns_owner) => self.executor.networks().set_netns_owner(id, netns_owner),
                 Err(error) => return Some(Err(error)),
             }
         }
+
         let entry = state.entries.get_mut(&id)?;
         entry.addressed_generation = entry.machine.generation();
         if record != entry.record {
@@ -259,6 +273,7 @@ impl ContainerManagerInner {
         if generation == 1 {
             self.await_volume_sharers(id, Sharers::All).await;
         }
+
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
         self.end_drain(id);
@@ -270,6 +285,7 @@ impl ContainerManagerInner {
             self.record_data_locations(id).await;
             self.await_addresses(id).await
         };
+
         let addressed = match ready.await {
             Ok(may_defer) => self.refresh_addresses(id, may_defer),
             Err(error) => Some(Err(error)),
@@ -279,6 +295,7 @@ impl ContainerManagerInner {
             Some(Ok(record)) => self.with_links(record).await,
             Some(Err(error)) => Err(error),
         };
+
         let record = match linked {
             Ok(record) => record,
             Err(error) => {
@@ -287,12 +304,14 @@ impl ContainerManagerInner {
                 return self.dispatch(id, Event::StartFailed { generation, code, error: message });
             }
         };
+
         let volumes = self.share_volumes(id).await;
         let attach = self.unless_shut_down(id, self.take_attach_hook(id));
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, self.db.checkpoint(), attach).await,
             Err(error) => Err(error.into()),
         };
+
         match started {
             Ok(StartedRun { pid, started_at, child }) => {
                 if generation > 1 {
@@ -338,14 +357,17 @@ impl ContainerManagerInner {
             }
             std::future::pending().await
         };
+
         let exit = tokio::select! {
             exit = self.executor.watch(id, generation, child) => exit,
             never = serve_api => never,
         };
         self.wait_for_delivery(id, generation).await;
+
         let lock = self.executor.networks().lock(id);
         let _removing = lock.lock().await;
         let record = self.record(id);
+
         // Release the mounts before the container can restart, because the next run holds its mounts under the same
         // name.
         self.executor.release_mounts(id).await;
@@ -353,6 +375,7 @@ impl ContainerManagerInner {
             self.hold_without_lease(record);
             self.emit_resource_events(record, "disconnect", "unmount");
         }
+
         self.dispatch(id, Event::Exited { generation, exit });
         // A replacement container may have started before this container exited.
         self.restart_sharers();
@@ -373,6 +396,7 @@ impl ContainerManagerInner {
             }
             Ok::<(), Error>(())
         };
+
         let event = match removed.await {
             Ok(()) => Event::Removed,
             Err(error) => Event::RemoveFailed(error.to_string()),
@@ -397,15 +421,18 @@ impl ContainerManagerInner {
             };
             let users: Vec<_> =
                 state.users_of_volume(name).filter(|user| Some(*user) != except && !is_leaving(*user)).collect();
+
             if !users.is_empty() {
                 let containers = users.iter().map(ContainerId::short).collect();
                 return Err(Error::VolumeInUse { name: name.into(), containers });
             }
+
             let detached = volumes.detach(name)?;
             // Queue the deletion before any write for a new volume with the same name.
             self.db.delete_volume(name);
             detached
         };
+
         let discarded = volumes.discard(detached).await;
         if discarded.is_err()
             && let Some(record) = volumes.get(name)
@@ -428,6 +455,7 @@ impl ContainerManager {
             };
             let created =
                 policy(&record, image.as_ref().map(|image| &image.config.config)).or_else(|_| policy(&record, None));
+
             match created {
                 Ok(policy) => {
                     let mut record = record;
@@ -439,6 +467,7 @@ impl ContainerManager {
                     {
                         record.lifecycle.desired_state = DesiredState::AwaitLease;
                     }
+
                     let machine = StateMachine::resume(policy, record.lifecycle.clone());
                     let entry = Entry { boot: Boot::Recovering, ..Entry::new(record, machine) };
                     shared.state.lock().entries.insert(entry.record.id, entry);
@@ -466,6 +495,7 @@ impl ContainerManager {
             // A start that was interrupted before it was saved may have created the namespace of the next run.
             shared.executor.release_network(id, record.lifecycle.generation + 1).await;
         }
+
         match recovered {
             Recovered::NeverStarted => {}
             Recovered::Running { generation, pid, started_at, paused } => {
@@ -485,6 +515,7 @@ impl ContainerManager {
             }
             Recovered::Failed { generation } => shared.executor.release_network(id, generation).await,
         }
+
         let again = {
             let state = shared.state.lock();
             let Some(entry) = state.entries.get(&id) else { return };
@@ -493,6 +524,7 @@ impl ContainerManager {
                 && entry.machine.policy().starts_with_daemon()
                 && !entry.machine.is_active()
         };
+
         shared.dispatch(id, if again { Event::Run } else { Event::Tick });
         if let Some(entry) = shared.state.lock().entries.get_mut(&id).filter(|entry| entry.boot == Boot::Recovering) {
             entry.boot = Boot::Recovered;
@@ -523,12 +555,14 @@ impl ContainerManager {
             for id in due {
                 self.shared.dispatch(id, Event::Tick);
             }
+
             let next = match next {
                 // The tick that was just sent has moved this deadline, so check again shortly.
                 Some(at) if at <= now.monotonic => Duration::from_millis(1),
                 Some(at) => (at - now.monotonic).min(MAX_SLEEP),
                 None => MAX_SLEEP,
             };
+
             tokio::select! {
                 () = tokio::time::sleep(next) => {}
                 () = self.shared.wake.notified() => {}

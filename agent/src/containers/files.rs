@@ -67,11 +67,13 @@ impl ContainerManager {
             // Wait for any start in progress, and block later starts.
             start_lock = Some(executor.start_lock(id).lock_owned().await);
         }
+
         let record = self.shared.state.lock().get(id)?.record.clone();
         if record.image_id.is_empty() {
             let reason = "the container's image is not available yet".into();
             return Err(Error::Files { container: record.name, invalid: false, reason });
         }
+
         let holder = format!("files-{}", crate::random::bits128()?);
         let mount_guard = MountGuard { executor: executor.clone(), holder: holder.clone() };
         let source = self.rootfs_source(&record, scope, holder).await?;
@@ -127,6 +129,7 @@ impl ContainerManager {
             if !is_running(&bundle).await? {
                 continue;
             }
+
             match PauseGuard::freeze(bundle.clone()).await {
                 Ok(guard) => paused.push((id, guard)),
                 // The container has exited, or a user has paused it, since the check.
@@ -140,6 +143,7 @@ impl ContainerManager {
             }
             self.emit_event(id, "pause", &[]);
         }
+
         let done = work.await;
         for (id, thaw) in paused {
             thaw.release().await?;
@@ -187,6 +191,7 @@ impl PauseGuard {
             std::fs::write(&marker, "").map_err(Error::io("write", &marker))?;
             Ok(Self { bundle, armed: true })
         };
+
         let mut thaw = blocking("pausing a container", mark).await?;
         let frozen = shim_client::pause(&thaw.bundle).await;
         // The container was not paused, or a user has just paused it. A user's pause must not be undone.
@@ -194,6 +199,7 @@ impl PauseGuard {
             thaw.armed = false;
             let _ = tokio::fs::remove_file(thaw.bundle.join(MARKER)).await;
         }
+
         frozen?;
         Ok(thaw)
     }
@@ -262,12 +268,14 @@ mod tests {
             std::fs::read(marker).unwrap();
             is_responsive
         });
+
         let mut freeze = Box::pin(PauseGuard::freeze(shim.bundle.clone()));
         assert!(freeze.as_mut().now_or_never().is_none());
         // Cancel the pause while the write is stalled, then let the write finish.
         drop(freeze);
         let _ = progress.send(());
         assert!(reader.join().unwrap(), "the write blocked the runtime's thread");
+
         // The guard still cleans up after the cancelled pause.
         assert!(matches!(request(&mut shim.accept().await).await, Request::Resume));
     }
@@ -280,6 +288,7 @@ mod tests {
             assert!(matches!(request(&mut stream).await, Request::Pause));
             send_reply(&mut stream, &Reply::Error(failure(ErrorClass::WrongState))).await;
         };
+
         let (thaw, ()) = tokio::join!(PauseGuard::freeze(shim.bundle.clone()), refuses);
         assert!(thaw.is_err());
         assert!(

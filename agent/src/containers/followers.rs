@@ -30,6 +30,7 @@ impl ContainerManager {
             entry.followers.retain(|follower| !follower.sessions.is_closed());
             entry.followers.push(follower.clone());
         }
+
         // A start in progress may have attached its followers already.
         let is_starting =
             |state: &State| state.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Starting);

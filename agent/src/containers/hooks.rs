@@ -24,6 +24,7 @@ impl ContainerManagerInner {
         if thaw && let Err(error) = self.executor.set_paused(id, false).await {
             tracing::warn!(container = %record.name, %error, "failed to unpause the container to run its hook");
         }
+
         let result = match get_hook(&record.spec, phase, index) {
             Some(hook) => self.run_hook(id, phase, index, hook).await,
             None => {
@@ -45,6 +46,7 @@ impl ContainerManagerInner {
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
             return HookResult::Failed(format!("{what} timed out after {limit:?}"));
         };
+
         match ended {
             Ok((0, _)) => HookResult::Passed,
             Ok((KILLED, _)) => HookResult::Killed(format!("{what} was killed")),

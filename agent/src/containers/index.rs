@@ -51,6 +51,7 @@ fn index_keys(entry: &Entry) -> Vec<IndexKey> {
     keys.extend(machine.deadline().map(IndexKey::Deadline));
     keys.extend(record.task.map(|_| IndexKey::Task));
     keys.extend(shares.then_some(IndexKey::SharesNamespace));
+
     let has_static_ip = record.network.attachments().iter().any(|on| on.ipv4_address.or(on.ipv6_address).is_some());
     keys.extend(has_static_ip.then_some(IndexKey::StaticIp));
     keys.extend(
@@ -153,6 +154,7 @@ impl ContainerIndex {
             IndexKey::Address { network, address, used: false } => held.stopped.push((network, address)),
             _ => {}
         };
+
         let addresses = self.index.iter().take_while(|(key, _)| matches!(key, IndexKey::Address { .. }));
         addresses.for_each(|(key, id)| add(key, *id));
         self.checked_out_keys().iter().for_each(|key| add(key, self.checked_out));
@@ -221,6 +223,7 @@ mod tests {
             with(IndexKey::RemovingVolumes),
             all(&|entry| matches!(entry.machine.desired_state(), DesiredState::Remove { volumes: true, .. }))
         );
+
         let now = Duration::from_secs(2);
         assert_eq!(entries.due(now), all(&|entry| entry.machine.deadline().is_some_and(|at| at <= now)));
         assert_eq!(entries.deadline(), entries.values().filter_map(|entry| entry.machine.deadline()).min());

@@ -88,6 +88,7 @@ impl ContainerManager {
                 reason: format!("no such link {name:?}: --link expects CONTAINER/ALIAS"),
             })?;
             let record = &mut state.get_mut(link.parent)?.record;
+
             if let NetworkMode::Networks(specs) = &mut record.network {
                 for spec in specs.iter_mut().filter(|spec| spec.network == BRIDGE) {
                     spec.links.remove(link.alias);
@@ -110,6 +111,7 @@ impl ContainerManagerInner {
         if targets.is_empty() {
             return Ok(record);
         }
+
         let own = environment(&record, &self.executor.image(&record.image_id).await?.config.config);
         for (alias, target, is_running) in targets {
             let fail = |reason| Error::Network { name: BRIDGE.into(), reason };
@@ -117,18 +119,21 @@ impl ContainerManagerInner {
             if !is_running {
                 return Err(fail(format!("cannot link to a non running container: start {name} first")));
             }
+
             let addresses = self.bridge_addresses(&target);
             let Some(&address) = addresses.first() else {
                 return Err(fail(format!(
                     "cannot link to {name}, which is not on this network: connect both containers to the same network"
                 )));
             };
+
             let host = host_names(&alias, &target);
             let entry = |address: &IpAddr| HostEntry { host: host.clone(), address: HostAddress::Ip(*address) };
             record.spec.extra_hosts.extend(addresses.iter().map(entry));
             let image = self.executor.image(&target.image_id).await?;
             let mut variables = port_variables(address, &exposed_ports(&target, &image.config.config));
             variables.push(("NAME".into(), format!("/{}/{alias}", record.name)));
+
             let inherited = environment(&target, &image.config.config).into_iter();
             let inherited = inherited.filter(|(key, _)| key != "HOME" && key != "PATH");
             variables.extend(inherited.map(|(key, value)| (format!("ENV_{key}"), value)));
@@ -149,6 +154,7 @@ impl ContainerManagerInner {
                 links.extend(to_target.map(|(alias, _)| (entry.record.id, alias.clone())));
             }
         }
+
         for (id, alias) in links {
             let paths = self.executor.paths().clone();
             let addresses = self.bridge_addresses(target);
@@ -203,6 +209,7 @@ fn port_variables(address: IpAddr, ports: &BTreeSet<(Protocol, u16)>) -> Vec<(St
         ];
         variables.extend(values.map(|(suffix, value)| (key(port, suffix), value)));
     }
+
     let ranges = ports.chunk_by(|one, next| one.0 == next.0 && one.1.checked_add(1) == Some(next.1));
     for range in ranges.filter(|range| range.len() >= MIN_RANGE_PORTS) {
         let &[first, .., last] = range else { continue };

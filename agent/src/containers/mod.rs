@@ -211,11 +211,13 @@ impl ContainerManager {
                 ContainerState::Removing | ContainerState::Removed => return Err(Error::BeingRemoved { name: name() }),
                 _ => {}
             }
+
             if entry.record.task.is_some() && entry.machine.task_state().is_terminal() {
                 return Err(Error::TaskEnded { name: name() });
             }
             entry.progress.subscribe()
         };
+
         let before = progress.borrow().clone();
         self.shared.dispatch(id, Event::Run);
         wait::started(progress, &before).await
@@ -267,11 +269,13 @@ impl ContainerManager {
             }
             entry.progress.subscribe()
         };
+
         let before = progress.borrow().clone();
         self.shared.dispatch(id, Event::Restart { count: None, options });
         // The restart continues if the client disconnects, so its event must not depend on this future.
         let shared = self.shared.clone();
         let (sender, result) = tokio::sync::oneshot::channel();
+
         self.shared.spawn(async move {
             let started = wait::started(progress, &before).await;
             let _ = sender.send(started.inspect(|()| shared.emit_event(id, "restart", &[])));
@@ -295,6 +299,7 @@ impl ContainerManager {
             }
             entry.progress.subscribe()
         };
+
         let before = progress.borrow().remove_failures;
         self.shared.dispatch(id, Event::SetDesiredState(DesiredState::Remove { volumes, force }));
         wait::removed(progress, before).await?;
@@ -416,10 +421,12 @@ impl ContainerManager {
             self.shared.executor.volumes().check_not_fenced(name)?;
             self.shared.executor.volumes().check_not_bound(name)?;
         }
+
         match self.shared.remove_volume(name, None).await {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),
             done => done?,
         }
+
         self.shared.emit_volume_events("destroy", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
         self.shared.db.flush().await

@@ -31,6 +31,7 @@ impl ContainerManager {
             self.shared.db.delete_network(network.id);
             return Err(error);
         }
+
         self.reattach_stranded();
         // As in Docker, the bridge exists on return, so that a script can add routes and firewall rules for it.
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
@@ -49,12 +50,14 @@ impl ContainerManager {
         if view.is_predefined() {
             return Err(Error::PredefinedNetwork(name));
         }
+
         if view.assigned {
             let reason =
                 "this is a cluster network: remove it on a manager, or with the stack or project that it belongs to"
                     .into();
             return Err(Error::Network { name, reason });
         }
+
         self.remove_network_if_unused(&view)?;
         self.shared.db.flush().await?;
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
@@ -75,6 +78,7 @@ impl ContainerManager {
                 removed.push(view.network.name);
             }
         }
+
         self.shared.db.flush().await?;
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         removed.sort();
@@ -115,10 +119,12 @@ impl ContainerManager {
                 let reason = "the network modes host, container and none cannot be combined with other networks".into();
                 return Err(Error::Network { name, reason });
             }
+
             let mut specs = record.network.attachments().to_vec();
             if specs.iter().any(|other| other.network == name) {
                 return Err(Error::AlreadyConnected { container: record.name.clone(), network: name });
             }
+
             pin_interface_names(&mut specs, networks.interface_names(record));
             let preferred = specs.iter().take_while(|other| other.gateway_priority >= spec.gateway_priority).count();
             specs.insert(preferred, AttachmentSpec { network: name, local: !view.assigned, ..spec });
@@ -209,6 +215,7 @@ impl ContainerManager {
             if record == before {
                 return Ok(());
             }
+
             if let Some(entry) = state.entries.get_mut(&id) {
                 entry.record.network = record.network.clone();
                 entry.record.attachments = record.attachments.clone();
@@ -216,11 +223,13 @@ impl ContainerManager {
             }
             (before, record)
         };
+
         let runs = matches!(shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
         if let Err(error) = shared.commit_networks(&before, &record, runs).await {
             shared.restore_networks(&before).await;
             return Err(error);
         }
+
         if runs {
             for (action, on, other) in [("disconnect", &before, &record), ("connect", &record, &before)] {
                 let changed = on.attachments.iter().map(|attachment| attachment.network);
@@ -228,6 +237,7 @@ impl ContainerManager {
                 changed.for_each(|network| shared.emit_endpoint_event(action, &network.to_string(), id));
             }
         }
+
         // The task's status has the addresses that routes use.
         shared.dispatch(id, crate::task::Event::Tick);
         shared.notify_changed(id, false);

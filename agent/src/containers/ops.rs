@@ -51,15 +51,18 @@ impl ContainerManager {
             let waits = terminates
                 && policy.stops_on_user_signal()
                 && matches!(entry.machine.state(), ContainerState::Waiting { .. });
+
             // A container that is starting is killed as soon as it has a process.
             let begins = signal == signal::KILL && matches!(entry.machine.state(), ContainerState::Starting);
             if !waits && !begins {
                 ensure_running(entry)?;
             }
+
             let thaws = entry.machine.is_paused() && signal == policy.stop_signal;
             let before = entry.progress.borrow().exits;
             (terminates, waits, thaws, entry.progress.subscribe(), before)
         };
+
         // The state may have changed since the check above. The state machine handles that.
         if signal == signal::KILL {
             self.shared.dispatch(id, Event::Stop(StopOptions::KILL));
@@ -67,17 +70,21 @@ impl ContainerManager {
             let (ended, ()) = tokio::join!(exited, self.shared.db.checkpoint());
             return ended.map_err(|_| Error::Unkillable { id: id.short(), limit: KILL_TIMEOUT });
         }
+
         if terminates {
             self.shared.dispatch(id, Event::UserSignaled);
         }
+
         if !waits {
             // Emit the event first, so that it precedes the `die` event that the signal may cause.
             self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
             self.shared.executor.signal(id, signal).await?;
         }
+
         if thaws {
             self.unpause(id).await?;
         }
+
         self.shared.db.checkpoint().await;
         Ok(())
     }
@@ -138,9 +145,11 @@ impl ContainerManager {
                 Some(holder) => return Err(Error::NameInUse { name: name.into(), holder: holder.short() }),
                 None => entry.record.name = name.into(),
             }
+
             self.shared.db.save_container(&entry.record);
             current
         };
+
         self.shared.emit_event(id, "rename", &[("oldName", format!("/{old}"))]);
         self.shared.executor.networks().rename(id, name).await?;
         self.shared.notify_changed(id, false);

@@ -34,6 +34,7 @@ impl ContainerManagerInner {
         if ports.is_empty() {
             return Ok(());
         }
+
         // The proxy may be about to release its ports, because the last route was removed.
         let _ = tokio::time::timeout(PORT_RELEASE_TIMEOUT, self.proxy.wait_applied()).await;
         let held = self.proxy.ports();
@@ -52,11 +53,13 @@ impl ContainerManagerInner {
                 return;
             }
         }
+
         // A container holds its network lock from its exit until its ports are released.
         let owners: Vec<_> = self.state.lock().previous_port_owners(id).map(|owner| owner.record.id).collect();
         for owner in owners {
             drop(networks.lock(owner).lock().await);
         }
+
         // Until netd closes them, dynamic ports of an earlier run appear to be in use by another process.
         let follows_a_run = |entry: &Entry| generation > 1 || entry.record.task.is_some();
         let is_dynamic = |entry: &Entry| follows_a_run(entry) && has_dynamic_ports(&entry.record);

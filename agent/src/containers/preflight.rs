@@ -21,11 +21,13 @@ impl ContainerManager {
         create::check_labels(&spec.labels)?;
         self.check_name(service)?;
         self.check_static_addresses(service)?;
+
         for mount in &spec.mounts {
             if let MountSource::Volume { name: Some(name), spec, .. } = &mount.source {
                 Volumes::check(name, spec)?;
             }
         }
+
         let Ok(image) = executor.image(&spec.image).await else { return Ok(()) };
         executor.check_paths(&spec, image.clone()).await?;
         executor.check_user(&spec, image).await

@@ -45,6 +45,7 @@ impl ContainerManagerInner {
                 Some(peer)
             }
         };
+
         let pid = bundle::pid_namespace_owner(&record.spec.pid)
             .map(|name| running_owner(&state, record, name))
             .transpose()?;
@@ -135,6 +136,7 @@ impl State {
         let Some(record) = self.entries.get(&id).filter(waits).map(|entry| &entry.record) else {
             return false;
         };
+
         // A stopping owner does not count, because its namespaces are about to disappear.
         let stays = |owner: &Entry| current_run(owner).is_some() && !owner.machine.is_stopping();
         let none_running = |owners: Vec<&Entry>| !owners.into_iter().any(stays);

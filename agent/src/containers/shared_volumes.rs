@@ -57,6 +57,7 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
     };
     let mut tasks: Vec<&Task> = assignments.tasks.values().map(AsRef::as_ref).collect();
     tasks.retain(|task| task.id != own.task && label(&task.spec.container, PROJECT) == project);
+
     if sharers == Sharers::Dependencies {
         let mut services: BTreeSet<String> = BTreeSet::new();
         let mut pending: Vec<&str> = dependencies(&record.spec).collect();
@@ -68,6 +69,7 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
         }
         tasks.retain(|task| services.contains(label(&task.spec.container, SERVICE)));
     }
+
     tasks.retain(|task| (TaskState::Ready..=TaskState::Running).contains(&task.desired));
     tasks.retain(|task| match sharers {
         Sharers::Sources => sources.iter().any(|source| match source.strip_prefix("service:") {

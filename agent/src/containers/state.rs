@@ -133,12 +133,14 @@ impl Entry {
         if started || failure.is_some() {
             self.boot = Boot::Done;
         }
+
         let actions = self.machine.step(event, now);
         let after = self.machine.last_exit();
         let exited = before != after || failure.is_some() && !remove_failed;
         let removed = self.machine.state() == ContainerState::Removed;
         let active = self.machine.is_active();
         let stopped = self.machine.is_stopped();
+
         self.progress.send_if_modified(|progress| {
             let old = progress.clone();
             progress.starts += u64::from(started);
@@ -152,6 +154,7 @@ impl Entry {
             (progress.active, progress.stopped, progress.removed) = (active, stopped, removed);
             *progress != old
         });
+
         let save = self.refresh(now).then(|| self.record.clone());
         StepOutcome { actions, save, removed }
     }
@@ -167,6 +170,7 @@ impl Entry {
             status.at = now.wall;
             self.record.status = status;
         }
+
         let changed = lifecycle != self.record.lifecycle;
         self.record.lifecycle = lifecycle;
         changed || reported
@@ -192,9 +196,11 @@ impl State {
         {
             return Ok(id);
         }
+
         if let Some(id) = self.by_name(name) {
             return Ok(id);
         }
+
         let hex = !text.is_empty() && text.bytes().all(|b| b.is_ascii_hexdigit());
         let has_prefix = |id: &&ContainerId| hex && id.to_string().starts_with(&text.to_ascii_lowercase());
         let mut matches = self.entries.keys().filter(has_prefix);
@@ -250,6 +256,7 @@ impl State {
         if is_own {
             return Err(network_error(&name, "a container cannot share its own network"));
         }
+
         let Some(other) = other else {
             return Err(network_error(&name, "cannot share the network of a container that is not running"));
         };

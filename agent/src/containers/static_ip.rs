@@ -60,6 +60,7 @@ impl ContainerManager {
             let holder = |network, address| holder(&state, network, address);
             (state.claims.reported.clone(), responses(&networks.assignments(), networks.node(), holder))
         };
+
         // Flush before responding, so that a restarted daemon also knows about these claims.
         if !answers.is_empty()
             && matches!(tokio::time::timeout(FLUSH_TIMEOUT, self.shared.db.flush()).await, Ok(Ok(())))
@@ -166,6 +167,7 @@ impl ContainerManagerInner {
             entries.with_key(&IndexKey::StaticIp).filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
         let before = std::mem::take(reported);
         let node = self.executor.networks().node();
+
         for record in active.chain(connecting.iter().map(Arc::as_ref)) {
             for (network, address) in self.addresses_to_claim(record) {
                 let is_it = |claim: &AddressClaim| (claim.network, claim.address) == (network, address);

@@ -60,6 +60,7 @@ impl ContainerManagerInner {
             if record.is_none_or(|record| payloads_exist(self.executor.paths(), &record)) {
                 return;
             }
+
             let changed = tokio::select! {
                 changed = contents.changed() => changed,
                 changed = changes.changed() => changed,
@@ -92,6 +93,7 @@ impl ContainerManagerInner {
                 desired.tasks.values().flat_map(|task| state.entries.with_key(&IndexKey::Name(task.name.clone())));
             relevant.extend(named.filter(|entry| entry.record.task.is_none()));
         }
+
         let containers = relevant.into_iter().map(|entry| {
             let observed = ObservedContainer {
                 name: entry.record.name.clone(),
@@ -106,6 +108,7 @@ impl ContainerManagerInner {
             };
             (entry.record.id, observed)
         });
+
         let reports = state.reports.iter().map(|(task, status)| (*task, status.state));
         Observed { containers: containers.collect(), reports: reports.collect(), leased: self.lease.is_held() }
     }
@@ -204,6 +207,7 @@ impl ContainerManagerInner {
                 status.message = "container was adopted by another task".into();
                 status.revision += 1;
             }
+
             entry.record.intent = task.intent;
             // The tasks of a Compose container all have the same name, and a user may have renamed the container.
             // A swarm task's container has a suffix if its name was taken.
@@ -214,6 +218,7 @@ impl ContainerManagerInner {
                 state.reports.insert(before.task, status);
             }
         }
+
         self.dispatch(container, Event::Adopted { restarts: task.intent.restarts });
         if task.intent.stopped {
             self.dispatch(container, Event::Stop(Default::default()));

@@ -45,6 +45,7 @@ impl ContainerManager {
             if change.restart.is_some() && entry.record.is_balanced() {
                 return Err(Error::SetByService { name: entry.record.name.clone(), setting: "restart policy" });
             }
+
             if let Some(restart) = change.restart.as_ref().filter(|_| entry.record.auto_remove)
                 && restart.condition != RestartCondition::No
             {
@@ -52,9 +53,11 @@ impl ContainerManager {
                 let reason = "a container that is removed on exit cannot be restarted".into();
                 return Err(Error::Spec { key: Setting::RestartPolicy, value, reason });
             }
+
             let runs = matches!(entry.machine.state(), ContainerState::Running { .. });
             (entry.record.spec.clone(), entry.record.network.clone(), runs.then(|| executor.cgroup(&entry.record)))
         };
+
         let mut spec = before.clone();
         change.apply(&mut spec);
         executor.check(&spec, &network).await?;
@@ -66,6 +69,7 @@ impl ContainerManager {
             };
             let mut wanted = settings(&spec)?;
             wanted.extend(cgroup::reset_removed(settings(&before)?, &wanted));
+
             let has_child = cgroup.is_unified() && bundle::systemd::has_delegated_cgroup(&spec);
             let set = move || {
                 cgroup.set(&wanted)?;
@@ -74,6 +78,7 @@ impl ContainerManager {
             };
             blocking("changing limits", set).await?;
         }
+
         {
             let mut state = self.shared.state.lock();
             let entry = state.get_mut(id)?;
@@ -83,6 +88,7 @@ impl ContainerManager {
             entry.machine.set_policy(policy);
             self.shared.db.save_container(&entry.record);
         }
+
         self.shared.emit_event(id, "update", &[]);
         self.shared.notify_changed(id, false);
         self.shared.db.flush().await

@@ -22,6 +22,7 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
         let name = name.unwrap_or_else(|| attachment.network.to_string());
         let is_ipvlan =
             network.as_ref().is_some_and(|network| matches!(network.link, model::NetworkDriver::Ipvlan { .. }));
+
         AttachmentView {
             network_id: attachment.network,
             addresses: attachment.addresses.clone(),
@@ -35,6 +36,7 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
             network: name,
         }
     });
+
     ContainerView {
         id: record.id,
         name: record.name.clone(),
@@ -83,6 +85,7 @@ fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
         .mounts
         .iter()
         .filter(|mount| !matches!(mount.source, MountSource::Tmpfs { long_syntax: false, .. }));
+
     let declared = listed.map(|mount| {
         let (kind, name, source) = match &mount.source {
             MountSource::Volume { .. } => {
@@ -96,6 +99,7 @@ fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
         };
         MountView { kind, name, source, target: mount.target.clone(), read_only: mount.read_only }
     });
+
     let of_image =
         record.volumes.iter().filter(|volume| !record.spec.mounts.iter().any(|mount| mount.target == volume.target));
     let of_image = of_image.map(|volume| MountView {

@@ -99,6 +99,7 @@ impl ContainerManager {
                 assigned.tasks.get(&owner.task).is_some_and(|it| it.is_live() && !it.volumes.contains_key(name))
             }
         };
+
         let mut users = self.users_of_volume(name).into_iter().filter_map(|id| self.shared.record(id));
         let Some(record) = users.find(stays) else { return Ok(()) };
         let reason = format!(
@@ -156,16 +157,19 @@ impl ContainerManager {
         if volumes.get(name).is_none() || volumes.home(name).exists() && volumes.fenced_by(name) != Some(id) {
             return Ok(());
         }
+
         let detached = {
             let _not_created = self.shared.state.lock();
             let detached = volumes.detach(name)?;
             self.shared.db.delete_volume(name);
             detached
         };
+
         // Whatever cannot be deleted must not become a volume again.
         if let Err(error) = crate::offload::blocking("removing a volume", move || detached.delete()).await {
             tracing::warn!(volume = name, %error, "failed to delete the old copy of a moved volume");
         }
+
         self.shared.emit_volume_events("destroy", &[name.to_owned()]);
         self.on_volumes_changed();
         self.shared.db.flush().await

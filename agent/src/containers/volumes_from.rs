@@ -21,10 +21,12 @@ pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Ve
     for mount in &mut mounts {
         mount.target = model::clean_container_path(&mount.target);
     }
+
     // In a `RUN` instruction, the last mount on a target wins.
     if !record.labels.contains_key(BUILD_LABEL) {
         check_duplicates(&mounts)?;
     }
+
     let mut anonymous = Vec::new();
     for mount in record.spec.mounts.iter().filter(is_inherited).rev() {
         let MountSource::VolumesOf { container } = &mount.source else { continue };
@@ -85,6 +87,7 @@ fn inheritable_mounts(record: &ContainerRecord) -> Vec<Mount> {
         subpath,
         spec: VolumeSpec::default(),
     };
+
     let mut found = Vec::new();
     for mount in &record.spec.mounts {
         let source = match &mount.source {
@@ -97,6 +100,7 @@ fn inheritable_mounts(record: &ContainerRecord) -> Vec<Mount> {
         };
         found.push(Mount { source, ..mount.clone() });
     }
+
     let of_image = record.volumes.iter().filter(|volume| !found.iter().any(|mount| mount.target == volume.target));
     let of_image: Vec<Mount> = of_image
         .map(|volume| Mount { target: volume.target.clone(), read_only: false, source: named(&volume.name, None) })
@@ -133,6 +137,7 @@ mod tests {
             read_only: false,
             source: MountSource::Tmpfs { size: None, mode: None, options: Vec::new(), long_syntax: false },
         };
+
         let of_service = record();
         for (from, anonymous) in [(ContainerRecord { task: None, ..of_service.clone() }, 1), (of_service, 0)] {
             let mut heir = ContainerRecord { id: ContainerId::from_random([1; 32]), task: None, ..from.clone() };

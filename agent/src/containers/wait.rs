@@ -40,11 +40,13 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
                 WaitCondition::Removed => removal_failed(now),
             }
     };
+
     let last = wait_for_state(&mut progress, fulfilled).await;
     let failed = match condition {
         WaitCondition::Removed => removal_failed(&last),
         _ => last.exit.is_some_and(|exit| !exit.started_at.is_set()),
     };
+
     WaitResult {
         exit_code: last.exit.map_or(0, |exit| exit.code),
         error: last.failure.filter(|_| failed).map(|(_, reason)| reason),
@@ -62,6 +64,7 @@ pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress)
     if last.starts > before.starts {
         return Ok(());
     }
+
     let failure = if has_failed(&last) { last.failure } else { None };
     let stopped_error = || (125, "the container was stopped or removed before it could start".to_owned());
     let (code, message) = failure.unwrap_or_else(stopped_error);

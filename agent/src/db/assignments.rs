@@ -74,10 +74,12 @@ impl StoredAssignments {
         if with_contents {
             (next.secrets, next.configs, next.hosts) = (now.secrets.clone(), now.configs.clone(), now.hosts.clone());
         }
+
         let mut changes = Vec::new();
         if self.stored.is_none() {
             changes.push((Key::assigned(COMPLETE), Some(codec::assigned(AssignmentRecord::default()))));
         }
+
         let before = self.stored.take().unwrap_or_default();
         if (&before.secrets, &before.configs, &before.hosts) != (&next.secrets, &next.configs, &next.hosts)
             || !with_contents && self.secret_store.has_key()
@@ -88,6 +90,7 @@ impl StoredAssignments {
             }
             changes.push((Key::assigned(CONTENTS), stored));
         }
+
         let AssignmentsDiff { upserts, removed_tasks, .. } = before.diff(&next);
         changes.extend(removed_tasks.iter().map(|id| (task_key(id), None)));
         let record = |task: Arc<Task>| {

@@ -80,6 +80,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         lifecycle,
         status,
     } = record.clone();
+
     wire::ContainerRecord {
         format: RECORD_FORMAT,
         id: id.to_string(),
@@ -189,6 +190,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         post_start_failed,
         user_signaled: stop_signaled,
     } = lifecycle;
+
     wire::LifecycleState {
         goal: Some(match desired_state {
             DesiredState::Created => wire::lifecycle_state::Goal::Exist(true),
@@ -345,6 +347,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         volumes,
         images,
     } = assignments.clone();
+
     let kept = Assignments {
         networks,
         endpoints,
@@ -357,6 +360,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         proxy_ports,
         ..Assignments::default()
     };
+
     let diff: AssignmentsDiff = Assignments::default().diff(&kept);
     wire::NetworksRecord { format: RECORD_FORMAT, assignments: Some(diff.into()) }.encode_to_vec()
 }

@@ -86,6 +86,7 @@ impl Db {
             let configs = stored.configs.clone();
             Assignments { tasks, secrets, configs, hosts: stored.hosts.clone(), ..contents.networks.clone() }
         };
+
         contents.assigned = assigned.stored().map(merge);
         Ok((Self { writer: Writer::start(database, path.into())?, assigned: Mutex::new(assigned) }, contents))
     }
@@ -188,6 +189,7 @@ fn initialise(database: &Database, path: &Path) -> Result<()> {
         let meta = transaction.open_table(META).map_err(|error| fail(error.to_string()))?;
         meta.get("format").map_err(|error| fail(error.to_string()))?.map(|value| value.value())
     };
+
     match found {
         Some(FORMAT) => return transaction.abort().map_err(|error| fail(error.to_string())),
         Some(found) => {
@@ -196,6 +198,7 @@ fn initialise(database: &Database, path: &Path) -> Result<()> {
         }
         None => {}
     }
+
     {
         let mut meta = transaction.open_table(META).map_err(|error| fail(error.to_string()))?;
         meta.insert("format", FORMAT).map_err(|error| fail(error.to_string()))?;

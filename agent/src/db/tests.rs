@@ -107,6 +107,7 @@ async fn records_survive_reopening() {
             spec_version: 4,
         }),
     };
+
     {
         let (db, contents) = Db::open(&path).unwrap();
         assert!(contents.containers.is_empty());
@@ -119,6 +120,7 @@ async fn records_survive_reopening() {
         record.lifecycle.restarted_at = vec![Timestamp(10), Timestamp(11)];
         (record.lifecycle.stopped_unhealthy, record.lifecycle.post_start_failed, record.lifecycle.user_signaled) =
             (true, true, true);
+
         record.attach = model::AttachConfig {
             stdin: true,
             stdout: false,
@@ -129,6 +131,7 @@ async fn records_survive_reopening() {
             rows: 24,
             columns: 80,
         };
+
         (record.publish_all, record.volumes_from) = (true, vec!["db:ro".into()]);
         record.task =
             record.task.map(|task| TaskRef { spec_version: 5, volumes_since: Some(4), fence: Some(6), ..task });
@@ -138,6 +141,7 @@ async fn records_survive_reopening() {
         db.save_container(&gone);
         db.delete_container(gone.id);
     }
+
     let (_db, contents) = Db::open(&path).unwrap();
     assert_eq!(contents.containers, [record]);
     assert_eq!(contents.volumes, BTreeMap::from([("data".into(), volume)]));
@@ -160,6 +164,7 @@ fn network_and_secret() -> Assignments {
         remote_prefixes: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
         claims: Vec::new(),
     };
+
     let end = model::WireGuardEndpoint {
         key: model::MeshKey::new([5; 32]),
         address: [192, 0, 2, 5].into(),
@@ -168,6 +173,7 @@ fn network_and_secret() -> Assignments {
         mtu: None,
         stale_since: None,
     };
+
     let secret = SecretData::new(b"a-very-secret-word".to_vec());
     Assignments {
         networks: BTreeMap::from([(id, network)]),
@@ -188,11 +194,13 @@ async fn network_record_excludes_secrets() {
         db.save_networks(&assignments);
         db.flush().await.unwrap();
     }
+
     let bytes = std::fs::read(&path).unwrap();
     assert!(!bytes.windows(18).any(|window| window == b"a-very-secret-word"));
     let (_db, contents) = Db::open(&path).unwrap();
     let read = contents.networks;
     assert_eq!(read.networks, assignments.networks);
+
     // A daemon that starts without a reachable manager keeps using the stored mesh configuration.
     assert_eq!((read.peers, read.data_path_port), (assignments.peers, Some(2378)));
     assert!(read.secrets.is_empty());
@@ -206,6 +214,7 @@ fn task(id: u128, secret: SecretId, config: ConfigId) -> Task {
         configs: vec![model::ConfigFile { config: "conf".into(), id: Some(config), template: false, file: file() }],
         ..ContainerSpec::default()
     };
+
     Task {
         id: TaskId::from_random(id),
         meta: model::Meta { version: 7, ..model::Meta::default() },
@@ -245,6 +254,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         configs: [(config, b"a-config-with-it".to_vec())].into(),
         ..Assignments::default()
     };
+
     let pair = model::proxy::KeyedCertificate { chain: String::new(), key: assigned.secrets[&secret].clone() };
     assigned.hosts.entry("a.test".into()).or_default().certificate = Some(pair);
     let on_disk = || {
@@ -253,6 +263,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
             .iter()
             .any(|word| bytes.windows(word.len()).any(|w| w == *word))
     };
+
     {
         let (db, contents) = Db::open(&path).unwrap();
         assert_eq!(contents.assigned, None, "a new database has no assignments");
@@ -262,6 +273,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     }
     assert!(!on_disk());
     assert_eq!(std::fs::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
+
     {
         let (db, contents) = Db::open(&path).unwrap();
         let stored = contents.assigned.unwrap();
@@ -269,15 +281,18 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         assert_eq!((&stored.secrets, &stored.configs), (&assigned.secrets, &assigned.configs));
         assert_eq!(stored.hosts, assigned.hosts);
         assert_eq!(startable_assignments(&stored), stored);
+
         // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
         assert!(db.assigned.lock().change(&assigned, true).is_empty());
+
         // Simulate enabling autolock: the key is deleted, and tasks that need secrets have to wait.
         assigned.tasks.remove(&other.id);
         db.save_assigned(&assigned, false);
         db.flush().await.unwrap();
         assert!(!key.exists());
     }
+
     let (db, contents) = Db::open(&path).unwrap();
     let stored = contents.assigned.unwrap();
     assert_eq!(stored.tasks, [(one.id, plain(&one).into())].into());
@@ -285,6 +300,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     assert!(stored.configs.is_empty());
     assert!(startable_assignments(&stored).tasks.is_empty());
     assert!(stored.hosts.is_empty());
+
     // Empty assignments are different from no stored assignments.
     db.save_assigned(&Assignments::default(), true);
     drop(db);
@@ -303,6 +319,7 @@ async fn stored_secrets_are_dropped_when_encryption_key_is_lost() {
         secrets: [(secret, SecretData::new(b"word".to_vec()))].into(),
         ..Assignments::default()
     };
+
     let (db, _) = Db::open(&path).unwrap();
     db.save_assigned(&assigned, true);
     drop(db);
@@ -310,6 +327,7 @@ async fn stored_secrets_are_dropped_when_encryption_key_is_lost() {
     let (_db, contents) = Db::open(&path).unwrap();
     let stored = contents.assigned.unwrap();
     assert_eq!((stored.tasks.len(), stored.secrets.len()), (1, 0));
+
     drop(_db);
     std::fs::write(dir.path().join("contents.key"), "orca-contents-key 2\n").unwrap();
     assert!(Db::open(&path).unwrap_err().to_string().contains("contents.key"));
@@ -343,6 +361,7 @@ async fn local_networks_table_is_added_to_old_database() {
     let database = Database::builder().create(&path).unwrap();
     let transaction = database.begin_write().unwrap();
     assert!(transaction.delete_table(LOCAL_NETWORKS).unwrap());
+
     transaction.commit().unwrap();
     drop(database);
     let network = local_network();
@@ -351,6 +370,7 @@ async fn local_networks_table_is_added_to_old_database() {
         assert!(contents.local_networks.is_empty());
         db.create_network(&network).await.unwrap();
     }
+
     let (_db, contents) = Db::open(&path).unwrap();
     assert_eq!(contents.local_networks, BTreeMap::from([(network.id, network)]));
 }
@@ -413,6 +433,7 @@ async fn golden_format_1_assignments_and_networks_are_readable() {
         configs: [(config, b"a-config-with-it".to_vec())].into(),
         ..network_and_secret()
     };
+
     let own = local_network();
     let dir = tempfile::tempdir().unwrap();
     if std::env::var_os("ORCA_BLESS").is_some() {
@@ -425,6 +446,7 @@ async fn golden_format_1_assignments_and_networks_are_readable() {
         std::fs::write(&key, std::fs::read(dir.path().join("contents.key")).unwrap()).unwrap();
         std::fs::write(&golden, dump(&path)).unwrap();
     }
+
     let path = dir.path().join("agent.db");
     restore(&path, &std::fs::read_to_string(&golden).unwrap());
     std::fs::copy(&key, dir.path().join("contents.key")).unwrap();
@@ -443,12 +465,14 @@ fn newer_format_and_corrupt_records_are_rejected() {
         transaction.open_table(table).unwrap().insert(key, bytes).unwrap();
         transaction.commit().unwrap();
     };
+
     drop(Db::open(&path).unwrap());
     put(CONTAINERS, "x", &api::agent::ContainerRecord { format: 2, ..Default::default() }.encode_to_vec());
     assert!(matches!(Db::open(&path), Err(Error::Format { found: 2, known: 1, .. })));
     put(CONTAINERS, "x", b"\xff\xff");
     let error = Db::open(&path).unwrap_err().to_string();
     assert!(error.contains("record x"), "{error}");
+
     let database = Database::builder().create(&path).unwrap();
     let transaction = database.begin_write().unwrap();
     transaction.open_table(META).unwrap().insert("format", 9).unwrap();
@@ -484,19 +508,23 @@ async fn recovers_from_full_disk_without_restart() {
         let (db, _) = Db::open(&path).unwrap();
         let mut record = record();
         db.create_container(&record, &[]).await.unwrap();
+
         // Fill the disk, then write a record that is large enough to need new pages.
         let mut full = File::create(&ballast).unwrap();
         while full.write_all(&[0; 4096]).is_ok() {}
         drop(full);
         record.labels = (0..4000).map(|index| (format!("label-{index}"), "x".repeat(500))).collect();
+
         let error = db.create_container(&record, &[]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
         // The second failure must also report the real cause, not just that an earlier write failed.
         let error = db.create_container(&record, &[]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
+
         std::fs::remove_file(&ballast).unwrap();
         db.create_container(&record, &[]).await.unwrap();
     }
+
     let (_db, contents) = Db::open(&path).unwrap();
     assert_eq!(contents.containers[0].labels.len(), 4000);
 }

@@ -162,10 +162,12 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
             urgent |= message.acknowledge.is_some();
             waiting.extend(message.acknowledge);
         }
+
         if !urgent {
             due = due.or_else(|| Some(Instant::now() + BATCH_DELAY));
             continue;
         }
+
         let done = if pending.is_empty() { Ok(()) } else { disk.commit(&pending).map_err(|error| error.to_string()) };
         due = match &done {
             Ok(()) => {
@@ -177,10 +179,12 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
                 Some(Instant::now() + RETRY_DELAY)
             }
         };
+
         for acknowledge in waiting.drain(..) {
             // The caller may have stopped waiting.
             let _ = acknowledge.send(done.clone());
         }
+
         if ended {
             return;
         }

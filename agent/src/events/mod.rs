@@ -114,10 +114,12 @@ mod tests {
         for number in 0..MAX_HISTORY_EVENTS + 10 {
             events.record(EventType::Volume, "create", number.to_string(), &[("driver", "local".into())]);
         }
+
         let (past, mut present) = events.follow(Some(Timestamp(0)));
         assert_eq!((past.len(), past[0].id.as_str()), (MAX_HISTORY_EVENTS, "10"));
         assert!(past.windows(2).all(|pair| pair[0].at <= pair[1].at));
         assert!(events.follow(None).0.is_empty());
+
         events.record(EventType::Image, "delete", "x", &[]);
         assert_eq!(present.try_recv().unwrap().action, "delete");
         events.record_image_transfer("pull", &"docker.io/library/busybox:1.36".parse().unwrap());

@@ -50,6 +50,7 @@ pub fn events_between(before: StateSnapshot, after: StateSnapshot) -> Vec<EventA
             plain(&format!("health_status: {health}"));
         }
     }
+
     // A failed start does not emit `die`, because the container never ran.
     if let Some(exit) = after.exit.filter(|exit| after.exit != before.exit && exit.started_at.is_set()) {
         if exit.oom_killed {
@@ -61,6 +62,7 @@ pub fn events_between(before: StateSnapshot, after: StateSnapshot) -> Vec<EventA
             found.push(("stop".into(), Vec::new()));
         }
     }
+
     if before.starting && after.running {
         found.push(("start".into(), Vec::new()));
     }
@@ -113,6 +115,7 @@ mod tests {
             ["health_status: unhealthy"]
         );
         assert_eq!(actions(RUNNING, StateSnapshot { exit: exit(137, true), ..IDLE }), ["oom", "die"]);
+
         let stopped = StateSnapshot { stopped: true, ..RUNNING };
         let ended = StateSnapshot { stopped: true, exit: exit(0, false), ..IDLE };
         assert_eq!(actions(stopped, ended), ["die", "stop"]);
@@ -121,6 +124,7 @@ mod tests {
             actions(StateSnapshot { restarting: true, ..RUNNING }, StateSnapshot { stopped: false, ..ended }),
             ["die", "stop"]
         );
+
         let died = events_between(RUNNING, StateSnapshot { exit: exit(7, false), ..IDLE });
         assert_eq!(died[0].1, [("exitCode", "7".to_owned()), ("execDuration", "3".to_owned())]);
         let never = Exit { started_at: Timestamp::NEVER, ..Exit::default() };

@@ -48,10 +48,12 @@ pub fn ensure_loaded(profile: &str) -> Result<()> {
     if loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)) {
         return Ok(());
     }
+
     let invalid = |reason| Error::Spec { key: Setting::ApparmorProfile, value: profile.into(), reason };
     if profile != DEFAULT_PROFILE {
         return Err(invalid("the profile is not loaded into the kernel: load it with apparmor_parser -r".into()));
     }
+
     let parser = PARSERS.iter().find(|path| Path::new(path).exists());
     let parser = parser
         .ok_or_else(|| invalid("the profile can't be loaded without apparmor_parser: install apparmor".into()))?;
@@ -69,6 +71,7 @@ fn run_parser(parser: &str) -> std::result::Result<(), String> {
         // The profile fits in the pipe buffer. A parser that does not read it reports the reason on stderr.
         let _ = stdin.write_all(RULES.as_bytes());
     }
+
     let deadline = Instant::now() + PARSER_TIMEOUT;
     let status = loop {
         match child.try_wait() {
@@ -84,6 +87,7 @@ fn run_parser(parser: &str) -> std::result::Result<(), String> {
     if status.success() {
         return Ok(());
     }
+
     let mut message = String::new();
     let _ = child.stderr.take().map(|stderr| stderr.take(4096).read_to_string(&mut message));
     Err(format!("{status}: {}", message.trim().replace('\n', "; ")))

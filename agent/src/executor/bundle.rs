@@ -37,6 +37,7 @@ impl Executor {
         if let Some(labels) = bundle::labels(&record.spec, record.id, &self.host) {
             mounts::label_layers(&labels, &lower, &self.paths.upper(record.id))?;
         }
+
         let mut layers = vec![self.paths.upper(record.id)];
         layers.extend(lower.iter().cloned());
         let root = MergedRoot::new(layers);
@@ -102,6 +103,7 @@ impl Executor {
             dns: self.networks.dns_config(record),
             has_embedded_dns: self.networks.needs_embedded_dns(record),
         };
+
         let contents = self.contents.borrow().clone();
         let map = bundle::userns::id_map(spec, &self.host);
         let images = mounts::Images { store: &self.images, unpacker: &self.unpacker };
@@ -117,24 +119,29 @@ impl Executor {
             holder: &record.id.to_string(),
             map,
         };
+
         let mut mounts = mounts::prepare_all(record, &names, &sources)?;
         let user = spec.user.as_deref().unwrap_or(&run.user);
         let (user, mut groups) = mounts::resolve_user(root, &mounts, user, &spec.group_add)?;
         let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
         groups.extend(&edits.groups);
+
         if let Some(map) = map {
             let gids = user.additional_gids.iter().chain(&groups).chain([&user.gid]);
             bundle::userns::check_ids(map, user.uid, gids.copied())?;
         }
+
         let mut args = record.args.clone();
         // As in Docker, there is no init in a PID namespace that already has one.
         if spec.init && spec.pid == model::PidMode::Private {
             mounts.push(mounts::init(&self.paths)?);
             args.splice(0..0, [mounts::INIT, "--"].map(String::from));
         }
+
         mounts.extend(cdi::mounts(&edits)?);
         let mut devices = devices::devices(&record.spec)?;
         let prepared = cdi::devices(&edits, (user.uid, user.gid))?;
+
         // If two devices have the same target, the CDI device wins.
         devices.retain(|device| !prepared.iter().any(|own| own.target == device.target));
         devices.extend(prepared);
@@ -163,6 +170,7 @@ impl Executor {
             users: namespace.as_ref().map(|(path, map)| (path.as_path(), *map)),
             host: &self.host,
         })?;
+
         let Some((namespace, map)) = namespace else {
             return Ok(RuntimeConfig { config, users: None, group_add: groups });
         };
@@ -207,6 +215,7 @@ impl Executor {
             true if record.attach.stdin_once(&record.spec) => StdinMode::Once,
             true => StdinMode::Open,
         };
+
         Ok(ShimSpec {
             version: SPEC_VERSION,
             container_id: record.id.to_string(),
@@ -260,6 +269,7 @@ impl Executor {
         let dns = self.networks.dns_config(after);
         let before = before.clone();
         let after = after.clone();
+
         blocking("updating a container's hosts and resolv.conf", move || {
             etc_files::update_hosts(&paths, &hostname, &before, &after)?;
             if has_embedded_dns { etc_files::switch_to_embedded_dns(&paths, &after, &dns) } else { Ok(()) }

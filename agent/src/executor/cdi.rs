@@ -48,10 +48,12 @@ fn read_directory(number: usize, directory: &Path, registry: &mut Registry) {
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.retain(|path| path.extension().is_some_and(|ending| ending == "json" || ending == "yaml"));
     paths.sort();
+
     if paths.len() > MAX_FILES {
         registry.add_load_error(format!("{} has more than {MAX_FILES} files", directory.display()));
         paths.truncate(MAX_FILES);
     }
+
     for path in paths {
         let mut text = String::new();
         let read = fs::File::open(&path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text));
@@ -80,11 +82,13 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     let found = found.ok_or_else(|| invalid("the path is not a device".into()))?;
     let major = node.major.unwrap_or(found.major);
     let minor = node.minor.unwrap_or(found.minor);
+
     if node.major.is_some() && (major, minor) != (found.major, found.minor) {
         let reason =
             format!("the host device is {}:{}, but the CDI file specifies {major}:{minor}", found.major, found.minor);
         return Err(invalid(reason));
     }
+
     Ok(HostDevice {
         mode: node.file_mode.unwrap_or(found.mode),
         // Per the CDI specification, the owner defaults to the container's user, unless that user is root.

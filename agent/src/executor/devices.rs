@@ -65,6 +65,7 @@ fn collect(source: &Path, target: &Path, access: &str, found: &mut Vec<HostDevic
         }
         return Ok(());
     }
+
     found.extend(host_device(source, target, &metadata, access));
     Ok(())
 }
@@ -156,11 +157,13 @@ mod tests {
             )
             .unwrap();
         };
+
         make("a", 3);
         make("deeper/b", 5);
         std::fs::write(dir.path().join("file"), "").unwrap();
         let mut found = devices(&spec(dir.path().to_str().unwrap(), "/dev/group", "r")).unwrap();
         found.sort_by_key(|device| device.minor);
+
         let targets: Vec<_> = found.iter().map(|device| device.target.as_str()).collect();
         assert_eq!(targets, ["/dev/group/a", "/dev/group/deeper/b"]);
         let all = devices(&ContainerSpec { privileged: true, ..ContainerSpec::default() }).unwrap();

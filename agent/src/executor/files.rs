@@ -29,6 +29,7 @@ impl Executor {
         if contents.is_empty() {
             return Ok(());
         }
+
         let paths = self.paths.clone();
         let record = record.clone();
         blocking("storing secrets and configs", move || {
@@ -128,6 +129,7 @@ impl Executor {
                 holder: &holder,
                 map: None,
             };
+
             let mut points = if with_mounts { mounts::prepare_persistent(&record, &sources)? } else { Vec::new() };
             points.sort_by_key(|point| point.target.split('/').filter(|part| !part.is_empty()).count());
             let mount = |point: crate::bundle::MountPoint| StoppedMount {
@@ -135,6 +137,7 @@ impl Executor {
                 source: point.source,
                 target: point.target,
             };
+
             Ok(RootfsSource::Stopped {
                 lower,
                 upper,

@@ -26,6 +26,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     let names = rustix::system::uname();
     let cpus = online("/sys/devices/system/cpu/online");
     let thermal_paths = cpus.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/thermal_throttle"));
+
     HostInfo {
         thermal_paths: thermal_paths.filter(|path| Path::new(path).exists()).collect(),
         unified_cgroups: unified,
@@ -148,6 +149,7 @@ mod tests {
             28 24 0:6 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n\
             29 24 0:7 /docker/x /mnt/pids rw - cgroup cgroup rw,pids\n\
             30 24 0:8 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n";
+
         let found: Vec<_> =
             hierarchies(text).into_iter().map(|(name, at)| format!("{name} {}", at.display())).collect();
         let both = "/sys/fs/cgroup/cpu,cpuacct";

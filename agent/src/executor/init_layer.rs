@@ -40,6 +40,7 @@ fn ensure(path: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
+
     // Several threads may get here; the first rename wins.
     let staging = path.with_extension(format!("{:x}", crate::random::bits128()?));
     let created = populate(&staging, etc, is_build_step)
@@ -61,10 +62,12 @@ fn populate(layer: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
             .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(mode)))
             .map_err(Error::io("create", &path))?;
     }
+
     for name in FILES.into_iter().chain((!is_build_step).then_some(".dockerenv")) {
         let path = layer.join(name);
         empty_file(&path).map_err(Error::io("create", &path))?;
     }
+
     if !is_build_step {
         let path = layer.join("etc/mtab");
         symlink("/proc/mounts", &path).map_err(Error::io("create", &path))?;

@@ -33,9 +33,11 @@ impl Executor {
                 directories.push((Setting::VolumeTarget, mount.target.clone()));
             }
         }
+
         if directories.is_empty() && spec.mounts.is_empty() {
             return Ok(());
         }
+
         let executor = self.clone();
         let spec = spec.clone();
         on_dedicated_thread("checking a container's paths", move || {
@@ -89,15 +91,18 @@ impl Executor {
         if !needs_initialization(record, image) || marker.exists() {
             return Ok(());
         }
+
         let mut layers = self.container_layers(record, image)?;
         layers.insert(0, self.paths.upper(record.id));
         let root = MergedRoot::new(layers);
         let cwd = bundle::working_dir(&record.spec, &image.config.config);
         let resolved = root.canonicalize(cwd.as_bytes())?;
+
         // The runtime mounts kernel file systems on these directories.
         if !matches!(resolved.split(|byte| *byte == b'/').nth(1), Some(b"dev" | b"proc" | b"sys")) {
             root.create_directory(&cwd)?;
         }
+
         // A host directory has host IDs, so it cannot take the files of a container with a user namespace.
         let is_remapped = bundle::userns::id_map(&record.spec, &self.host).is_some();
         let holder = format!("populate-{}", record.id);

@@ -18,10 +18,12 @@ pub fn address(option: &str, server: &LogServer, tls: &SyslogTlsOptions) -> Resu
         LogServer::Unix(path) => return Ok(LogAddress::Unix(path.clone())),
         LogServer::Remote { transport, host, port } => (*transport, host, *port),
     };
+
     let files = [("syslog-tls-ca-cert", &tls.ca), ("syslog-tls-cert", &tls.cert), ("syslog-tls-key", &tls.key)];
     for (option, path) in files.into_iter().filter_map(|(option, path)| Some((option, path.as_ref()?))) {
         File::open(path).map_err(|error| LogError::value(option, &path.display().to_string(), error.to_string()))?;
     }
+
     let ip = crate::resolver::resolve_host(host).map_err(|error| LogError::value(option, host, error.to_string()))?;
     let address = SocketAddr::new(ip, port);
     Ok(match transport {

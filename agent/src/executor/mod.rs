@@ -122,6 +122,7 @@ impl Executor {
         let cgroup = PathBuf::from(format!("/orca-{key}"));
         let stage = staging_dir(&key);
         let start_locks = KeyedLocks::default();
+
         Arc::new(Self {
             paths,
             host,
@@ -186,6 +187,7 @@ impl Executor {
         if !(spec.security.apparmor.is_some() || devices::uses_host_devices(spec)) {
             return Ok(());
         }
+
         let spec = spec.clone();
         let directories = self.host.cdi.clone();
         let profile = crate::bundle::apparmor_profile(&spec, &self.host).map(str::to_owned);
@@ -230,6 +232,7 @@ impl Executor {
         if let Some(image) = blocking("looking up an image", find_local).await? {
             return Ok(image);
         }
+
         self.sources.fetch(&self.images, &self.unpacker, name.clone()).await?;
         on_pulled(&name);
         self.image(reference).await
@@ -245,6 +248,7 @@ impl Executor {
         if record.task.is_some() {
             self.check(&record.spec, &record.network).await?;
         }
+
         let executor = self.clone();
         let record = record.clone();
         on_dedicated_thread("preparing a container", move || {
@@ -325,6 +329,7 @@ impl Executor {
             };
             blocking("removing a container's files", remove).await
         };
+
         let ((), removed) = tokio::join!(self.release_network(id, record.lifecycle.generation), files);
         removed?;
         self.networks.clear_netns_owner(id);
@@ -346,6 +351,7 @@ impl Executor {
             }
             Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
         };
+
         self.release_network(id, generation).await;
         self.networks.clear_netns_owner(id);
         for dir in [self.paths.secrets().join(id.to_string()), self.paths.shim_state(id), self.paths.bundle(id)] {
@@ -371,6 +377,7 @@ async fn exec_probe(bundle: &Path, args: Vec<String>, output: &mut Vec<u8>) -> s
         privileged: false,
         kill_on_disconnect: true,
     };
+
     let (mut session, _) = shim_client::exec(bundle, request).await?;
     // One more byte shows whether the output was truncated.
     session.output.collect_into(output, crate::health::OUTPUT_MAX + 1).await

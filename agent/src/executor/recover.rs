@@ -60,6 +60,7 @@ impl Executor {
             Recovered::NeverStarted => 0,
             Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
         };
+
         let generation = record.lifecycle.generation;
         match record.status.container.as_ref().map(|status| (status.phase, status.started_at)) {
             Some((ContainerPhase::Running | ContainerPhase::Paused, started_at)) if in_bundle < generation => {

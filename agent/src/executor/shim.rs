@@ -122,6 +122,7 @@ impl Executor {
             connect.await?;
             return self.create(record.id).await;
         }
+
         let (created, connected) = tokio::join!(self.create(record.id), connect);
         let mut child = created?;
         if let Err(error) = connected {
@@ -146,6 +147,7 @@ impl Executor {
             Ok(Report::Failed(failure)) => failure.message.into(),
             Err(error) => error.into(),
         };
+
         tokio::spawn(async move { child.wait().await });
         Err(failure)
     }
@@ -179,18 +181,21 @@ impl Executor {
         if let Err(error) = self.wait_for_shim_exit(id).await {
             tracing::warn!(container = %id.short(), %error, "failed to check whether the shim has exited");
         }
+
         // A shim that is killed after writing its exit record can leave resources behind. The shim removes its state
         // directory last, so a remaining directory means that its cleanup did not finish.
         let is_clean = !tokio::fs::try_exists(self.paths.shim_state(id)).await.unwrap_or(false);
         if let Some(record) = self.exit_record(id, generation).await.filter(|_| is_clean) {
             return to_exit(&record);
         }
+
         match self.clean_up(id).await {
             Ok(()) => {}
             Err(error) => {
                 tracing::error!(container = %id.short(), %error, "failed to clean up the container of a dead shim")
             }
         }
+
         match self.exit_record(id, generation).await {
             Some(record) => to_exit(&record),
             None => Exit { code: 255, oom_killed: false, started_at: clock::wall(), finished_at: clock::wall() },
@@ -222,6 +227,7 @@ impl Executor {
         if rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_ok() {
             return Ok(());
         }
+
         blocking("waiting for a shim to exit", move || {
             loop {
                 match rustix::fs::fcntl_lock(&file, FlockOperation::LockExclusive) {

@@ -49,18 +49,21 @@ pub fn load_id_map(users: &UsernsConfig, data: &Path, kernel: (u32, u32)) -> Res
         reserve(&users.databases.join("subuid"))?;
         reserve(&users.databases.join("subgid"))?;
     }
+
     let read = |name: &str| read_database(&users.databases.join(name));
     let passwd = read("passwd")?;
     let group = read("group")?;
     let subuid = read("subuid")?;
     let subgid = read("subgid")?;
     let map = remap(wanted, IdFiles { passwd: &passwd, group: &group, subuid: &subuid, subgid: &subgid })?;
+
     if kernel < IDMAPPED_LAYERS {
         let (major, minor) = kernel;
         return Err(invalid(format!(
             "image layers need idmapped mounts, which overlayfs supports since Linux 5.19, but this kernel is {major}.{minor}"
         )));
     }
+
     let probe = net::netlink::userns::try_idmapped(data, &map);
     probe.map_err(|error| {
         let data = data.display();
@@ -112,6 +115,7 @@ impl Executor {
             let users = self.paths.userns(&netns_owner.netns);
             owners.push(if users.exists() { users } else { of_process(std::process::id()) });
         }
+
         let Some(first) = owners.first() else { return Ok(Some(OwningUserns::New(map.clone()))) };
         let number = namespace_inode(first)?;
         let invalid =
@@ -121,6 +125,7 @@ impl Executor {
                 "the container whose namespace is shared uses the host's user namespace: run this container with --userns host too",
             ));
         }
+
         for owner in &owners {
             if namespace_inode(owner)? != number {
                 return Err(invalid("the containers whose namespaces are shared are in different user namespaces"));
@@ -141,6 +146,7 @@ impl Executor {
         if self.host.idmapped_binds && record.spec.mounts.iter().any(is_bind) {
             return Ownership::Bind;
         }
+
         let held = self.volumes.mounts();
         let part = |index: usize| held.subpath_point(record.id, index) == source;
         let part =

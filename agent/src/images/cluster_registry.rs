@@ -69,9 +69,11 @@ impl ImageSources {
                 "registry.orca images are stored on the cluster's managers: push from a manager",
             ));
         }
+
         if name.digest().is_some() {
             return Err(invalid_reference(&name, "cannot push a digest reference: specify a tag"));
         }
+
         let own = store.clone();
         let wanted = name.clone();
         let lookup = move || {
@@ -84,11 +86,13 @@ impl ImageSources {
             let size = own.served_manifest(&known.digest).map_or(0, |manifest| manifest.len() as u64);
             Ok::<_, Error>((known.digest, own.get(&text)?.id, size))
         };
+
         let lookup_result = blocking("looking up an image", move || Ok(lookup())).await;
         let (digest, id, size) = lookup_result.map_err(|_| Error::Internal("looking up an image"))??;
         let managers = self.peers().managers();
         let record = TagRecord { since: self.next_timestamp(store, &name).await, digest: Some(digest) };
         store.tag(&name.to_string(), &name, record.since)?;
+
         let mut replicas = 1;
         for (address, result) in self.registries().replicate_tag(&name, &record, &managers).await {
             match result {
@@ -102,6 +106,7 @@ impl ImageSources {
                 }
             }
         }
+
         reporter.emit(Event::Message(format!("{replicas} of {} managers have the image", managers.len() + 1))).await;
         reporter
             .emit(Event::Done(TransferResult { reference: name.to_string(), digest, changed: true, id, size }))
@@ -128,6 +133,7 @@ impl ImageSources {
         if !self.is_cluster_manager() || name.tag().is_none() || name.digest().is_some() {
             return;
         }
+
         let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None };
         let own = store.clone();
         let removed = name.clone();
@@ -138,6 +144,7 @@ impl ImageSources {
         if let Err(error) = stored {
             tracing::warn!(%name, %error, "failed to record the removal of a tag");
         }
+
         for (address, result) in self.registries().replicate_tag(name, &record, &self.peers().managers()).await {
             if let Err(error) = result {
                 tracing::info!(%name, %address, %error, "failed to remove the tag on another manager; it will catch up later");
@@ -167,11 +174,13 @@ impl ImageSources {
                 (known.digest, known.tagged_at)
             }
         };
+
         let own = format!("{}@{known}", name.name());
         if store.get(&own).is_err() {
             let request = PullRequest { reference: own.parse()?, ..request };
             self.registries().fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
         }
+
         if name.digest().is_none() {
             store.tag(&own, &name, named_at)?;
         }
@@ -205,9 +214,11 @@ impl TagReplicator {
         {
             return None;
         }
+
         if caller != CallerRole::Manager {
             return Some(response::error(StatusCode::FORBIDDEN, "DENIED", "only managers publish images"));
         }
+
         let digest = route::query_param(uri.query(), DIGEST_PARAM)
             .and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
         let since = route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok());
@@ -220,6 +231,7 @@ impl TagReplicator {
                 "invalid replication request: a tag, a timestamp and a digest are needed",
             ));
         };
+
         Some(
             match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await {
                 Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
@@ -237,6 +249,7 @@ impl TagReplicator {
             let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || image_users())?);
             return blocking("removing an image", removing).await.map(drop);
         };
+
         let peers = self.sources.peers().all();
         let leases = self.sources.registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
         blocking("tagging an image", move || {
@@ -264,6 +277,7 @@ impl TagReplicator {
         let responses = sources.registries().fetch_cluster_tags(&managers).await;
         let is_complete = responses.len() == managers.len() && !managers.is_empty();
         let Ok(own) = blocking("listing images", move || Ok(store.published())).await else { return false };
+
         for (name, record) in missed_updates(&own, responses) {
             match self.apply_tag_record(&name, record).await {
                 Ok(()) => tracing::info!(name, "synchronized a cluster registry tag from another manager"),

@@ -78,6 +78,7 @@ impl ActivePulls {
             pulls.insert(number, PullProgress { image: image.to_string(), ..PullProgress::default() });
             PullGuard(self, number)
         };
+
         let (events, mut receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let consume = async {
             while let Some(event) = receiver.recv().await {
@@ -103,6 +104,7 @@ mod tests {
             let detail = detail.map(str::to_owned);
             Event::Layer { digest, state, current, total: 100, detail }
         };
+
         let check = async |change: &str, expected: ((u64, u64), Option<&str>)| {
             // Yield so that the queued events are processed.
             for _ in 0..10 {
@@ -111,10 +113,12 @@ mod tests {
             let pull = pulls.list().remove(0);
             assert_eq!((pull.bytes(), pull.retry_reason.as_deref()), expected, "{change}");
         };
+
         let work = |reporter: Reporter| async {
             for layer in [layer("a", LayerState::Waiting, 0, None), layer("b", LayerState::Waiting, 0, None)] {
                 reporter.emit(layer).await;
             }
+
             reporter.emit(layer("a", LayerState::Exists, 0, None)).await;
             reporter.emit(layer("b", LayerState::Downloading, 40, None)).await;
             check("existing layers do not count", ((40, 100), None)).await;

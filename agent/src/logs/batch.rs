@@ -71,6 +71,7 @@ impl LogBatcher for Text {
         if self.runs.last().is_none_or(|run| run.stderr != line.stderr) {
             self.runs.push(TextChunk { stderr: line.stderr, text: Vec::new() });
         }
+
         let Some(run) = self.runs.last_mut() else { return };
         let before = run.text.len();
         let inside = &mut self.mid_line[usize::from(line.stderr)];
@@ -78,10 +79,12 @@ impl LogBatcher for Text {
             run.text.extend_from_slice(line.stamp);
             run.text.push(b' ');
         }
+
         if !*inside && self.details {
             run.text.extend_from_slice(&self.formatted_attrs);
             run.text.push(b' ');
         }
+
         run.text.extend_from_slice(line.text);
         *inside = !line.text.ends_with(b"\n");
         self.size += run.text.len() - before;

@@ -83,6 +83,7 @@ impl LogFile {
         if !self.is_compressed {
             return Ok(Source::Plain { file: self.file, offset });
         }
+
         let mut source = Source::Compressed(self.decompress()?);
         let mut buffer = vec![0; 64 * 1024];
         let mut left = offset;
@@ -191,9 +192,11 @@ fn open_numbered(path: &Path, number: u32) -> Result<Option<LogFile>> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(Error::io("open", &plain)(error)),
     }
+
     if number == 0 {
         return Ok(None);
     }
+
     // The compressed file is created before the uncompressed file is deleted, so checking in this order cannot miss
     // both.
     let compressed = numbered(path, number, ".gz");

@@ -95,12 +95,14 @@ fn read_fast<'a>(line: &'a [u8], text: &mut Vec<u8>) -> Option<FastFields<'a>> {
     if !stamp.ends_with(b"Z") {
         return None;
     }
+
     let rest = unescape(body, text)?;
     let (stderr, rest) = match rest.strip_prefix(br#"","stream":"stdout""#) {
         Some(rest) => (false, rest),
         None => (true, rest.strip_prefix(br#"","stream":"stderr""#)?),
     };
     let attrs = if rest.is_empty() { rest } else { rest.strip_prefix(br#","attrs":"#)? };
+
     // The attributes are fully parsed only when a caller needs them.
     let is_object = attrs.starts_with(b"{") && attrs.ends_with(b"}");
     (attrs.is_empty() || is_object).then_some(FastFields { stderr, stamp, attrs })
@@ -116,6 +118,7 @@ fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
         if rest[at] == b'"' {
             return Some(&rest[at..]);
         }
+
         let (byte, length) = match *rest.get(at + 1)? {
             b'n' => (b'\n', 2),
             b't' => (b'\t', 2),
@@ -124,6 +127,7 @@ fn unescape<'a>(body: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
             b'u' => (decode_ascii_escape(rest.get(at + 2..at + 6)?)?, 6),
             _ => return None,
         };
+
         text.push(byte);
         rest = &rest[at + length..];
     }

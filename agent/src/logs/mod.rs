@@ -114,12 +114,14 @@ async fn pump<C: LogBatcher>(
         {
             return Ok(());
         }
+
         match progress {
             Progress::Done => return Ok(()),
             Progress::More => continue,
             Progress::Drained if is_last_round => return Ok(()),
             Progress::Drained => {}
         }
+
         tokio::select! {
             // Read once more, because the container may have written output between the last poll and its exit.
             () = &mut ended => is_last_round = true,

@@ -92,10 +92,12 @@ impl Reader {
         if !self.next.is_empty() {
             return self.enter_next();
         }
+
         let Some(id) = self.current.as_ref().map(|position| position.id) else { return self.open_newer_files() };
         if FileId::from_path(&self.path).map_err(Error::io("stat", &self.path))? == Some(id) {
             return Ok(Progress::Drained);
         }
+
         // The file has been rotated and no longer grows. Read what was written just before the rotation.
         match self.read_current(out)? {
             Some(progress) => Ok(progress),
@@ -120,6 +122,7 @@ impl Reader {
             }
             ControlFlow::Continue(())
         });
+
         Ok(match step.map_err(Error::io("read", &self.path))? {
             Step::Read => Some(Progress::More),
             Step::Stop => Some(Progress::Done),
@@ -161,6 +164,7 @@ impl Position {
             self.buffer.shrink_to_fit();
             return Ok(Step::End);
         }
+
         let mut start = 0;
         if let Some(last) = memrchr(b'\n', &self.buffer[self.partial..filled]) {
             let complete = &self.buffer[..=self.partial + last];
@@ -175,6 +179,7 @@ impl Position {
                 }
             }
         }
+
         self.keep_partial_line(start, filled);
         Ok(Step::Read)
     }

@@ -30,6 +30,7 @@ impl Count<'_> {
         if self.query.is_before(line) {
             return true;
         }
+
         // A record without a newline is part of the line that a later record completes.
         if line.text.ends_with(b"\n") || self.found == 0 {
             if self.found == self.wanted {
@@ -70,6 +71,7 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
         file.read_exact_at(&mut bytes, start)?;
         bytes.append(&mut pending);
+
         while let Some(newline) = memchr::memrchr(b'\n', &bytes) {
             let after = start + newline as u64 + 1;
             let line = &bytes[newline + 1..];
@@ -80,18 +82,21 @@ fn find_backwards(file: &File, count: &mut Count<'_>) -> io::Result<Option<u64>>
                 None if is_torn && count.wanted == 0 => Some(after),
                 None => None,
             };
+
             bytes.truncate(newline);
             is_torn = false;
             if stop.is_some() {
                 return Ok(stop);
             }
         }
+
         pending = bytes;
         // The shim never writes lines this long. Drop it, because its remainder will not parse as a line either.
         if pending.len() > MAX_LINE_BYTES {
             pending.clear();
         }
     }
+
     let length = pending.len() as u64 + 1;
     let stops = !is_torn && decoder.decode(&pending).is_some_and(|line| count.is_before(&line));
     Ok(stops.then_some(length))
@@ -114,10 +119,12 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
         if !count.query.wants_stream(line) || count.query.is_after(line) {
             return;
         }
+
         if count.query.is_before(line) {
             scan = ForwardScan { lines: VecDeque::new(), unfinished: None, too_old: Some(end) };
             return;
         }
+
         let begin = *scan.unfinished.get_or_insert(start);
         if line.text.ends_with(b"\n") {
             scan.unfinished = None;
@@ -127,6 +134,7 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
             }
         }
     })?;
+
     // An unfinished line may continue in the next file, where it has already been counted.
     if let Some(begin) = scan.unfinished.filter(|_| count.found == 0 && wanted > 0) {
         scan.lines.push_back(begin);
@@ -134,10 +142,12 @@ fn find_forwards(file: &LogFile, count: &mut Count<'_>) -> io::Result<Option<u64
             scan.lines.pop_front();
         }
     }
+
     count.found += scan.lines.len() as u64;
     if count.found < count.wanted {
         return Ok(scan.too_old);
     }
+
     // If newer files already supplied enough lines, the first of those lines may still start in this file.
     let unfinished = scan.unfinished.filter(|_| count.wanted > 0);
     Ok(Some(scan.lines.front().copied().or(unfinished).unwrap_or(end)))
@@ -156,6 +166,7 @@ fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::R
         if count == 0 {
             return Ok(base + kept as u64);
         }
+
         let filled = kept + count;
         let mut start = 0;
         for newline in memchr::memchr_iter(b'\n', &buffer[..filled]) {
@@ -164,9 +175,11 @@ fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::R
             }
             start = newline + 1;
         }
+
         if filled - start > MAX_LINE_BYTES {
             start = filled;
         }
+
         buffer.copy_within(start..filled, 0);
         kept = filled - start;
         base += start as u64;

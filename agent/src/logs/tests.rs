@@ -98,6 +98,7 @@ fn rotated_files_are_read_oldest_first_and_tailed() {
             rotate(&path, 5);
         }
     }
+
     let expected: Vec<String> = (0..9).map(|number| format!("{number}\n")).collect();
     assert_eq!(all(&path, Query::default()), expected);
     let tail = |tail| Query { tail: Some(tail), ..Query::default() };
@@ -105,6 +106,7 @@ fn rotated_files_are_read_oldest_first_and_tailed() {
     assert_eq!(all(&path, tail(4)), ["5\n", "6\n", "7\n", "8\n"]);
     assert_eq!(all(&path, tail(100)), expected);
     assert_eq!(all(&path, Query { stdout: false, ..tail(2) }), ["5\n", "7\n"]);
+
     let between = Query { since: Some(Timestamp(2)), until: Some(Timestamp(6)), ..Query::default() };
     assert_eq!(all(&path, between), ["2\n", "3\n", "4\n", "5\n", "6\n"]);
     assert_eq!(all(&path, Query { tail: Some(2), ..between }), ["5\n", "6\n"]);
@@ -159,12 +161,14 @@ fn reader_handles_truncation_without_duplicates() {
     append(&path, &encode(1, false, "one\n"));
     let whole = fs::metadata(&path).unwrap().len();
     append(&path, "{\"log\":\"torn");
+
     let mut reader = Reader::open(&path, Query::default()).unwrap();
     let mut drain = || drain(&mut reader);
     assert_eq!(drain(), ["one\n"]);
     let file = OpenOptions::new().write(true).open(&path).unwrap();
     file.set_len(whole).unwrap();
     assert_eq!(drain(), [""; 0]);
+
     append(&path, &encode(2, false, "two\n"));
     assert_eq!(drain(), ["two\n"]);
     file.set_len(0).unwrap();
@@ -189,10 +193,12 @@ async fn follow_survives_rotation_and_ends_on_exit() {
         append(&path, &encode(300, false, "300"));
         end.send(()).unwrap();
     });
+
     let mut lines = Vec::new();
     while let Some(batch) = batches.recv().await {
         lines.extend(texts(batch.unwrap()));
     }
+
     writer.await.unwrap();
     let mut expected: Vec<String> = (0..300).map(|number| format!("{number}\n")).collect();
     expected.push("300".into());
@@ -206,6 +212,7 @@ fn reader_continues_after_its_file_is_compressed() {
     append(&path, &encode(1, false, "one\n"));
     let mut reader = Reader::open(&path, Query::default()).unwrap();
     assert_eq!(drain(&mut reader), ["one\n"]);
+
     append(&path, &encode(2, false, "two\n"));
     rotate(&path, 5);
     compress(&path, 1);
@@ -214,6 +221,7 @@ fn reader_continues_after_its_file_is_compressed() {
     compress(&path, 1);
     append(&path, &encode(4, false, "four\n"));
     assert_eq!(drain(&mut reader), ["two\n", "three\n", "four\n"]);
+
     // Simulate the gap in the numbering that exists during a rotation.
     sys::fs::rename(dir.path().join("c.log.1.gz"), dir.path().join("c.log.3.gz")).unwrap();
     sys::fs::rename(dir.path().join("c.log.2.gz"), dir.path().join("c.log.1.gz")).unwrap();
@@ -229,6 +237,7 @@ async fn follow_stops_when_receiver_is_dropped_or_until_time_passes() {
     let mut batches = follow(path.clone(), query, Records::default(), std::future::pending());
     assert_eq!(batches.recv().await.unwrap().unwrap().len(), 1);
     assert!(batches.recv().await.is_none());
+
     let (guard, gone) = tokio::sync::oneshot::channel::<()>();
     let ended = async move {
         let _guard = guard;

@@ -83,6 +83,7 @@ impl Driver {
                 }
             }
         }
+
         let get = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
         let kind = get("type");
         let options = get("o");
@@ -90,6 +91,7 @@ impl Driver {
         if kind.is_empty() && options.is_empty() && device.is_empty() {
             return Ok(Self::Directory);
         }
+
         let (flags, data) = split(options);
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
@@ -106,6 +108,7 @@ impl Driver {
         } else if device.is_empty() && kind != "tmpfs" {
             return invalid(format!("type={kind} needs a device"));
         }
+
         let device = if device.is_empty() { "tmpfs" } else { device };
         let system = FileSystem { kind: kind.into(), device: device.into(), flags, data };
         let is_host = |host: &str| host.bytes().all(|b| b.is_ascii_alphanumeric() || b".:-_".contains(&b));
@@ -179,10 +182,12 @@ mod tests {
             of(&[("type", "nfs"), ("o", "addr=192.0.2.1,rw"), ("device", ":/x")]).unwrap(),
             mounted("nfs", ":/x", MsFlags::empty(), "addr=192.0.2.1")
         );
+
         let named = of(&[("type", "nfs"), ("o", "addr=files.example,nolock"), ("device", ":/x")]).unwrap();
         let Driver::Mounted(named) = named else { panic!("{named:?}") };
         assert_eq!(named.server(), Some("files.example"));
         assert_eq!(named.data_with("2001:db8::1".parse().unwrap()), "addr=2001:db8::1,nolock");
+
         for invalid in [
             &[("type", "nfs"), ("device", ":/x")][..],
             &[("type", "nfs"), ("o", "addr=,rw"), ("device", ":/x")],

@@ -51,12 +51,14 @@ pub(super) fn start_run(
         _ if input.has_embedded_dns => DnsMode::Embedded,
         _ => DnsMode::Direct { has_ipv6: own.iter().any(IpAddr::is_ipv6) },
     };
+
     let hosts = match mode {
         DnsMode::Host if spec.extra_hosts.is_empty() => read_host_file("/etc/hosts"),
         _ => {
             hosts_file::generate(spec, &input.hostname, &own, &input.gateways, Path::new("/proc/sys/net/ipv6").exists())
         }
     };
+
     let resolv_conf = resolv_conf(&input.dns, mode);
     let original = paths.direct_resolv_conf(record.id);
     match mode {

@@ -35,6 +35,7 @@ pub fn generate(
         };
         text.extend(addresses.iter().copied().filter(is_usable).map(|address| format!("{address}\t{host}\n")));
     }
+
     text.extend(own.iter().copied().filter(is_usable).map(|address| hostname_line(spec, hostname, address)));
     text
 }
@@ -104,6 +105,7 @@ mod tests {
             ],
             ..ContainerSpec::default()
         };
+
         let text = generate(&spec, "web", &["10.0.0.2".parse().unwrap()], &["10.0.0.1".parse().unwrap()], true);
         assert!(text.starts_with("127.0.0.1\tlocalhost\n"));
         assert!(text.ends_with("192.0.2.9\tdb\n10.0.0.1\thost\n10.0.0.2\tweb\n"), "{text}");

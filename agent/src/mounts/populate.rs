@@ -60,6 +60,7 @@ impl Volumes {
         if !root.metadata(copy.target).is_ok_and(|found| found.is_some_and(|found| found.is_dir)) {
             return Ok(());
         }
+
         self.with_source(copy.volume, holder, |data, staging| {
             // The same goes for a subpath.
             let Ok(directory) = open_subpath(data, copy.subpath.unwrap_or(".")) else { return Ok(()) };
@@ -109,6 +110,7 @@ mod tests {
         fs::create_dir(&host).unwrap();
         fs::write(layer.join("srv/file"), "from the image").unwrap();
         std::os::unix::fs::chown(layer.join("srv"), Some(12), Some(34)).unwrap();
+
         let image = MergedRoot::new(vec![layer]);
         let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
         let bound = [("o", "bind"), ("device", host.to_str().unwrap())];
@@ -120,11 +122,13 @@ mod tests {
             let source = volumes.source(volume, "test").unwrap();
             let inode = rustix::fs::stat(&source).unwrap().st_ino;
             populate(None).unwrap();
+
             let stat = rustix::fs::stat(&source).unwrap();
             assert_eq!((stat.st_ino, stat.st_uid, stat.st_gid), (inode, 12, 34));
             fs::write(source.join("file"), "changed").unwrap();
             populate(None).unwrap();
             assert_eq!(fs::read_to_string(source.join("file")).unwrap(), "changed");
+
             populate(Some("sub")).unwrap();
             assert_eq!(fs::read_to_string(source.join("sub/file")).unwrap(), "from the image");
             // A subpath that leads out of the volume is not written to.

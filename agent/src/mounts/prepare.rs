@@ -82,6 +82,7 @@ pub fn prepare_all(
     points.extend(configs(record, context)?);
     label(record, names, &points)?;
     points.splice(ETC_FILE_COUNT..ETC_FILE_COUNT, declared_mounts(record, context)?);
+
     // A user's mount overrides a generated `/etc` file with the same target.
     let targets: Vec<_> = record.spec.mounts.iter().map(|mount| mount.target.clone()).collect();
     let mut index = 0;
@@ -121,6 +122,7 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
             points.push(bind(&mount.target, socket, mount.read_only, Propagation::Rprivate));
         }
     }
+
     for volume in &record.volumes {
         if !mounts.iter().any(|mount| mount.target == volume.target) {
             let source = context.volumes.source(&volume.name, context.holder)?;
@@ -170,6 +172,7 @@ fn etc_file_mounts(
         let shared = |name| bind(&format!("/etc/{name}"), dir.join(name), record.spec.read_only, Propagation::Rprivate);
         return Ok(["hosts", "hostname", "resolv.conf"].map(shared).to_vec());
     }
+
     let dir = context.paths.files(record.id);
     fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("create", &dir))?;
     let files = etc_files::start_run(context.paths, record, names)?;
@@ -211,6 +214,7 @@ pub fn store_payloads(paths: &Paths, record: &ContainerRecord, contents: &Secret
     for (index, (file, content)) in record.spec.secrets.iter().zip(&contents.secrets).enumerate() {
         keep(&dir, index, content.reveal(), &file.file)?;
     }
+
     let dir = paths.files(record.id).join("configs");
     for (index, (file, content)) in record.spec.configs.iter().zip(&contents.configs).enumerate() {
         keep(&dir, index, content, &file.file)?;
@@ -246,6 +250,7 @@ fn render_template(
     let config = |index| config_content(record, index, contents);
     let spec = &record.spec;
     let architecture = context.architecture;
+
     templated::render(
         kind,
         name,

@@ -62,6 +62,7 @@ impl RefCountedMounts {
             made.map_err(Error::io("create", point))?;
             make(point)?;
         }
+
         self.adopt(point, holder);
         Ok(())
     }
@@ -210,11 +211,13 @@ pub fn mount_layers(layers: &[PathBuf], point: &Path) -> Result<()> {
     };
     let fds = layers.iter().map(open).collect::<Result<Vec<_>>>()?;
     let failed = Error::io("mount the image at", point);
+
     if let [only] = fds.as_slice() {
         bind_fd(only, point)?;
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY;
         return mount(None::<&str>, point, None::<&str>, flags, None::<&str>).map_err(failed);
     }
+
     let names: Vec<String> = fds.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd())).collect();
     let options = format!("lowerdir={}", names.join(":"));
     mount(Some("overlay"), point, Some("overlay"), MsFlags::MS_RDONLY, Some(options.as_str())).map_err(failed)

@@ -124,6 +124,7 @@ fn label_entry(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, depth:
     if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
         label_children(dir, name, attribute, label, depth)?;
     }
+
     // Go through the open directory descriptor, so that a container cannot redirect the path in the meantime.
     let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
     match rustix::fs::lsetxattr(&path, attribute, label.as_bytes(), XattrFlags::empty()) {
@@ -137,6 +138,7 @@ fn label_children(dir: &OwnedFd, name: &OsStr, attribute: &str, label: &str, dep
     if depth > DEPTH_MAX {
         return Err(Errno::NAMETOOLONG);
     }
+
     let below = open(dir, name)?;
     for entry in Dir::read_from(&below)? {
         let entry = entry?;
@@ -195,6 +197,7 @@ mod tests {
         std::fs::create_dir_all(tree.join("deep/er")).unwrap();
         std::fs::write(tree.join("deep/er/file"), "").unwrap();
         std::os::unix::fs::symlink(&outside, tree.join("link")).unwrap();
+
         let top = open(rustix::fs::CWD, dir.path().as_os_str()).unwrap();
         // Use an attribute that root can set on every file type.
         label_entry(&top, OsStr::new("tree"), "trusted.orca", "label", 0).unwrap();

@@ -74,9 +74,11 @@ impl ResolvConf {
             // A lone `.` means no search domains.
             self.search = dns.search.iter().filter(|domain| *domain != ".").cloned().collect();
         }
+
         if !dns.options.is_empty() {
             self.options.clone_from(&dns.options);
         }
+
         match mode {
             DnsMode::Embedded => {
                 self.set_servers([IpAddr::V4(*ADDRESS.ip())]);

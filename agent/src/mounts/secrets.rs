@@ -86,6 +86,7 @@ pub fn write_payload(
         fchmod(file.as_file(), Mode::from_raw_mode(target.mode & 0o7777))?;
         file.commit()
     };
+
     write().map_err(Error::io("write", &path))?;
     Ok(path)
 }

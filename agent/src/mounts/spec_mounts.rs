@@ -50,6 +50,7 @@ pub fn prepare_mount(
             if let Some(label) = relabel.filter(|_| has_selinux() && sources.for_run(record)) {
                 super::relabel::relabel(&source, label, record)?;
             }
+
             let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
             let mut point = bind(&mount.target, source, mount.read_only, propagation);
             point.options[0] = if *recursive == Recursive::Disabled { "bind" } else { "rbind" }.into();
@@ -81,6 +82,7 @@ fn host_path(path: &str, create: bool) -> Result<PathBuf> {
         let reason = "the source must be an absolute path on this node".into();
         return Err(Error::Spec { key: Setting::BindSource, value: path.into(), reason });
     }
+
     if create && !source.exists() {
         fs::create_dir_all(source).map_err(Error::io("create", source))?;
     }
@@ -111,6 +113,7 @@ fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]
         all.retain(|earlier| tmpfs_setting(earlier) != tmpfs_setting(option));
         all.push(option.clone());
     }
+
     // These only cancel a default.
     all.retain(|option| !matches!(option.as_str(), "suid" | "dev" | "exec"));
     all.push(if mount.read_only { "ro".into() } else { "rw".into() });
@@ -161,6 +164,7 @@ fn mount_subpath(
         libc::S_IFREG => true,
         _ => return Err(subpath_error(rustix::io::Errno::NOTDIR)),
     };
+
     let held = sources.volumes.mounts();
     // File operations on a stopped container use a separate mount point.
     let point = match sources.for_run(record) {
@@ -174,6 +178,7 @@ fn mount_subpath(
         }
         bind_fd(&found, point)
     };
+
     held.acquire(&point, sources.holder, mount)?;
     Ok(point)
 }

@@ -52,6 +52,7 @@ pub fn render(
             values.borrow_mut().insert(value.clone());
         })
     };
+
     let rendered = template.execute(&data(context), MissingField::Key, FunctionMode::Lookup(&find));
     let rendered = rendered.map_err(|error| failed(cut_at_values(error.to_string(), &values.borrow())))?;
     let too_large = || failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20));
@@ -79,6 +80,7 @@ fn data(context: &RenderContext<'_>) -> Value {
         task_name,
         task_slot,
     } = context.names;
+
     Value::from(&json!({
         "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
         "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": { "Architecture": context.architecture, "OS": "linux" } },
@@ -100,6 +102,7 @@ fn find(function: &str, wanted: &str, context: &RenderContext<'_>) -> Result<Str
             index.and_then(|index| (context.config)(index))
         }
     };
+
     let content = content.ok_or_else(|| format!("{function} target {wanted} not found"))?;
     String::from_utf8(content.to_vec()).map_err(|_| format!("{function} target {wanted} is not text"))
 }
@@ -149,6 +152,7 @@ mod tests {
             task_slot: "3".into(),
             ..TemplateContext::default()
         };
+
         let secret = |_: usize| Some(&b"hunter2"[..]);
         let config = |_: usize| Some(&b"{{ raw }}"[..]);
         let context =
@@ -198,6 +202,7 @@ mod tests {
             assert!(error.contains("config shop_conf"), "{text}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }
+
         let context = TemplateContext::default();
         let none = |_: usize| None;
         let context = RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };

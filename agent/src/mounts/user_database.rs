@@ -59,11 +59,13 @@ pub fn check_user(root: &MergedRoot, spec: &ContainerSpec) -> Result<()> {
     if inherits_mounts || targets.any(|target| databases.iter().flatten().any(|path| path.starts_with(&target))) {
         return Ok(());
     }
+
     let invalid = |key, UserError { spec: value, reason }| Error::Spec { key, value, reason };
     let database = user_database(root)?;
     if let Some(user) = &spec.user {
         database.resolve(user).map_err(|error| invalid(Setting::User, error))?;
     }
+
     for group in &spec.group_add {
         database.resolve_group(group).map_err(|error| invalid(Setting::Group, error))?;
     }

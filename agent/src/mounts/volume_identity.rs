@@ -162,6 +162,7 @@ impl Volumes {
                 // Directories that are not volumes, such as those being removed, have invalid names.
                 found.extend(self.ensure(record.clone()).is_ok().then_some(record));
             }
+
             if let Err(error) = self.finish_replacements(&name) {
                 tracing::warn!(volume = name, %error, "failed to finish an interrupted restore");
             }
@@ -204,6 +205,7 @@ mod tests {
         fs::remove_dir(volumes.mountpoint("data")).unwrap();
         volumes.source("data", "other").unwrap();
         assert!(volumes.identify(&claims).is_err());
+
         let claims = first_start(&volumes);
         volumes.detach("data").unwrap();
         assert!(volumes.ids().is_empty());

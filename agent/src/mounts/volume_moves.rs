@@ -90,6 +90,7 @@ impl Volumes {
             // The move itself does not depend on the marker.
             let _ = fs::write(self.incoming_root(moving.id).join(COMMITTED), "");
         }
+
         let is_needed = |id| moves.iter().any(|it| it.id == id && it.phase > MovePhase::Copying);
         for name in names.iter().filter(|name| self.fenced_by(name).is_some_and(|id| !is_needed(id))) {
             let path = self.fence_path(name);
@@ -112,9 +113,11 @@ impl Volumes {
             let reason = "it may have changed since its copy was verified; run the command again".into();
             return Err(Error::Volume { name: (*name).clone(), reason });
         }
+
         for path in names.iter().map(|name| id_file(&self.mountpoint(name))).filter(|path| path.exists()) {
             fs::remove_file(&path).map_err(Error::io("remove", &path))?;
         }
+
         drop(not_updated);
         self.ids.lock().retain(|name, _| !moving.volumes.contains_key(name));
         names.iter().try_for_each(|name| sync_dir(&self.home(name)))
@@ -163,6 +166,7 @@ impl Volumes {
                 let reason = "the source has not sent a data directory, or its `_data` is a symlink".into();
                 return Err(Error::Volume { name: name.clone(), reason });
             }
+
             if let Some(id) = id {
                 fs::write(dir.join(ARRIVED), "").map_err(Error::io("write to", &dir))?;
                 write_id(&dir.join(DATA), *id)?;
@@ -181,6 +185,7 @@ impl Volumes {
         if !path.exists() && moving.volumes.keys().all(|name| self.get(name).is_some()) {
             return self.verify(&moving.volumes);
         }
+
         let mut labels = parse_labels(&path, &fs::read(&path).map_err(Error::io("read", &path))?)?;
         for (name, id) in &moving.volumes {
             let spec = VolumeSpec { labels: labels.remove(name).unwrap_or_default(), ..VolumeSpec::default() };
@@ -264,10 +269,12 @@ mod tests {
         write_id(&volumes.local_data("data").unwrap(), VolumeId::from_random(9)).unwrap();
         volumes.fence("data", moving.id, || true).unwrap();
         assert!(matches!(restart(&dir).source("data", "task"), Err(Error::VolumeMoving(_))));
+
         volumes.set_moves(moving.source, &[moving.next(MovePhase::Copying)]);
         volumes.source("data", "task").unwrap();
         assert!(volumes.release(&moving).is_err());
         assert!(volumes.verify(&moving.volumes).is_ok());
+
         volumes.fence("data", moving.id, || true).unwrap();
         (0..2).for_each(|_| restart(&dir).release(&moving).unwrap());
         assert!(volumes.verify(&moving.volumes).is_err());
@@ -282,16 +289,19 @@ mod tests {
         std::os::unix::fs::symlink("/", &data).unwrap();
         assert!(restart(&dir).mark_verified(&moving, labels).is_err());
         assert!(restart(&dir).activate(&moving).is_err());
+
         fs::remove_file(&data).and_then(|()| fs::create_dir(&data)).unwrap();
         restart(&dir).mark_verified(&moving, labels).unwrap();
         assert!(restart(&dir).ids().is_empty());
         restart(&dir).set_moves(moving.target, &[moving.next(MovePhase::Releasing)]);
         restart(&dir).discard_incoming(|_| false).unwrap();
+
         for _ in 0..2 {
             let volumes = restart(&dir);
             volumes.activate(&moving).unwrap();
             assert_eq!(volumes.get("data").unwrap().spec.labels["tier"], "db");
         }
+
         restart(&dir).discard_incoming(|_| false).unwrap();
         assert!(!restart(&dir).incoming_root(moving.id).exists());
         assert!(restart(&dir).awaits_task("data"));

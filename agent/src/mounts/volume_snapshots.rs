@@ -265,6 +265,7 @@ impl Volumes {
             let reason = "another volume with this name was created meanwhile; remove it with `orca volume rm`".into();
             return Err(Error::Volume { name: record.name, reason });
         }
+
         // An empty volume is not rediscovered if the database is lost, so its directory may be in the way.
         let _ = fs::remove_dir(home.join(DATA));
         sys::fs::rename(dir, &home).map_err(Error::io("create", &home))?;

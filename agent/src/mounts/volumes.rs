@@ -177,11 +177,13 @@ impl Volumes {
         if self.incoming.lock().contains(name) {
             return Err(Error::VolumeMoving(name.clone()));
         }
+
         if spec.external {
             let reason =
                 "the volume is declared external but does not exist on this node; create it with `orca volume create`";
             return Err(Error::Volume { name: name.into(), reason: reason.into() });
         }
+
         records.insert(name.clone(), wanted);
         Ok(true)
     }
@@ -216,6 +218,7 @@ impl Volumes {
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.check_disk(name)?;
         let data = self.mountpoint(name);
+
         match Driver::from_spec(name, &record.spec)? {
             Driver::Path(path) => match rustix::fs::access(&path, rustix::fs::Access::EXISTS) {
                 Ok(()) => self.record_separate_disk(name, &path).and_then(|()| work(&path, None)),
@@ -255,6 +258,7 @@ impl Volumes {
         if !records.contains_key(name) {
             return Err(Error::NoSuchVolume(name.into()));
         }
+
         let dir = self.root.join(name);
         let free = |path: &PathBuf| fs::symlink_metadata(path).is_err();
         let trash_dir = (0..u32::MAX).map(|number| self.root.join(format!("{REMOVED_PREFIX}{number}"))).find(free);
@@ -263,6 +267,7 @@ impl Volumes {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             renamed => renamed.map_err(Error::io("rename", &dir))?,
         }
+
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.ids.lock().remove(name);
         Ok(DetachedVolume { record, trash_dir })
@@ -339,10 +344,12 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
             system.data_with(address)
         }
     };
+
     let kind = Some(kind.as_str());
     let data = Some(data.as_str()).filter(|data| !data.is_empty());
     let failed = |errno: nix::Error| Error::io("mount the volume's file system on", point)(errno);
     mount(Some(device.as_str()), point, kind, *flags, data).map_err(failed)?;
+
     // The options of a bind mount take effect only on a remount (mount(2)).
     if flags.contains(MsFlags::MS_BIND) {
         let again = *flags | MsFlags::MS_REMOUNT;
@@ -398,16 +405,19 @@ mod tests {
         create("silent", silent.options());
         create("plain", BTreeMap::new());
         create("memory", [("type".to_owned(), "tmpfs".to_owned())].into());
+
         let uses = |holder: &'static str| {
             let volumes = volumes.clone();
             std::thread::spawn(move || {
                 volumes.with_source("silent", holder, |path, _| Ok(fs::read_dir(path).is_ok())).is_ok()
             })
         };
+
         let waiting = [uses("one"), uses("two")];
         while !super::super::refcount::is_mounted(&silent.point).unwrap() {
             std::thread::yield_now();
         }
+
         let (done, others) = std::sync::mpsc::channel();
         let free = volumes.clone();
         std::thread::spawn(move || {
@@ -418,6 +428,7 @@ mod tests {
             free.mounts().release("one");
             done.send(sources)
         });
+
         let in_time = others.recv_timeout(std::time::Duration::from_secs(30));
         assert!(waiting.iter().all(|thread| !thread.is_finished()));
         silent.server.take();
@@ -436,6 +447,7 @@ mod tests {
             target: target.into(),
             spec_version,
         };
+
         let leave = |name: &str, owner: VolumeOwner, at: i64| {
             let name = name.to_owned();
             let owner = Some(owner);
@@ -443,12 +455,14 @@ mod tests {
             let created_at = Timestamp(at);
             volumes.ensure(VolumeRecord { name, spec, created_at, anonymous: true, owner }).unwrap();
         };
+
         leave("old", slot_owner(1, "/data", 1), 1);
         leave("new", slot_owner(1, "/data/", 2), 2);
         leave("other", slot_owner(2, "/data", 3), 3);
         let none = BTreeSet::new();
         let left = |since| volumes.find_reusable(&slot_owner(1, "/data", 9), since, &none);
         assert_eq!((left(0).as_deref(), left(2).as_deref(), left(3)), (Some("new"), Some("new"), None));
+
         let trash_dir = BTreeSet::from(["new".to_owned()]);
         assert_eq!(volumes.find_reusable(&slot_owner(1, "/data", 9), 0, &trash_dir).as_deref(), Some("old"));
         assert_eq!(volumes.find_reusable(&slot_owner(1, "/else", 9), 0, &none), None);
@@ -464,6 +478,7 @@ mod tests {
             fs::write(data.join("file"), [number]).unwrap();
             data.join("file")
         };
+
         make(1);
         let first = volumes.detach("data").unwrap();
         assert!(matches!(volumes.detach("data"), Err(Error::NoSuchVolume(_))));
@@ -474,6 +489,7 @@ mod tests {
         volumes.discard(second).await.unwrap();
         assert_eq!(fs::read(file).unwrap(), [3]);
         assert_eq!(fs::read_dir(dir.path().join("volumes")).unwrap().count(), 1);
+
         // A volume that cannot be deleted is restored under its name, unless the name has been reused.
         let stuck = volumes.detach("data").unwrap();
         fs::remove_dir_all(&stuck.trash_dir).unwrap();

@@ -85,6 +85,7 @@ pub fn default_network(
         }
         previous
     };
+
     let network =
         LocalNetwork { created_at, options: config.bridge.options.clone(), ..minimal_network(id, BRIDGE, pools) };
     if let NetworkDriver::Bridge { name: Some(name) } = ResolvedNetwork::from(&network).link.link {

@@ -103,6 +103,7 @@ impl NetworkController {
             state.phase = Phase::TornDown;
             state.sandboxes.clear();
         }
+
         // Wait for any apply pass in progress. No further pass will run.
         let _applying = self.applying.lock().await;
         let kernel = self.kernel.clone();
@@ -111,6 +112,7 @@ impl NetworkController {
         if let Ok(client) = net::netd::Client::connect(self.paths.run()).await {
             client.shutdown().await?;
         }
+
         match report.failures.into_iter().next() {
             Some(failure) => Err(failure.error.into()),
             None => Ok(()),
@@ -150,11 +152,13 @@ impl ApplyLoop {
                     true
                 }
             };
+
             // Until the first request, leave the previous daemon's plan in place.
             let request = *wanted.borrow_and_update();
             if request == 0 || self.controller.phase() != Phase::Running {
                 continue;
             }
+
             let started = Instant::now();
             let applied = self.apply(request, check_drift).await;
             if check_drift {
@@ -163,9 +167,11 @@ impl ApplyLoop {
                 last_drift_check = Instant::now();
                 next_poll = last_drift_check + cooldown.record_check(last_drift_check, duration);
             }
+
             if let Some(reason) = &applied.fatal_error {
                 tracing::error!(%reason, "failed to set up the node's network");
             }
+
             self.status.applied = applied;
             self.publish();
         }
@@ -194,6 +200,7 @@ impl ApplyLoop {
         if self.controller.phase() == Phase::TornDown {
             return ApplyResult { request, ..ApplyResult::default() };
         }
+
         if let Some(before) = self.baseline.take().filter(|_| !check_drift)
             && let Some((after, report)) = self.apply_incremental(before).await
         {
@@ -202,6 +209,7 @@ impl ApplyLoop {
             self.record_netd_report(report, &mut applied);
             return applied;
         }
+
         let networks = networks.clone();
         let planned = blocking("planning the node's network", move || {
             let mut from = networks.snapshot_inputs();
@@ -213,24 +221,29 @@ impl ApplyLoop {
             containers.extend(containers_on_excluded_networks(inputs));
             Ok((node_plan, dns_tables(inputs), containers, denied, from))
         });
+
         let (mut node_plan, names, containers, mut denied, from) = match planned.await {
             Ok(planned) => planned,
             Err(error) => {
                 return ApplyResult { request, fatal_error: Some(error.to_string()), ..ApplyResult::default() };
             }
         };
+
         let ports = Tables::new(Default::default(), &node_plan).ports;
         let withheld = self.reserve_ports(&ports).await;
         host_ports::withhold(&mut node_plan, &withheld);
+
         // Rules that follow a change of the reservations are not a repair.
         let check_drift = check_drift && withheld.keys().eq(self.status.withheld_ports.keys());
         denied.extend(self.record_withheld_ports(&from, withheld));
         let node_plan = Arc::new(node_plan);
+
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
         let mut is_complete = from.excluded.keys().all(|id| *id == self.controller.bridge.id)
             && denied.is_empty()
             && self.status.withheld_ports.is_empty();
         self.record_omissions(from.excluded.clone(), denied);
+
         let mut applied =
             ApplyResult { request, containers, ports: self.status.withheld_ports.clone(), fatal_error: None };
         let kernel = self.controller.kernel.clone();
@@ -239,6 +252,7 @@ impl ApplyLoop {
             tokio::task::spawn_blocking(
                 move || if check_drift { kernel.repair_drift(&wanted) } else { kernel.apply(&wanted) },
             );
+
         match done.await {
             Ok(Ok(report)) => {
                 report.drift.iter().for_each(|difference| self.controller.drift.record_repair(difference));
@@ -256,9 +270,11 @@ impl ApplyLoop {
                     Some("the worker thread that applies the network plan terminated unexpectedly".into())
             }
         }
+
         if applied.fatal_error.is_none() {
             self.update_netd(Tables { ports, ..Tables::new(names, &node_plan) }, &mut applied).await;
         }
+
         self.baseline = (is_complete && applied.fatal_error.is_none())
             .then(|| Baseline { inputs: from, networks: node_plan.networks.clone() });
         applied
@@ -270,6 +286,7 @@ impl ApplyLoop {
         if ports.is_empty() || known.is_empty() && self.netd.as_ref().is_some_and(|netd| netd.has_sent_ports(ports)) {
             return FailedPorts::new();
         }
+
         // Retry once, because netd may have been replaced since the last call.
         for _ in 0..2 {
             let Ok(mut client) = self.take_netd().await else { break };
@@ -278,6 +295,7 @@ impl ApplyLoop {
                 return report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
             }
         }
+
         // The table update at the end of the pass reports why netd is unavailable.
         known
     }
@@ -308,11 +326,13 @@ impl ApplyLoop {
         if inputs.daemon_ports != before.inputs.daemon_ports {
             return None;
         }
+
         let (part, names) = incremental_plan(
             &self.controller.borrow_inputs(&before.inputs),
             &before.networks,
             &self.controller.borrow_inputs(&inputs),
         )?;
+
         let kernel = self.controller.kernel.clone();
         let more = Tables::new(names, &part);
         let joined =
@@ -321,6 +341,7 @@ impl ApplyLoop {
         if !matches!(joined, Ok(Ok(true))) {
             return None;
         }
+
         let mut client = self.netd.take()?;
         let report = client.add(more).await.ok()?;
         self.netd = Some(client);
@@ -345,6 +366,7 @@ impl ApplyLoop {
                 "the host drops forwarded packets by default; added rules marked \"orca\" to allow container traffic"
             );
         }
+
         let has_changed = self.status.forward_policy.blocking != passage.blocking;
         self.status.forward_policy = passage;
         self.publish();
@@ -408,6 +430,7 @@ impl ApplyLoop {
             (Some(MeshReport::Down(reason)), ..) => (None, Some(reason)),
             _ => (None, None),
         };
+
         self.check_duplicate_endpoint(end);
         self.controller.mesh_endpoint.send_if_modified(|known| std::mem::replace(known, end) != end);
         let before = std::mem::replace(&mut self.status.mesh_failure, failure.clone());

@@ -157,21 +157,25 @@ impl NetworkController {
                     .into(),
             ));
         }
+
         let node = self.node();
         let assigned = self.assignments();
         let is_local = !assigned.networks.contains_key(&network.id);
         let (mut used, avoided) = if is_local { held.on_local(network) } else { held.on_swarm(network) };
         used.extend(network.reserved.iter().copied());
+
         let services = assigned.endpoints.values().flat_map(|endpoint| &endpoint.networks);
         used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
         let kept = kept.map(|attachment| attachment.addresses.as_slice()).unwrap_or_default();
+
         // Ignore other nodes' claims on an address that this container is already using, because this node rejects such
         // claims.
         let claims = || {
             remote_claims(&assigned, node, network.id).filter(|it| !(held.is_using_own && kept.contains(&it.address)))
         };
         used.extend(claims().map(|claim| claim.address));
+
         let mut chosen = spec.ipv4_address.into_iter().chain(spec.ipv6_address);
         let claimed = |address| {
             claims().find(|it| it.address == address).map(|it| address_in_use_message(&it.container, address))
@@ -180,6 +184,7 @@ impl NetworkController {
         if let Some(reason) = chosen.find_map(reason) {
             return Err(fail(reason));
         }
+
         let service = record.task.map(|owner| owner.service);
         let mut recent = self.state.lock().recent_backends.of_other_services(network.id, service, Instant::now());
         recent.retain(|address| !(held.is_using_own && kept.contains(address)));
@@ -196,11 +201,13 @@ impl NetworkController {
                     "the network has no subnet in the address family of static address {address}"
                 )));
             };
+
             // On a local network, every start takes the lowest free address.
             let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
             // On an overlay network, the block of an old address may belong to another node by now.
             let is_own = |address: &IpAddr| blocks.iter().any(|block| block.contains(*address));
             let kept = kept.filter(|address| if is_local { held.is_using_own } else { is_own(address) });
+
             // On `bridge`, derive a swarm task's address from its ID. Every node has the same `bridge` subnet, and a
             // published port can only balance across distinct addresses.
             let task = record.task.filter(|_| network.id == self.bridge.id && !spec.local);
@@ -208,10 +215,12 @@ impl NetworkController {
             let kept = kept.or_else(|| range.nth(task?.task.bits() % range.size()));
             let mut used = used.clone();
             used.extend(network.fixed.iter().filter(|_| fixed.is_none()));
+
             let choose_without = |used: &[IpAddr]| choose(&subnets, &blocks, (used, &avoided), fixed, kept);
             let chosen = choose_without(&[&used[..], &recent].concat()).or_else(|_| choose_without(&used));
             addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
         }
+
         if addresses.is_empty() {
             return Err(fail("the network has no subnet".into()));
         }

@@ -27,6 +27,7 @@ impl BlockedTraffic {
         if !has_grown || self.last_warning.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
             return;
         }
+
         self.last_warning = Some(Instant::now());
         let (destination, entry) = match self.destination {
             Protected::Metadata => ("a cloud metadata address", "metadata:169.254.169.254"),

@@ -30,6 +30,7 @@ pub fn firewall_warning(chain: &str, devices: &str) -> String {
         }
         _ => "add an accept rule before the rule that rejects them".into(),
     };
+
     format!(
         "the host firewall rejects forwarded packets ({chain}): until it allows interfaces {devices}*, containers may be unable to reach external hosts or be reached on published ports; {remedy}"
     )
@@ -91,6 +92,7 @@ fn outermost(all: impl IntoIterator<Item = (IpSubnet, String)>) -> BTreeMap<IpSu
     };
     let mut all: Vec<_> = all.into_iter().collect();
     all.sort_by_key(|(subnet, _)| (is_public(subnet), subnet.prefix(), *subnet));
+
     let mut kept: Vec<(IpSubnet, String)> = Vec::new();
     for (subnet, holder) in all {
         if kept.len() < MAX_REPORTED_SUBNETS && !kept.iter().any(|(outer, _)| outer.overlaps(&subnet)) {
@@ -116,6 +118,7 @@ impl NetworkController {
             (network, overlap_message(&name, subnet, host_subnet, &format!("interface {device}")))
         };
         all.extend(found.into_iter().map(reason));
+
         let without_ipv6 = |network: &NetworkPlan| {
             (network.id, format!("cannot create network {} on this node: {}", network.name, net::Error::NoIpv6))
         };
@@ -155,17 +158,20 @@ impl NetworkController {
                 "network {name} conflicts with the host: its subnet {subnet} overlaps with {host_subnet} on interface {device}, so containers and that subnet cannot reach each other; {advice}"
             )
         };
+
         let overlaps: Vec<String> = overlaps.into_iter().map(overlap_warning).collect();
         let before = std::mem::replace(&mut self.state.lock().overlaps, overlaps.clone());
         for overlap in overlaps.iter().filter(|overlap| !before.contains(overlap)) {
             tracing::warn!("{overlap}");
         }
+
         let own: Vec<ResolvedNetwork> = {
             let state = self.state.lock();
             // The managers must be free to create the network that a fallback replaces.
             let local = state.local.values().filter(|network| !network.is_fallback());
             std::iter::once(self.bridge.clone()).chain(local.map(ResolvedNetwork::from)).collect()
         };
+
         let own = own.iter().filter(|network| network.link.link.parent().is_none()).flat_map(labeled_subnets);
         Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("interface {device}"))))))
     }
@@ -188,6 +194,7 @@ impl NetworkController {
                 endpoint.backends.len()
             )
         });
+
         // The default network exists whether or not it is needed. Containers that join it get the reason as an error.
         let left_out = left_out.iter().filter(|(id, _)| **id != self.bridge.id).map(|(_, reason)| reason.clone());
         left_out.chain(overlaps).chain(rejected).chain(crowded).collect()

@@ -20,17 +20,20 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
     if !is_same || (excluded, mtu) != (now.excluded, now.mtu) {
         return None;
     }
+
     // If nothing has changed, the caller requested this pass to have the full plan checked.
     let added = added_sandboxes(sandboxes, now.sandboxes).filter(|added| !added.is_empty())?;
     if shares_a_port(now, &added) {
         return None;
     }
+
     let mut part = NodePlan::empty(now.key.clone());
     for (id, sandboxes) in &added {
         // A change to a service's load balancer needs a full pass.
         if sandboxes.is_balanced || !route_targets(sandboxes, now).is_empty() {
             return None;
         }
+
         for on in &sandboxes.attachments {
             if !on.addresses.iter().all(|address| has_one_owner(now, address)) {
                 return None;
@@ -39,14 +42,17 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
                 part.networks.push(networks.iter().find(|network| network.id == on.network)?.clone());
             }
         }
+
         if sandboxes.ready {
             attach(&mut part, now, *id, sandboxes);
         }
     }
+
     let added_only = Inputs { sandboxes: &added, ..*now };
     if !hidden_addresses(&added_only).is_empty() {
         return None;
     }
+
     part.ports = standalone_ports(&part, &added_only).into_values().collect();
     let mut names = empty_zones(now, &part.networks);
     add_containers(&mut names, &added_only);
@@ -122,6 +128,7 @@ mod tests {
                 all.insert(ContainerId::from_random([1; 32]), Sandbox { ready, ..sandbox("new", &[(1, 71)]) }.into());
                 all
             });
+
             let [coming, now] = [&coming, &ready].map(|sandboxes| Inputs { sandboxes, ..*before });
             assert!(is_incremental(before, &now));
             assert!(is_incremental(before, &coming));
@@ -159,6 +166,7 @@ mod tests {
             host_ip: address.parse().ok(),
             ..port(number, PublishMode::Host)
         });
+
         (select(vec!["a", "b", "web"]), vec(on, 0..3), vec(published, 0..3), 0u8..10)
             .prop_map(|(name, on, ports, kind)| Sandbox { ready: kind < 7, ports, ..sandbox(name, &on) })
     }

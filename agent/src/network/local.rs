@@ -66,6 +66,7 @@ impl NetworkController {
             };
             NetworkView { network, driver, assigned: false }
         });
+
         let own = own.values().map(NetworkView::local);
         // Skip the managers' cluster-wide `bridge`: on a node, that name refers to the local network.
         let is_predefined = |name: &str| PREDEFINED.iter().any(|(known, _)| *known == name);
@@ -98,6 +99,7 @@ impl NetworkController {
         if let Some(view) = list.iter().find(exact) {
             return Ok(view.clone());
         }
+
         let has_prefix = |view: &&NetworkView| !text.is_empty() && view.network.id.to_string().starts_with(text);
         let mut matches = list.iter().filter(has_prefix);
         match (matches.next(), matches.count()) {
@@ -157,26 +159,31 @@ impl NetworkController {
         // Docker also accepts spaces in the name of a local network.
         model::check_object_name("network", &name)
             .or_else(|error| model::check_object_name("network", &name.replace(' ', "_")).map_err(|_| error))?;
+
         let invalid = |reason: String| Error::Network { name: name.clone(), reason };
         check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
         if families.ipv6 && !net::netlink::has_ipv6() {
             return Err(invalid(net::Error::NoIpv6.to_string()));
         }
+
         let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
         for (key, value) in self.config.default_options.iter().filter(|_| driver.is_empty()) {
             options.entry(key.clone()).or_insert_with(|| value.clone());
         }
+
         let parsed = DriverOptions::parse_local(&driver, &options).and_then(|parsed| parsed.check_internal(internal));
         let link = parsed.map_err(|error| invalid(error.to_string()))?.link;
         let id = NetworkId::from_random(random::bits128()?);
         if existing.iter().any(|network| network.name == name) || name == "default" {
             return Err(Error::NetworkExists(name));
         }
+
         let own = existing.iter().flat_map(|it| used_by(&it.name, it.pools.iter().map(|pool| pool.subnet)));
         let taken = own.chain(cluster_subnets).collect();
         let ipam_options = ipam.options.clone();
         let (pools, warnings) = self.choose_pools(&link, families, ipam, taken).map_err(invalid)?;
         self.check_link(&link, existing).map_err(invalid)?;
+
         let created_at = clock::wall();
         let network =
             LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools, ipam_options };
@@ -195,13 +202,16 @@ impl NetworkController {
         if !families.ipv6 {
             request.remove_ipv6();
         }
+
         let host = net::netlink::host_subnets(&self.key).map_err(|error| error.to_string())?;
         let space = address_space(&self.config, self.local_id, taken, &host);
         let pools = ipam::pools(families, &request, &space).map_err(|error| error.to_string())?;
+
         // A macvlan or ipvlan network is part of the host's network, so that overlap is expected.
         if link.parent().is_some() {
             return Ok((pools, Vec::new()));
         }
+
         request.check_single_subnets().map_err(|error| error.to_string())?;
         let mut warnings = Vec::new();
         for subnet in request.subnets {

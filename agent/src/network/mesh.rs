@@ -103,6 +103,7 @@ impl NetworkController {
                 let (path_mtu, all_responded) = self.verify_path_mtu(path_mtu.unwrap_or_default()).await;
                 let next = if last_probed == now { MTU_PROBE_INTERVAL.min(pause * 2) } else { MTU_RETRY_INTERVAL };
                 pause = if all_responded { MTU_PROBE_INTERVAL } else { next };
+
                 let before = std::mem::replace(&mut self.state.lock().path_mtu, path_mtu);
                 if before != path_mtu {
                     tracing::debug!(bytes = path_mtu, "path MTU to other nodes changed");
@@ -110,6 +111,7 @@ impl NetworkController {
                 }
                 (last_probed, next_probe) = (now, Instant::now() + pause);
             }
+
             tokio::select! {
                 // This cannot fail, because `self` owns the sender.
                 _ = wanted.changed() => tokio::time::sleep(MTU_PROBE_DEBOUNCE).await,
@@ -125,6 +127,7 @@ impl NetworkController {
         if path_mtu == 0 {
             return (path_mtu, true);
         }
+
         let longest = inner_mtu(path_mtu);
         let measured = async { Client::connect(self.paths.run()).await?.probe_mtu(longest).await };
         match measured.await {

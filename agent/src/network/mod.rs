@@ -280,6 +280,7 @@ impl NetworkController {
         if record.ports.is_empty() {
             return Ok(());
         }
+
         let networks = self.resolve(&record.network, record.task.is_none())?;
         let bypasses_host = |(_, network): &(_, ResolvedNetwork)| network.link.link.parent().is_some();
         if let Some((_, first)) = networks.first().filter(|_| networks.iter().all(bypasses_host)) {
@@ -288,6 +289,7 @@ impl NetworkController {
                     .into();
             return Err(Error::Network { name: first.name.clone(), reason });
         }
+
         let Some(address) = networks.first().and_then(|(_, network)| network.link.host_binding) else { return Ok(()) };
         record.ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(Some(address)));
         Ok(())
@@ -340,6 +342,7 @@ impl NetworkController {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
         }
+
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
         self.register_sandbox(record, generation)?;
@@ -351,6 +354,7 @@ impl NetworkController {
             Some(OwningUserns::Existing(other)) => userns::create(&netns, &userns, userns::Owner::Existing(other)),
         })
         .await;
+
         let created =
             created.map_err(|_| Error::Thread("creating a network namespace")).and_then(|created| Ok(created?));
         if created.is_err() {
@@ -368,6 +372,7 @@ impl NetworkController {
         if record.network == NetworkMode::Host || record.network.is_shared() {
             return Ok(());
         }
+
         let lock = self.lock(record.id);
         let _making = lock.lock().await;
         if let Some(active) = self.state.lock().sandboxes.get_mut(&record.id) {
@@ -376,6 +381,7 @@ impl NetworkController {
         if record.attachments.is_empty() {
             return Ok(());
         }
+
         let applied = self.apply_now().await;
         applied.check_container(record.id, &self.published_ports(record))
     }
@@ -437,6 +443,7 @@ impl NetworkController {
                 interface,
             })
         };
+
         let mut attachments: Vec<_> = record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect();
         sort_by_preference(&mut attachments, &networks);
         attachments
@@ -474,6 +481,7 @@ impl NetworkController {
             true => Vec::new(),
             false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
         };
+
         for port in &active.ports {
             // The replicas of a service may share a port, which then balances connections across them.
             let is_replica = |other: &Sandbox| active.service.is_some() && other.service == active.service;
@@ -488,6 +496,7 @@ impl NetworkController {
                 return Err(port_allocated_error(port, holder));
             }
         }
+
         state.sandboxes.insert(record.id, Arc::new(active));
         Ok(())
     }
@@ -502,6 +511,7 @@ impl NetworkController {
             let ours = state.sandboxes.get(&id).is_some_and(|active| active.generation == generation);
             ours.then(|| state.sandboxes.remove(&id)).flatten()
         };
+
         let netns = self.paths.netns(id, generation);
         let userns = self.paths.userns(&netns);
         let done = tokio::task::spawn_blocking(move || netns::remove(&netns).and(userns::remove(&userns)));
@@ -514,6 +524,7 @@ impl NetworkController {
                 tracing::warn!(container = %id.short(), "worker thread terminated while removing a network namespace")
             }
         }
+
         if ours.is_some_and(|active| active.has_embedded_dns || !active.attachments.is_empty()) {
             self.request_apply();
         }
@@ -536,6 +547,7 @@ impl NetworkController {
             }
             networks.kernel.is_clean()
         });
+
         let is_bare = match swept.await {
             Ok(Ok(is_bare)) => is_bare,
             Ok(Err(error)) => {
@@ -550,6 +562,7 @@ impl NetworkController {
         if is_bare {
             self.state.lock().clear_remote_endpoints();
         }
+
         let has_networks = !self.assignments().networks.is_empty() || !self.state.lock().local.is_empty();
         // Apply the plan even if no container is left: an interrupted removal may have left interfaces behind, and netd
         // keeps their namespaces open.
@@ -570,6 +583,7 @@ impl NetworkController {
                 state.daemon_ports.clone(),
             )
         };
+
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
         InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu, daemon_ports }
     }

@@ -35,6 +35,7 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
             }
         }
     }
+
     for StandaloneEndpoint { network, names, addresses } in &remote_containers(inputs.assigned) {
         let Some((zone, (name, others))) = tables.zones.get_mut(network).zip(names.split_first()) else { continue };
         for &address in addresses {
@@ -42,6 +43,7 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
             others.iter().for_each(|name| zone.add(name, address));
         }
     }
+
     add_task_hostnames(&mut tables, inputs.assigned);
     add_containers(&mut tables, inputs);
     tables
@@ -83,15 +85,18 @@ fn add_container(zone: &mut Zone, (id, active): (ContainerId, &Sandbox), on: &Sa
         add_host(zone, &active.name, address);
         zone.add(&id.short(), address);
     }
+
     // On a swarm network, a balanced task's aliases must resolve only to tasks that accept traffic.
     if active.is_balanced && !inputs.local.contains_key(&on.network) {
         return;
     }
+
     let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service)).map(short_name);
     for &address in &on.addresses {
         active.own_names(on).for_each(|name| zone.add(name, address));
         service.iter().for_each(|service| zone.add_task(service, address));
     }
+
     for port in &active.ports {
         let Some(name) = &port.name else { continue };
         on.aliases.iter().for_each(|alias| zone.add_port(alias, name, port.protocol, port.target));
@@ -128,6 +133,7 @@ fn add_service(
     let has_vip = |family| vips().any(|vip| Family::of(*vip) == family);
     let on_network = |backend| addresses_on(backend, on.network).map(move |address| (backend, address));
     let backends = endpoint.backends.iter().filter(|backend| only_node.is_none_or(|node| backend.node == node));
+
     for (backend, address) in backends.flat_map(on_network) {
         add_host(zone, &backend.name, address);
         if backend.is_canary {
@@ -139,10 +145,12 @@ fn add_service(
             names.iter().for_each(|name| zone.add(name, address));
         }
     }
+
     for port in &endpoint.ports {
         let Some(name) = &port.name else { continue };
         names.iter().for_each(|service| zone.add_port(service, name, port.protocol, port.target));
     }
+
     for address in vips() {
         names.iter().for_each(|name| zone.add(name, *address));
         zone.set_reverse(*address, &format!("{key}.{}", zone.network));

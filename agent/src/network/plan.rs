@@ -177,9 +177,11 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
         let overlays = plan.networks.iter_mut().filter(|network| remote_prefixes.contains_key(&network.id));
         overlays.for_each(|network| network.mtu = Some(network.mtu.map_or(mtu, |own| own.min(mtu))));
     }
+
     for (id, active) in inputs.sandboxes.iter().filter(|(_, active)| active.ready) {
         attach(&mut plan, inputs, *id, active);
     }
+
     plan_vips(&mut plan, inputs);
     plan_ports(&mut plan, inputs);
     plan.proxy = plan_proxy(&plan, inputs);
@@ -192,6 +194,7 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
             plan.draining.extend(addresses().filter(|_| !serves(backend)));
         }
     }
+
     // Do not treat an address as lost if it is in use again: a lost task's static address may already belong to its
     // replacement.
     let is_here = |address: &IpAddr| plan.attachments.iter().any(|on| on.addresses.contains(address));
@@ -229,6 +232,7 @@ fn plan_proxy(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<ProxyPlan> {
     if endpoints.values().all(|endpoint| endpoint.routes.is_empty()) {
         return None;
     }
+
     let is_host_routed = |on: &&SandboxAttachment| plan.network(on.network).is_some_and(NetworkPlan::is_host_routed);
     let mut targets = BTreeSet::new();
     for active in inputs.sandboxes.values().filter(|active| active.ready) {
@@ -260,6 +264,7 @@ fn plan_mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
         prefixes: overlays().filter_map(|network| network.remote_prefixes.get(node)).flatten().copied().collect(),
         zone: zones.get(node).copied().unwrap_or_default(),
     };
+
     let peers = inputs.assigned.peers.iter().map(peer).collect();
     let remote_prefixes = |network: &NetworkAssignment| {
         let parts: Vec<_> = network.remote_prefixes.values().flatten().copied().collect();
@@ -267,6 +272,7 @@ fn plan_mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
     };
     let ingress = Some(Ingress { device: inputs.key.ingress_device(), node: inputs.node });
     let mesh = Mesh { device: inputs.key.mesh_device(), port, mtu: inputs.mtu(), peers, ingress };
+
     Some(MeshPlan {
         mesh,
         remote_prefixes: overlays().filter_map(remote_prefixes).collect(),
@@ -449,6 +455,7 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
         });
         ingress_plan.local_backends.extend(here.filter(|_| plan.mesh.is_some()));
     }
+
     let own = standalone_port_owners(inputs);
     for endpoint in inputs.assigned.endpoints.values() {
         let serves = backend_filter(endpoint, inputs.node);
@@ -466,9 +473,11 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
             }
         }
     }
+
     if let Some(mesh) = &mut plan.mesh {
         mesh.ingress = ingress_plan;
     }
+
     plan.ports = published.into_values().collect();
     plan.ports.iter_mut().for_each(|port| port.backends.truncate(MAX_BACKENDS));
 }
@@ -487,6 +496,7 @@ fn backend_targets(
     if backend.node == inputs.node {
         return if serves { found } else { Vec::new() };
     }
+
     let peer = plan.mesh.iter().flat_map(|mesh| &mesh.mesh.peers).find(|peer| peer.node == backend.node);
     let Some(peer) = peer.filter(|_| port.mode == PublishMode::Ingress) else { return Vec::new() };
     // For an IPv6-only port, netd proxies to IPv4 addresses. Drop IPv4 addresses whose network is not on this node,
@@ -494,6 +504,7 @@ fn backend_targets(
     let subnets = || plan.networks.iter().flat_map(|network| &network.subnets);
     let is_ipv6_port = port.host_ip.is_some_and(|address| address.is_ipv6());
     found.retain(|at| !is_ipv6_port || at.is_ipv6() || subnets().any(|side| side.subnet.contains(at.ip())));
+
     // Existing connections to the task keep working while it drains.
     for at in &found {
         let forwarded = port.published.map(|published| (port.protocol, published, peer.zone));

@@ -39,6 +39,7 @@ impl NetworkController {
             if port.published.is_some() && port.choose_from.is_none() {
                 continue;
             }
+
             let own = ports[..at].iter().chain(&ports[at + 1..]).chain(&service_bound);
             let mut numbers = vec![PortUsage::Free; 1 << u16::BITS];
             conflicting_numbers(port, kept.clone())
@@ -46,6 +47,7 @@ impl NetworkController {
             for number in conflicting_numbers(port, used.clone()).chain(conflicting_numbers(port, own)) {
                 numbers[usize::from(number)] = PortUsage::Used;
             }
+
             let range = port.choose_from.unwrap_or(PortRange::EPHEMERAL);
             let PortRange { first, last } = range;
             let target = port.target;
@@ -140,6 +142,7 @@ mod tests {
             target,
             ..PortSpec::default()
         };
+
         for valid in [
             [port("", 80), port("", 80)],
             [port("0.0.0.0", 80), port("::", 81)],
@@ -147,6 +150,7 @@ mod tests {
         ] {
             check_duplicates(&valid).unwrap();
         }
+
         for twice in [[port("", 80), port("", 81)], [port("0.0.0.0", 80), port("127.0.0.1", 80)]] {
             let error = check_duplicates(&twice).unwrap_err().to_string();
             assert!(error.ends_with("port is already allocated to port 80 of the same container"), "{error}");

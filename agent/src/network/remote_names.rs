@@ -29,6 +29,7 @@ pub fn unreserved_names(assigned: &Assignments) -> impl Fn(&str) -> bool {
         let tasks = service.backends.iter().map(|backend| &backend.name);
         reserved.extend([&service.name].into_iter().chain(key).chain(aliases).chain(tasks).map(|name| canonical(name)));
     }
+
     // A container can be on several networks, so a name is reserved on all of them, also as `NAME.NETWORK`.
     let suffixes: Vec<String> = assigned.networks.values().map(|it| format!(".{}", canonical(&it.name))).collect();
     move |name: &str| {

@@ -49,6 +49,7 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
             remote_prefixes: _,
             claims: _,
         } = network.clone();
+
         let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
         let gateway = |subnet: &IpSubnet| {
             let given = given.iter().copied().find(|gateway| subnet.contains(*gateway));
@@ -56,6 +57,7 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
         };
         let gateways: Vec<_> = subnets.iter().filter_map(gateway).collect();
         reserved.extend(gateways.iter().copied());
+
         // The options were validated at creation, but a newer release may have written some that this one rejects.
         let link = DriverOptions::parse(&driver, &options);
         let link = link.or_else(|_| DriverOptions::parse(&driver, &BTreeMap::new())).unwrap_or_default();
@@ -102,6 +104,7 @@ impl ResolvedNetwork {
             let router = self.routers.iter().copied().find(|router| subnet.contains(*router));
             Some(SubnetPlan { subnet: *subnet, gateway, router, mode, is_inhibited })
         };
+
         let subnets: Vec<_> = self.subnets.iter().filter_map(subnet_plan).collect();
         (!subnets.is_empty()).then(|| NetworkPlan {
             id: self.id,

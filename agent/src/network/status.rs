@@ -54,6 +54,7 @@ impl ApplyResult {
         if let Some(reason) = self.containers.get(&id) {
             return Err(Error::Port(reason.clone()));
         }
+
         let ours = |reservation: &Reservation| {
             ports.iter().any(|port| port.protocol == reservation.protocol && port.published == Some(reservation.port))
         };

@@ -50,6 +50,7 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
         link_local: Vec::new(),
         sysctls: BTreeMap::new(),
     };
+
     Sandbox {
         name: name.into(),
         hostname: None,
@@ -131,6 +132,7 @@ pub(super) fn with_inputs<T>(
         endpoints: BTreeMap::from([(endpoint.service, endpoint)]),
         ..Assignments::default()
     };
+
     container.ready = true;
     let sandboxes = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
     let bridge = ResolvedNetwork::from(&network(200, false));
@@ -192,6 +194,7 @@ fn published_ports_target_serving_tasks() {
     tool.ports = vec![port(8080, PublishMode::Host)];
     let plan = with_inputs(endpoint(EndpointMode::Vip, ports), tool, plan);
     plan.validate().unwrap();
+
     let backends = |published| {
         let port = plan.ports.iter().find(|port| port.published == published).unwrap();
         port.backends.iter().map(|backend| backend.ip()).collect::<Vec<_>>()
@@ -209,6 +212,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     let remote_only = NetworkId::from_random(7);
     let [internal, external] = [2, 7].map(|n| backend(n, 2, 80, true).attachments.remove(0));
     endpoint.backends.push(Backend { attachments: vec![internal, external], ..backend(7, 2, 80, true) });
+
     for (network, internal) in [(NetworkId::from_random(2), true), (remote_only, false)] {
         endpoint.networks.push(EndpointNetwork {
             network,
@@ -218,6 +222,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
             bypasses_host: false,
         });
     }
+
     let node = NodeId::from_random(1);
     let key = NodeKey::from_node_id(node);
     let own = BTreeMap::new();
@@ -230,6 +235,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         mtu: Some(1400),
         stale_since: None,
     };
+
     let other = NodeId::from_random(2);
     let networks = [network(1, false), network(2, true)];
     let mut assigned = Assignments {
@@ -239,6 +245,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         data_path_port: Some(2378),
         ..Assignments::default()
     };
+
     // Local tasks accept mesh traffic before the managers or the load balancers report them as running.
     let of_service = |last| Sandbox { service: Some(ServiceId::from_random(1)), ..sandbox("web", &[(1, last)]) };
     let sandboxes = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
@@ -249,6 +256,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         let mtu = 1420;
         plan(&Inputs { node, key: &key, bridge: &bridge, local: own, assigned, excluded, sandboxes, mtu })
     };
+
     let plan = evaluate(&assigned);
     plan.validate().unwrap();
     let backends = |plan: &NodePlan, published| {
@@ -257,6 +265,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     };
     assert_eq!(backends(&plan, 80), Some([address(1, 65), address(1, 66), address(7, 80)].map(IpAddr::from).into()));
     assert_eq!(backends(&plan, 81), Some(vec![address(1, 65).into()]));
+
     let mesh = plan.mesh.unwrap();
     assert_eq!(mesh.mesh.mtu, 1400, "the MTU is limited by the peer's");
     let remote_backends: Vec<_> = mesh.ingress.remote_backends.keys().copied().collect();
@@ -267,6 +276,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
             .values()
             .all(|ports| *ports == [(Protocol::Tcp, 80, mesh.mesh.peers[0].zone)].into())
     );
+
     let here: Vec<_> = mesh.ingress.local_backends.iter().map(|(address, _, port)| (*address, *port)).collect();
     assert_eq!(here, [(IpAddr::from(address(1, 65)), 80), (IpAddr::from(address(1, 67)), 80)]);
     // Existing connections still reach a task that is draining on another node.
@@ -276,15 +286,18 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         .values_mut()
         .flat_map(|endpoint| &mut endpoint.backends)
         .for_each(|backend| backend.is_serving = false);
+
     let plan = evaluate(&drains);
     assert_eq!(backends(&plan, 80), Some(vec![]));
     assert_eq!(plan.mesh.unwrap().ingress.remote_backends.len(), 2);
     assert!(plan.running.contains(&address(1, 66).into()));
     assert!(plan.draining.contains(&address(1, 66).into()));
+
     // An address from a lost node counts as lost only if no running task has it again.
     let orphaned = [66, 99].map(|last| address(1, last).into());
     drains.endpoints.values_mut().for_each(|endpoint| endpoint.orphaned_addresses = orphaned.into());
     assert_eq!(evaluate(&drains).orphaned_addresses, [address(1, 99).into()].into());
+
     let mut six = assigned.clone();
     let any = Some(std::net::Ipv6Addr::UNSPECIFIED.into());
     six.endpoints.values_mut().for_each(|endpoint| endpoint.ports[0].host_ip = any);
@@ -293,28 +306,34 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         Some([65, 66].map(|last| address(1, last).into()).into()),
         "proxied by netd"
     );
+
     // Explicit options: prefer local tasks, client affinity, and SNAT.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.balancing = model::LoadBalancingPolicy { affinity: true, local_first: true };
         endpoint.ports[0].snat = true;
     }
+
     let local = evaluate(&assigned);
     assert_eq!(backends(&local, 80), Some(vec![address(1, 65).into()]));
     assert_eq!((&local.vips[0].backends, local.vips[0].affinity), (&vec![address(1, 65).into()], true));
     assert!(local.ports.iter().all(|port| port.affinity && port.snat == (port.published == 80)));
     assert!(local.draining.contains(&address(1, 66).into()), "existing connections to the remote task continue");
+
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends[0].is_serving = false;
     }
+
     assert_eq!(
         evaluate(&assigned).vips[0].backends,
         [address(1, 66)],
         "falls back to a remote task if no local task serves"
     );
+
     // A host-mode port is not published on nodes without a task.
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends.retain(|backend| backend.node == other);
     }
+
     assert_eq!(backends(&evaluate(&assigned), 81), Some(Vec::new()), "a starting task reserves the port");
     let remote = assigned.endpoints[&ServiceId::from_random(1)].clone();
     assert_eq!(backends(&with_inputs(remote, sandbox("tool", &[(1, 70)]), super::plan::plan), 81), None);
@@ -330,6 +349,7 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
         ..port(published, PublishMode::Host)
     };
     tool.ports = vec![on(None, 1000), on(Some("0.0.0.0"), 1001), on(Some("::"), 1002), on(Some("::1"), 1003)];
+
     let inputs = |evaluate: fn(&Inputs<'_>) -> NodePlan| {
         let node = NodeId::from_random(1);
         let key = NodeKey::from_node_id(node);
@@ -344,6 +364,7 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
             }
             assigned.networks.insert(network.id, network);
         }
+
         let sandboxes =
             BTreeMap::from([(ContainerId::from_random([9; 32]), Sandbox { ready: true, ..tool.clone() }.into())]);
         let local = &local;
@@ -356,11 +377,13 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
         assert_eq!(lookup(&tables, client, "tool", QueryType::Aaaa, 0), LookupResult::Addresses(vec![six(2)]));
         evaluate(&inputs)
     };
+
     let plan = inputs(plan);
     plan.validate().unwrap();
     let default_routes: Vec<_> =
         plan.attachments.iter().map(|attachment| attachment.default_route_families.clone()).collect();
     assert_eq!(default_routes, [vec![Family::V4], vec![Family::V6]]);
+
     let targets: Vec<Vec<IpAddr>> =
         plan.ports.iter().map(|port| port.backends.iter().map(|backend| backend.ip()).collect()).collect();
     let four = IpAddr::from(address(1, 70));
@@ -378,6 +401,7 @@ fn dns_resolves_only_names_on_the_clients_networks() {
     for name in ["web", "shop-web", "www", "WEB.net1"] {
         assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], name), found(&[address(1, 2)]), "{name}");
     }
+
     assert_eq!(ask(EndpointMode::Dnsrr, &[(1, 70)], "web"), found(&[address(1, 65), address(1, 66)]));
     let tasks = [address(1, 65), address(1, 66), address(1, 67)];
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "tasks.web"), found(&tasks));
@@ -407,6 +431,7 @@ fn compose_service_resolves_only_to_its_local_containers() {
         assigned.peer_endpoints.insert(NodeId::from_random(2), vec![remote]);
         dns_tables(&Inputs { assigned: &assigned, ..*inputs })
     });
+
     let ask = |name| lookup(&tables, ContainerId::from_random([9; 32]), name, QueryType::A, 0);
     // The managers still list tasks 65 and 67 on this node, but their containers are gone. A project has no
     // containers on other nodes, so node 2 must not get its traffic by using the same name.
@@ -422,6 +447,7 @@ fn remote_standalone_containers_resolve_on_their_networks() {
             names: vec!["db".into(), "store".into()],
             addresses: vec![address(n, 90).into()],
         };
+
         let mut assigned = inputs.assigned.clone();
         assigned.peer_endpoints.insert(NodeId::from_random(2), vec![attached(1), attached(2), attached(3)]);
         let tables = dns_tables(&Inputs { assigned: &assigned, ..*inputs });
@@ -448,6 +474,7 @@ fn same_port_conflicts_unless_host_address_or_protocol_differs() {
     );
     assert!(ports_conflict(&on(Some("::"), 80), &on(Some("::1"), 80)));
     assert!(ports_conflict(&on(None, 80), &on(Some("::1"), 80)));
+
     let udp = PortSpec { protocol: Protocol::Udp, ..on(None, 80) };
     assert!(!ports_conflict(&on(None, 80), &udp));
 }
@@ -462,6 +489,7 @@ fn host_mode_port_on_another_node_is_free_locally() {
         })
     };
     assert_eq!(taken(&endpoint, sandbox("tool", &[])), [80, 8081]);
+
     endpoint.backends.retain(|backend| backend.node != NodeId::from_random(1));
     assert_eq!(taken(&endpoint, sandbox("tool", &[])), [80]);
     let starting = Sandbox { service: Some(endpoint.service), ..sandbox("task", &[]) };
@@ -476,6 +504,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         gateway: address(2, 129).into(),
         auxiliary: BTreeMap::new(),
     };
+
     let front = model::LocalNetwork {
         id: NetworkId::from_random(9),
         name: "front".into(),
@@ -488,6 +517,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         pools: vec![pool],
         ipam_options: BTreeMap::new(),
     };
+
     let own = BTreeMap::from([(front.id, front)]);
     with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(1, 70), (2, 70)]), |inputs| {
         let inputs = Inputs { local: &own, ..*inputs };
@@ -500,6 +530,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
             plan.networks.iter().map(|network| network.name.as_str()).collect::<Vec<_>>(),
             ["net200", "net1", "front"]
         );
+
         let why = "cannot create network net2 on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the node already uses (network front)";
         let stranded: Vec<String> = containers_on_excluded_networks(&inputs).into_values().collect();
         assert!(stranded.len() == 1, "{stranded:?}");
@@ -517,12 +548,14 @@ fn vip_and_port_conflicts_leave_rest_of_service_working() {
         let faults = plan.sanitize();
         plan.validate().unwrap();
         assert_eq!((plan.attachments.len(), plan.vips.len(), plan.ports.len()), (1, 0, 2));
+
         let (containers, messages) = describe_rejections(inputs, &faults);
         assert!(containers.is_empty(), "{containers:?}");
         let expected =
             ["service shop-web resolves to its task addresses", "8080/tcp on this node: container tool is using it"];
         assert!(messages.len() == 2, "{messages:?}");
         assert!(messages.iter().zip(expected).all(|(all, part)| all.contains(part)), "{messages:?}");
+
         let found = lookup(&dns_tables(inputs), ContainerId::from_random([9; 32]), "web", QueryType::A, 0);
         assert_eq!(found, LookupResult::Addresses(vec![address(1, 65).into(), address(1, 66).into()]));
     });
@@ -535,6 +568,7 @@ fn only_addresses_outside_current_subnet_are_dropped_from_plan() {
     endpoint.backends[2].attachments[0].addresses = vec![address(9, 67).into()];
     let mut old = sandbox("old", &[(1, 70), (2, 70)]);
     old.attachments[0].addresses = vec![address(9, 70).into()];
+
     with_inputs(endpoint, old, |inputs| {
         let mut plan = plan(inputs);
         let (containers, messages) = describe_rejections(inputs, &plan.sanitize());
@@ -557,6 +591,7 @@ fn address_outside_node_blocks_needs_claim_in_cluster() {
     let needs =
         |assigned: &Assignments, at: Ipv4Addr| claims::needs_claim(assigned, &ResolvedNetwork::from(&on), at.into());
     assert!(!needs(&assigned, address(1, 9)), "a standalone node needs no claims");
+
     assigned.data_path_port = Some(2378);
     assert_eq!([address(1, 9), address(1, 70), address(2, 9)].map(|at| needs(&assigned, at)), [true, false, false]);
     assert_eq!(claims::status(&assigned, &own), Some(&model::ReservationStatus::Granted));

@@ -96,12 +96,14 @@ impl Cursor {
         if read_at(&file, 0, PREFIX_BYTES)? != self.prefix {
             chunk.clear();
         }
+
         let length = memchr::memrchr(b'\n', &chunk).map_or(0, |at| at + 1);
         match length {
             0 if chunk.len() as u64 == CHUNK_BYTES => self.offset += CHUNK_BYTES,
             0 => self.end = self.offset,
             _ => self.offset += length as u64,
         }
+
         chunk.truncate(length);
         Ok(chunk)
     }
@@ -139,6 +141,7 @@ mod tests {
         write(0, "new\nunfin");
         let mut reader = AccessLogReader::open(dir.path(), "", Some(2)).unwrap();
         assert_eq!([(); 3].map(|()| reader.read().unwrap().concat()), ["old", "new", ""]);
+
         for (contents, line) in
             [("new\nunfinished\n", "unfinished"), ("emptied and refilled\n", "emptied and refilled")]
         {

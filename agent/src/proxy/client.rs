@@ -62,6 +62,7 @@ fn receive_header(stream: &UnixStream) -> io::Result<Vec<OwnedFd>> {
     if version != [VERSION] {
         return Err(io::Error::other(format!("unsupported protocol version {}", version[0])));
     }
+
     match ancillary.drain().next() {
         Some(RecvAncillaryMessage::ScmRights(sockets)) => Ok(sockets.collect()),
         _ => Ok(Vec::new()),
@@ -85,6 +86,7 @@ mod tests {
             stream.write_all(reply).await.unwrap();
             while floods && stream.write_all(&[b'x'; 1 << 16]).await.is_ok() {}
         };
+
         let ((), result) = tokio::join!(server, call(&path, &Request::Listen { https_port: 443 }, &[]));
         result.map(|(reply, _)| reply).map_err(|error| error.to_string())
     }

@@ -102,6 +102,7 @@ impl ProxySupervisor {
             is_reset: false,
             reserved_ports: BTreeMap::new(),
         };
+
         Self {
             run_dir: paths.run().to_owned(),
             socket_dir: paths.run().join("proxy"),

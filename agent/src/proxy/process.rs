@@ -35,6 +35,7 @@ impl Process {
         let (pid, output) = child.id().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
         let process = Self::open(pid, socket_path(socket_dir, pid))?;
         tokio::spawn(async move { child.wait().await });
+
         let mut lines = BufReader::new(output.take(START_MESSAGE_MAX_BYTES)).lines();
         let reason = match timeout(REPLY_TIMEOUT, lines.next_line()).await {
             Ok(Ok(Some(line))) if line == READY => return Ok(process),
@@ -42,6 +43,7 @@ impl Process {
             Ok(_) => "the process exited during startup".into(),
             Err(_) => format!("the process did not start within {REPLY_TIMEOUT:?}"),
         };
+
         process.kill().await;
         Err(io::Error::other(reason))
     }

@@ -67,9 +67,11 @@ impl Reconciler {
                 self.listeners = Listeners::default();
                 return self.publish(u64::MAX, String::new());
             }
+
             if desired.has_routes() && desired.revision > self.supervisor.observed.borrow().revision {
                 networks.wait_attempted(NETWORK_TIMEOUT).await;
             }
+
             let errors = self.reconcile(&desired).await;
             self.publish(desired.revision, errors.join("; "));
             let exits: Vec<_> = self.instances.iter().map(|instance| Box::pin(instance.process.exited())).collect();
@@ -92,11 +94,13 @@ impl Reconciler {
                     continue;
                 }
             };
+
             let role = match sockets.is_empty() {
                 true => Role::Draining,
                 false if process.runs_current_binary() && !self.has(Role::Active) => Role::Active,
                 false => Role::Outdated,
             };
+
             sockets.into_iter().for_each(|socket| self.listeners.adopt(socket));
             self.instances.push(Instance { process: Arc::new(process), role, config: None, has_listeners: true });
         }
@@ -110,11 +114,13 @@ impl Reconciler {
             }
             self.remove(index).await;
         }
+
         // An adopted proxy may have keys that the stored assignments lack.
         let is_adopted = |instance: &Instance| instance.config.is_none() && instance.role != Role::Draining;
         if desired.is_stored && self.instances.iter().any(is_adopted) {
             return Vec::new();
         }
+
         let mut errors = Vec::new();
         if desired.has_routes() {
             let has_changed;
@@ -123,11 +129,13 @@ impl Reconciler {
             self.supervisor.observed.send_modify(|observed| observed.ports = self.listeners.ports());
             self.instances.iter_mut().for_each(|instance| instance.has_listeners &= !has_changed);
         }
+
         self.update_instances(desired).await;
         if desired.has_routes() && !self.has(Role::Active) {
             errors.extend(self.start(&desired.config).await.err().map(|error| format!("failed to start: {error}")));
             self.update_instances(desired).await;
         }
+
         if self.instances.iter().all(|instance| instance.role == Role::Draining) {
             // Refuse connections that no process would accept.
             self.listeners = Listeners::default();
@@ -139,6 +147,7 @@ impl Reconciler {
         if self.instances.len() > DRAINING_MAX {
             self.remove(0).await;
         }
+
         tokio::time::sleep_until(self.next_start).await;
         self.next_start = tokio::time::Instant::now() + START_INTERVAL;
         let ProxySupervisor { run_dir, socket_dir, log_dir, .. } = &*self.supervisor;
@@ -148,6 +157,7 @@ impl Reconciler {
             instance.process.kill().await;
             return Err(error);
         }
+
         tracing::info!(pid = instance.process.pid, "started the HTTP proxy");
         self.instances.push(instance);
         Ok(())
@@ -164,6 +174,7 @@ impl Reconciler {
             if !desired.has_routes() || instance.role == Role::Outdated && has_successor {
                 instance.role = Role::Draining;
             }
+
             if let Err(error) = instance.update(&desired.config, &self.listeners).await {
                 // A draining proxy may exit at any time.
                 if instance.role != Role::Draining {
@@ -190,6 +201,7 @@ impl Reconciler {
             processes: self.instances.iter().map(process).collect(),
             ports: self.listeners.ports(),
         });
+
         if self.supervisor.status().error != error {
             if !error.is_empty() {
                 tracing::warn!(error, "the HTTP proxy is unavailable; retrying");
@@ -206,11 +218,13 @@ impl Instance {
             self.has_listeners &= self.config.as_ref().is_some_and(|sent| sent.ports == config.ports);
             self.configure(config).await?;
         }
+
         let (request, sockets) = match self.role {
             Role::Draining => (Request::Drain, Vec::new()),
             _ if self.has_listeners => (Request::Ping, Vec::new()),
             _ => (Request::Listen { https_port: config.ports.https }, listeners.sockets()),
         };
+
         client::call(&self.process.socket, &request, &sockets).await?;
         self.has_listeners = true;
         Ok(())

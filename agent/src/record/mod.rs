@@ -85,6 +85,7 @@ impl ContainerRecord {
             return labels;
         };
         labels.insert(compose_label::IMAGE.into(), self.image_id.clone());
+
         let Some(TaskRef { slot, spec_version, volumes_since, .. }) = self.task else { return labels };
         labels.insert(compose_label::CONTAINER_NUMBER.into(), slot.to_string());
         // As in Compose, a container counts as a replacement if it inherits anonymous volumes.
@@ -193,6 +194,7 @@ pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> Con
         ContainerState::Running { pid, started_at } => (Some(pid), started_at),
         _ => (None, last.map_or(Timestamp::NEVER, |exit: Exit| exit.started_at)),
     };
+
     ContainerStatus {
         id: record.id,
         phase: machine.phase(),
@@ -255,6 +257,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         (ContainerState::Rejected, _) => "could not be prepared".into(),
         (ContainerState::Removing | ContainerState::Removed, _) => "being removed".into(),
     };
+
     TaskStatus {
         state: machine.task_state(),
         revision: 0,

@@ -54,6 +54,7 @@ pub async fn attach(
         return Err(Status::invalid_argument("protocol error: the first attach message must be a start message"));
     };
     start.size.map(terminal_size).transpose()?;
+
     let id = service.resolve(&start.container)?;
     let containers = service.containers().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
@@ -61,6 +62,7 @@ pub async fn attach(
     let exit = wait::register(&containers, id, WaitCondition::NextExit)?;
     let starts = start.start_container;
     service.node().events.record_container(&containers.record(id)?, "attach", &[]);
+
     let attachment = Attachment { containers, container, exit, start, inputs, sender };
     if starts {
         attachment.serve_from_start().await?;
@@ -115,6 +117,7 @@ impl Attachment {
             tokio::spawn(attachment.serve(session));
             Ok(())
         };
+
         containers.start_attached(id, hook).await?;
         match take(&waiting) {
             // The container was already running, so the hook was not called.
@@ -128,6 +131,7 @@ impl Attachment {
         if !self.replay_logs(attached_at).await {
             return;
         }
+
         let session = tokio::select! {
             // A short run may have exited already, with its output waiting in the session.
             biased;
@@ -138,6 +142,7 @@ impl Attachment {
             }
             () = self.sender.closed() => None,
         };
+
         drop(runs);
         if let Some(session) = session {
             self.serve(session).await;
@@ -181,6 +186,7 @@ impl Attachment {
                 emit_resize_event(&resize_events, id, size);
             }
         };
+
         start.size.into_iter().for_each(&resized);
         let detached = Arc::new(Notify::new());
         let notifier = detached.clone();
@@ -205,12 +211,14 @@ impl Attachment {
                 input => input,
             })
         };
+
         let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), None);
         let end = tokio::select! {
             end = pump_output(&mut session.output, &sender) => end,
             () = detached.notified() => OutputEnd::ClientGone,
         };
         input_task.abort();
+
         let exit_recorded = async {
             let waited = exit.await;
             if container.auto_remove {
@@ -219,6 +227,7 @@ impl Attachment {
             }
             waited
         };
+
         let last = match (end, timeout(EXIT_RECORD_TIMEOUT, exit_recorded)) {
             (OutputEnd::ClientGone, _) => {
                 containers.emit_event(id, "detach", &[]);

@@ -201,6 +201,7 @@ pub async fn inspect_container(
     if !crate::bundle::has_private_cgroupns(&view.spec, host) {
         view.spec.cgroupns = model::CgroupnsMode::Host;
     }
+
     let predefined = mode_network(&view.network).and_then(|name| service.node().networks.find(name).ok());
     let mut container = convert::container(view);
     container.mode_network_id = predefined.map(|view| view.network.id.to_string()).unwrap_or_default();
@@ -211,6 +212,7 @@ pub async fn inspect_container(
     if let Some(labels) = labels {
         (container.process_label, container.mount_label) = (labels.process, labels.mount);
     }
+
     container.execs = service.execs.in_container(id, service.containers().pid(id));
     let mut found = vec![container];
     if request.size {

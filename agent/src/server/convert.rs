@@ -33,6 +33,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         health_log,
         failing_streak,
     } = view;
+
     wire::Container {
         id: id.to_string(),
         name,
@@ -78,6 +79,7 @@ fn attachment(view: AttachmentView) -> wire::NamedAttachment {
     };
     let prefix = |family| of(family).map_or(0, |side| side.subnet.prefix().into());
     let gateway = |family| of(family).map(|side| side.router.unwrap_or(side.gateway).to_string()).unwrap_or_default();
+
     wire::NamedAttachment {
         network_id: network_id.to_string(),
         network,

@@ -29,6 +29,7 @@ pub async fn events(
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(Status::invalid_argument("the --since time cannot be after the --until time"));
     }
+
     // As in Docker, `until` alone starts at the oldest event.
     let (past, live) = service.node().events.follow(since.or(until.map(|_| Timestamp(0))));
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
@@ -55,6 +56,7 @@ async fn serve(
             return Ok(());
         }
     }
+
     loop {
         let time_left = until.map_or(Duration::MAX, |until| until.since(clock::wall()));
         let event = tokio::select! {
@@ -64,6 +66,7 @@ async fn serve(
             event = live.recv() => event,
             () = tokio::time::sleep(time_left) => return Ok(()),
         };
+
         match event {
             Ok(event) if is_late(&event) => return Ok(()),
             Ok(event) if filters.matches(&event) => {
@@ -107,6 +110,7 @@ mod tests {
         record();
         let (past, live) = events.follow(Some(Timestamp(0)));
         record();
+
         let until = Some(clock::wall());
         let (sender, mut receiver) = mpsc::channel(1);
         tokio::spawn(async move { serve(past, live, until, &Filters::default(), &sender).await });

@@ -78,6 +78,7 @@ pub async fn exec(
     let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
     let (session, pid) = shim_client::exec_with(&bundle, exec_request(start)?, pipes).await.map_err(Error::from)?;
     tracker.started();
+
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     // This cannot fail, because the channel is new and empty.
     let _ = sender.try_send(Ok(output(Output::Started(true))));
@@ -108,6 +109,7 @@ async fn serve(
         }
         input
     };
+
     let stall_timeout = kill_on_disconnect.then_some(INPUT_STALL_TIMEOUT);
     let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), stall_timeout);
     let last = match pump_output(&mut session.output, &sender).await {
@@ -135,6 +137,7 @@ async fn serve(
             return;
         }
     };
+
     input_task.abort();
     // The client may have disconnected.
     let _ = sender.send(last).await;
@@ -189,11 +192,13 @@ impl ExecTracker {
             id if id.parse::<ContainerId>().is_ok() => id.to_owned(),
             _ => return Err(Status::invalid_argument("invalid exec ID: expected 64 hexadecimal digits")),
         };
+
         let containers = service.containers().clone();
         let execs = service.execs.clone();
         if !execs.running.lock().insert((container, id.clone())) {
             return Err(Status::already_exists(format!("exec {id} is already running")));
         }
+
         execs.created.lock().retain(|exec| (exec.container, &exec.id) != (container, &id));
         Ok(Self { containers, execs, container, id, command: start.args.join(" ") })
     }
@@ -251,6 +256,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
     if args.first().is_none_or(String::is_empty) {
         return Err(Status::invalid_argument("no command specified"));
     }
+
     Ok(ExecRequest {
         args,
         env: env.into_iter().map(|(name, value)| format!("{name}={value}")).collect(),

@@ -61,9 +61,11 @@ impl Files for NodeService {
                 })
                 .unwrap_or_else(Status::from));
         };
+
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         let reply = |part| wire::CopyFromResponse { part: Some(part) };
         let first = reply(Part::Stat(path_stat(name, stat)));
+
         // The channel is empty, so this does not block.
         let _ = sender.send(Ok(first)).await;
         self.containers().emit_event(id, "archive-path", &[]);
@@ -79,6 +81,7 @@ impl Files for NodeService {
                 "invalid upload stream: the first message of a copy must be its header",
             ));
         };
+
         let id = self.resolve(&header.container)?;
         let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories, chown_to_user } =
             header;
@@ -88,12 +91,14 @@ impl Files for NodeService {
                 "the paths to remove in one copy must not exceed {MAX_REMOVE_BYTES} bytes"
             )));
         }
+
         let remove = remove.iter().map(|path| clean(path)).collect();
         let extract =
             FileOperation::Extract { path: clean(&path), keep_owners, owner, replace, keep_directories, remove };
         let FileTask { mut process, output: _output, start_lock: _alone, mount_guard: _hold } =
             self.containers().files(id, FileScope::Write, extract).await?;
         send(&mut process, &mut stream).await?;
+
         match process.wait().await? {
             ArchiveResponse::Extracted(done) => {
                 self.containers().emit_event(id, "extract-to-dir", &[]);
@@ -129,6 +134,7 @@ impl Files for NodeService {
                 })
                 .unwrap_or_else(Status::from));
         }
+
         self.containers().emit_event(id, "export", &[]);
         let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
         tokio::spawn(pump(task, sender, |data| wire::Chunk { data }));
@@ -155,20 +161,24 @@ impl Files for NodeService {
             created_by: record.args.join(" "),
             now: clock::wall().0.div_euclid(1_000_000_000),
         };
+
         if let Some(json) = config_json {
             let invalid = |error| Status::invalid_argument(format!("invalid image configuration: {error}"));
             bundle::override_run_config(&mut options.config, serde_json::from_str(&json).map_err(invalid)?);
         }
+
         // An invalid instruction must fail before the container is frozen.
         for change in &changes {
             (self.parts.apply_change)(&mut options.config, change).map_err(Error::from)?;
         }
+
         let created = async {
             let image = self.commit_image(id, parent, options).await?;
             let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
             self.containers().emit_event(id, "commit", &attributes);
             Ok(image)
         };
+
         let image = if pause { self.containers().while_paused(&[id], created).await? } else { created.await? };
         Ok(Response::new(wire::CommitResponse { id: image.to_string() }))
     }
@@ -189,6 +199,7 @@ impl NodeService {
         let layer = Upload::from_task(task, failed);
         let images = self.node().images.clone();
         let created = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
+
         // The error from reading the container's files is more informative than the resulting truncated layer.
         match (created, failure.await) {
             (Err(_), Ok(error)) => Err(error),

@@ -21,6 +21,7 @@ pub async fn follow_output(
     if has_log_files(&container.spec.log) {
         return Err(Status::failed_precondition(format!("container {} has logs; read them instead", container.name)));
     }
+
     let runs = service.containers().follow_runs(container.id, false).await?;
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
@@ -41,6 +42,7 @@ async fn forward(
     if runs.is_empty() {
         send(None).await.ok()?;
     }
+
     while let Some(mut session) = runs.recv().await {
         loop {
             let (stderr, text) = match session.output.next().await {

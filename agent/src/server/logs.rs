@@ -39,6 +39,7 @@ fn open<C: LogBatcher>(
     if !request.stdout && !request.stderr {
         return Err(Status::invalid_argument("choose at least one of stdout and stderr"));
     }
+
     let query = Query {
         tail: request.tail,
         since: request.since.map(Timestamp),
@@ -46,6 +47,7 @@ fn open<C: LogBatcher>(
         stdout: request.stdout,
         stderr: request.stderr,
     };
+
     let path = containers.log_path(id);
     let run = request.until_exit.then_some(container.status.started_at);
     Ok(match request.follow {

@@ -34,6 +34,7 @@ fn endpoint(container: &ContainerView, view: &NetworkView) -> wire::Endpoint {
         subnet.map_or(Family::of(*address).width(), |pool| pool.subnet.prefix())
     };
     let addresses = on.map(|on| on.addresses.as_slice()).unwrap_or_default();
+
     wire::Endpoint {
         container: container.id.to_string(),
         name: container.name.clone(),
@@ -103,12 +104,14 @@ impl Networks for NodeService {
         let routes = networks.diagnose_routes(&proxy.config(), proxy.status().error, &services).await;
         let Diagnosis { mut findings, serving } = networks.diagnose(views, services).await?;
         findings.extend(routes);
+
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),
             subject,
             message,
             advice: advice.unwrap_or_default(),
         };
+
         let backends = |(service, tasks): (ServiceId, Vec<TaskId>)| wire::ServiceBackends {
             service: service.to_string(),
             tasks: tasks.iter().map(ToString::to_string).collect(),

@@ -19,6 +19,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
         local_id: parts.id.local.to_string(),

@@ -31,6 +31,7 @@ pub async fn preflight(
     let proxy = service.node().proxy.clone();
     let mut published = published(service);
     published.push(proxy_ports(&proxy, &specs));
+
     let standalone = service.containers().list().into_iter().filter(|view| view.is_up() && view.task.is_none());
     let assigned = service.node().networks.assignments();
     let others = Vec::from_iter(services_of_other_manager(&assigned, &specs));
@@ -44,11 +45,13 @@ pub async fn preflight(
         );
         Some(findings::of_service(spec, error_finding(Setting::PublishedPorts, "", reason)))
     });
+
     let mut findings: Vec<_> = unpublishable.collect();
     for spec in specs.iter().filter(|spec| spec.belongs_to_node()) {
         findings.extend(taken_host(spec, &others));
         findings.extend(taken_volume(spec, &others, &assigned));
     }
+
     findings.extend(findings::of_services(service, &specs).await?);
     let store = service.node().images.clone();
     let check = move || {
@@ -56,6 +59,7 @@ pub async fn preflight(
         problems.extend(route_problems(&specs, &proxy, &published, &standalone));
         Ok((problems, missing_files(&specs)))
     };
+
     let (problems, missing_files) = blocking("running preflight checks", check).await?;
     findings.extend(problems);
     warnings.extend(missing_files);
@@ -156,9 +160,11 @@ fn route_problems(
             Some(_) => return None,
             None => listeners::listen_error(port, &bind_with_retry(bind).err()?),
         };
+
         let reason = format!("the HTTP proxy {reason}; free the port, or run `orca swarm update {flag} PORT`");
         Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))
     };
+
     let ports = proxy.config().ports;
     [(ports.http, "--proxy-http-port"), (ports.https, "--proxy-https-port")].into_iter().filter_map(problem).collect()
 }
@@ -242,6 +248,7 @@ fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPo
     if own.iter().any(|own| has(own)) {
         return None;
     }
+
     match bind_with_retry(|| try_bind(SocketAddr::new(address, number), port.protocol)) {
         Ok(()) => None,
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => Some(taken(" to another process of this host")),
@@ -324,6 +331,7 @@ mod tests {
                 relabel: None,
             },
         };
+
         let mut web = spec("web", Vec::new());
         assert_eq!(missing_files(std::slice::from_ref(&web)), Vec::<String>::new());
         let mounts = [("/nonexistent/a.conf", "/etc/a.conf"), ("/nonexistent/conf.d", "/etc/conf.d"), ("/", "/x.y")];

@@ -30,6 +30,7 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
         parts.shutdown.notify_one();
         left_behind
     });
+
     let left_behind = work.await.map_err(|_| Status::internal("the reset was interrupted; run it again"))?;
     Ok(wire::ResetResponse { left_behind })
 }

@@ -30,6 +30,7 @@ pub async fn stats(
     for name in &request.containers {
         service.resolve(name)?;
     }
+
     let containers = service.containers().clone();
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -63,6 +64,7 @@ async fn serve(
         let state = (before, reader);
         let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, details, state))).await?;
         (before, reader) = state;
+
         // Without details, the first sample is not sent, because there is no previous one to compare it with.
         if !std::mem::take(&mut first) && (sender.send(Ok(reply)).await.is_err() || request.once) {
             return Ok(());
@@ -96,6 +98,7 @@ fn read(
         memory: host.memory,
         containers: Vec::new(),
     };
+
     for id in wanted {
         let Some((name, running, cgroup, mode)) = containers.stats_target(*id) else { continue };
         let network = running.filter(|_| mode != NetworkMode::Host);
@@ -108,6 +111,7 @@ fn read(
         let earlier = before.cpu.get(id).copied().unwrap_or(sample.cpu);
         reply.containers.push(wire::ContainerUsage { details, ..usage(*id, name, running.is_some(), sample, earlier) });
     }
+
     reader.finish();
     (reply, (now, reader))
 }

@@ -113,6 +113,7 @@ async fn send_input(session: &mut SessionInput, input: Input, stall_timeout: Opt
         };
         Ok::<_, Status>(sent.is_ok())
     };
+
     let Some(limit) = stall_timeout else { return send.await };
     let stalled =
         |_| Status::aborted(format!("the session ended because the process left its input unread for {limit:?}"));
@@ -166,6 +167,7 @@ mod tests {
             }
             play(stream).await;
         });
+
         let session = shim_client::attach(dir.path(), true).await.unwrap();
         (dir, session)
     }
@@ -190,6 +192,7 @@ mod tests {
             send_reply(&mut stream, &Reply::ExecExit { exit_code: 9 }).await;
         })
         .await;
+
         let (sender, mut receiver) = mpsc::channel(1);
         let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender).await });
         for number in 0..100u8 {

@@ -57,6 +57,7 @@ pub async fn create_volume_snapshot(
                 return Err(Error::Volume { name: volume, reason });
             }
         }
+
         let snapshot = node.volumes.add_snapshot(&volume, &name, &copy_paused(node, &volume, &locked)?)?;
         drop(locked);
         node.events.record(EventType::Volume, "snapshot", &volume, &[("snapshot", name)]);
@@ -156,11 +157,13 @@ fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> R
         }
         copy => copy.transpose()?,
     };
+
     let data = match (&copy, snapshot) {
         (Some(copy), _) => copy.data(),
         (None, Some(name)) => node.volumes.snapshot(&volume, &name)?.data,
         (None, None) => node.volumes.local_data(&volume)?,
     };
+
     // While the directory is open, no other can get its inode number.
     let opened = std::fs::File::open(&data).map_err(Error::io("open", &data))?;
     let starts = locked.release();
@@ -201,12 +204,14 @@ pub async fn import_volume(
         Part::Chunk(chunk) => Some(chunk),
         Part::Volume(_) => None,
     });
+
     run(service, move |node| {
         let lock = || block_on(node.containers.lock_unmounted_volume(&name));
         let spec = VolumeSpec::default();
         // Fail before the upload if possible.
         Volumes::check(&name, &spec)?;
         lock()?;
+
         // If the volume moves away meanwhile, the import must fail instead of creating another one.
         let existed = node.volumes.get(&name).is_some();
         let staging = node.volumes.staging()?;
@@ -220,6 +225,7 @@ pub async fn import_volume(
             let previous = node.volumes.create_from(record, &staging, "before-import-")?;
             block_on(node.containers.save_new_volume(&name)).map(|()| previous)?
         };
+
         node.events.record(EventType::Volume, "import", &name, &[]);
         finish_replacement(node, &name, locked, previous)
     })

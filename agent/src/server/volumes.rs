@@ -109,6 +109,7 @@ pub async fn prune_volumes(
         if !(all || record.anonymous) || !labels.iter().all(has) || without_labels.iter().any(has) {
             continue;
         }
+
         // As in Docker, skip volumes with driver options. Most store their data externally, so no space would be
         // reclaimed.
         if !record.spec.driver_opts.is_empty() {
@@ -117,6 +118,7 @@ pub async fn prune_volumes(
         if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
             continue;
         }
+
         let is_bound = node.volumes.check_not_bound(&record.name).is_err() || node.volumes.awaits_task(&record.name);
         if is_bound
             || node.volumes.may_be_newer(&record.name)
@@ -124,6 +126,7 @@ pub async fn prune_volumes(
         {
             continue;
         }
+
         let counted = node.volumes.clone();
         let name = record.name.clone();
         let size = blocking("measuring a volume", move || Ok(size(&counted, &name))).await?;

@@ -19,6 +19,7 @@ pub fn batches(reports: Vec<TaskReport>) -> Vec<Statuses> {
         if let Some(status) = &mut report.status {
             status.error.iter_mut().chain([&mut status.message]).for_each(truncate);
         }
+
         let size = report.encoded_len();
         match batches.last_mut().filter(|_| used < PAYLOAD_MAX) {
             Some(batch) => batch.reports.push(report),

@@ -47,6 +47,7 @@ impl ReverseTunnel {
             tracing::warn!("cannot open a reverse tunnel to a manager: the limit of {MAX_TUNNELS} is reached");
             return;
         }
+
         let services = self.services.clone();
         open.spawn(async move {
             if let Err(error) = serve_tunnel(services, &managers, failures, call.ticket).await {
@@ -65,9 +66,11 @@ async fn serve_tunnel(
     let session_error = |reason: &str| Error::Session(reason.to_owned());
     let known = services.wait_for(Option::is_some).await.ok().and_then(|known| known.clone());
     let services = known.ok_or_else(|| session_error("the agent is shutting down"))?;
+
     // Use a dedicated connection, so that a slow reader cannot block assignments and heartbeats.
     let mut client = dispatcher_client(managers.connect(failures, CONNECT_TIMEOUT).await?);
     let (outgoing, chunks) = mpsc::channel(QUEUED_CHUNKS);
+
     // This cannot fail, because the channel is new and empty.
     let _ = outgoing.try_send(TunnelData { data: ticket });
     let incoming =
@@ -80,6 +83,7 @@ async fn serve_tunnel(
         .layer(tower_layer(services))
         .add_routes(Routes::default())
         .serve_with_incoming(tokio_stream::once(Ok::<_, std::io::Error>(stream)));
+
     server.await.map_err(|error| session_error(&error.to_string()))?;
     pump.await;
     Ok(())

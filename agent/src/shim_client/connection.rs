@@ -99,6 +99,7 @@ impl Reader {
             if let Some(incoming) = self.decode()? {
                 return Ok(Some(incoming));
             }
+
             self.buffer.reserve(READ_BYTES - self.buffer.len() % READ_BYTES);
             match self.half.read_buf(&mut self.buffer).await {
                 Ok(0) => return Ok(None),
@@ -149,6 +150,7 @@ impl Reader {
         else {
             return Ok(None);
         };
+
         // Split the buffer to avoid copying the payload.
         let mut payload = self.buffer.split_to(length);
         payload.advance(HEADER_LEN);

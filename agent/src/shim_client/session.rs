@@ -119,6 +119,7 @@ impl SessionOutput {
                 Incoming::Stderr(bytes) => return Ok(Some(Event::Stderr(bytes))),
                 Incoming::Control(reply) => *reply,
             };
+
             return Ok(Some(match reply {
                 Reply::Ok => continue,
                 Reply::ExecExit { exit_code } => Event::Exit { code: exit_code, record: None },

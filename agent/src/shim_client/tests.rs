@@ -73,6 +73,7 @@ async fn requests_succeed_or_return_shim_error() {
         assert!(matches!(request(&mut second).await, Request::Start));
         send_reply(&mut second, &Reply::Error(failure(ErrorClass::CommandNotFound))).await;
     };
+
     let client = async {
         kill(&shim.bundle, 15, false).await.unwrap();
         let refused = start(&shim.bundle).await.unwrap_err();
@@ -98,12 +99,14 @@ async fn dropping_session_input_does_not_lose_output() {
         send_reply(&mut stream, &Reply::Ok).await;
         send_reply(&mut stream, &Reply::ExecExit { exit_code: 3 }).await;
     };
+
     let client = async {
         let request = ExecRequest { args: vec!["cat".into()], stdin: true, ..exec_request() };
         let (Session { mut output, mut input }, pid) = exec(&shim.bundle, request).await.unwrap();
         assert_eq!(pid, 7);
         input.stdin(b"in").await.unwrap();
         drop(input);
+
         let mut read = 0;
         loop {
             match output.next().await.unwrap().unwrap() {
@@ -113,6 +116,7 @@ async fn dropping_session_input_does_not_lose_output() {
                 other => panic!("{other:?}"),
             }
         }
+
         assert_eq!(read, 4_000_000);
         assert_eq!(output.next().await.unwrap(), None);
     };
@@ -134,11 +138,13 @@ async fn exited_shim_is_distinguished_from_broken_shim() {
         request(&mut stream).await;
         stream.write_all(&[0xff; 8]).await.unwrap();
     };
+
     let client = async {
         assert!(matches!(wait(&shim.bundle).await, Err(ShimClientError::Lost { .. })));
         assert!(matches!(state(&shim.bundle).await, Err(ShimClientError::Frame { .. })));
     };
     tokio::join!(server, client);
+
     let bundle = shim.bundle.clone();
     drop(shim.listener);
     assert!(matches!(state(&bundle).await, Err(ShimClientError::NotRunning { .. })));

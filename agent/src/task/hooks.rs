@@ -116,6 +116,7 @@ impl StateMachine {
         if self.hook != Some((phase, index)) || !matches!(self.state, ContainerState::Running { .. }) {
             return;
         }
+
         self.hook = None;
         match (phase, result) {
             (HookPhase::PostStart, HookResult::Passed) => self.post_start_passed += 1,

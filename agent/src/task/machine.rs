@@ -117,6 +117,7 @@ impl StateMachine {
             post_start_failed,
             user_signaled,
         } = saved;
+
         let state = match (rejected, generation, prepared) {
             (true, ..) => ContainerState::Rejected,
             (_, 1.., _) if pending => ContainerState::Waiting { until: Duration::ZERO },
@@ -124,6 +125,7 @@ impl StateMachine {
             (_, _, true) => ContainerState::Prepared,
             _ => ContainerState::New,
         };
+
         Self {
             policy,
             desired_state,
@@ -261,11 +263,13 @@ impl StateMachine {
         if keep || self.desired_state == desired_state {
             return;
         }
+
         // A container that was only waiting for a lease or a volume starts again regardless of its restart policy.
         let was_waiting = matches!(self.desired_state, DesiredState::AwaitLease | DesiredState::AwaitVolumes { .. });
         if was_waiting && desired_state == DesiredState::Run && !self.stopped && !self.is_task_finished() {
             self.rerun = self.rerun || self.state == ContainerState::Exited || self.is_stopping();
         }
+
         self.desired_state = desired_state;
         if matches!(desired_state, DesiredState::Remove { force: true, .. }) {
             self.stopping = None;
@@ -287,6 +291,7 @@ impl StateMachine {
         if matches!(self.desired_state, DesiredState::Created) {
             self.desired_state = DesiredState::Run;
         }
+
         (self.stopped, self.user_signaled) = (false, false);
         self.reset_restart_counters();
         let is_idle = matches!(self.state, ContainerState::Exited | ContainerState::Waiting { .. });
@@ -322,6 +327,7 @@ impl StateMachine {
         if generation != self.generation {
             self.reset_hooks();
         }
+
         self.generation = generation;
         self.state = ContainerState::Running { pid, started_at };
         self.run_started_at = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
@@ -331,6 +337,7 @@ impl StateMachine {
         if self.is_post_start_done() {
             self.advance(TaskState::Running);
         }
+
         self.monitor = self.policy.health.clone().map(|check| match adopted {
             true => Monitor::adopt(check, health, now),
             false => Monitor::new(check, now),
@@ -381,6 +388,7 @@ impl StateMachine {
         if self.state == ContainerState::Removing || known && !matches!(self.state, ContainerState::Running { .. }) {
             return;
         }
+
         // The container exited while no daemon was running. Restarting it counts as a fresh start.
         let was_missed = !matches!(self.state, ContainerState::Running { .. } | ContainerState::Starting);
         self.last_exit = Some(exit);
@@ -390,6 +398,7 @@ impl StateMachine {
         self.stopped_unhealthy = self.must_stop_unhealthy();
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
+
         let run_start = self.run_started_at.take();
         let post_start_done = self.is_post_start_done();
         let post_start_failed = self.post_start_failed;
@@ -400,26 +409,31 @@ impl StateMachine {
         if post_start_failed && !self.rerun {
             self.advance(TaskState::Failed);
         }
+
         let user_signaled = std::mem::take(&mut self.user_signaled);
         if user_signaled {
             // Only a standalone container is marked as stopped. The managers do not know that a killed task was meant
             // to stop, so the task counts as finished and they may replace it.
             self.stopped = self.policy.standalone;
         }
+
         if self.rerun || self.stopped || !matches!(self.desired_state, DesiredState::Run) {
             return;
         }
+
         // Use the monotonic clock, unless the run exited while no daemon was running.
         let lasted =
             run_start.map_or_else(|| exit.finished_at.since(exit.started_at), |at| now.monotonic.saturating_sub(at));
         if lasted >= BACKOFF_RESET_AFTER {
             self.attempts = 0;
         }
+
         let restarts = self.counted_restarts(exit.finished_at);
         let failed = exit.code != 0 || self.stopped_unhealthy;
         // The managers replace an unhealthy task, so it is not restarted here.
         let stays_stopped =
             self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
+
         if !stays_stopped && self.policy.should_restart(failed, restarts) {
             self.count_restart(exit.finished_at);
             if was_missed {
@@ -532,10 +546,12 @@ impl StateMachine {
                 self.stopped || self.rerun
             }
         };
+
         // A run whose `post_start` hooks failed is stopped too.
         if must_stop || self.post_start_killed || self.post_start_failed || self.must_stop_unhealthy() {
             return self.stop_run(now);
         }
+
         // Advance the task of a container that was adopted while running.
         if self.is_post_start_done() {
             self.advance(if self.desired_state == DesiredState::Run { TaskState::Running } else { TaskState::Ready });
@@ -543,6 +559,7 @@ impl StateMachine {
         if self.paused {
             return Vec::new();
         }
+
         let due = self.monitor.as_mut().and_then(|monitor| monitor.begin(now));
         due.map(Action::Probe).into_iter().chain(self.post_start()).collect()
     }
@@ -559,6 +576,7 @@ impl StateMachine {
         {
             return hooks;
         }
+
         let mut actions = Vec::new();
         let stopping = match self.stopping {
             Some(stopping) => stopping,
@@ -571,10 +589,12 @@ impl StateMachine {
                 }
             }
         };
+
         self.stopping = Some(stopping);
         if std::mem::take(&mut self.paused) {
             actions.push(Action::Resume);
         }
+
         if stopping.kill_at <= now.monotonic {
             actions.push(Action::Kill);
             self.stopping = Some(Stopping { kill_at: now.monotonic + KILL_RETRY_INTERVAL });

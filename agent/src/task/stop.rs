@@ -11,12 +11,14 @@ impl StateMachine {
         if options.is_kill() && !runs {
             return self.on_user_signal();
         }
+
         // As in Docker, a kill does not cancel a restart in progress. It only makes the restart happen sooner.
         if !(options.is_kill() && self.rerun) {
             let was_stopped = std::mem::replace(&mut self.stopped, true) && !self.user_signaled;
             self.rerun = false;
             self.user_signaled = options.is_kill() && !was_stopped;
         }
+
         // Every request sends a new signal, as a second `docker stop` does.
         (self.options, self.stopping) = (options, None);
     }

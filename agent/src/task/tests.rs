@@ -128,6 +128,7 @@ fn backoff_doubles_and_resets_after_long_run() {
         assert_eq!(harness.after(Duration::from_millis(1)), [Action::Start { generation: attempt as u64 + 2 }]);
         harness.started();
     }
+
     harness.after(10 * SECOND);
     harness.exited(1);
     assert_eq!(harness.after(Duration::from_millis(100)).len(), 1);
@@ -167,6 +168,7 @@ fn user_stop_start_and_restart_reuse_container() {
     assert_eq!((harness.machine.task_state(), harness.machine.phase()), (TaskState::Running, ContainerPhase::Exited));
     assert_eq!(harness.after(100 * SECOND), []);
     assert_eq!(harness.step(Event::Run), [Action::Start { generation: 2 }]);
+
     harness.started();
     let restart =
         Event::Restart { count: Some(4), options: StopOptions { signal: Some(2), grace: Some(Duration::ZERO) } };
@@ -174,6 +176,7 @@ fn user_stop_start_and_restart_reuse_container() {
     assert_eq!(harness.machine.restarts_done(), 0);
     assert_eq!(harness.exited(0), [Action::Start { generation: 3 }]);
     assert_eq!(harness.machine.restarts_done(), 4);
+
     harness.started();
     // The stop options applied only to that restart.
     assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Shutdown)), [Action::Signal(15)]);
@@ -278,9 +281,11 @@ fn running_container_is_health_checked() {
     assert_eq!(harness.machine.health(), model::Health::Starting);
     assert_eq!(harness.machine.deadline(), Some(31 * SECOND));
     assert!(matches!(harness.after(30 * SECOND)[..], [Action::Probe(_)]));
+
     let probe = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() };
     harness.step(Event::Probed(probe));
     assert_eq!(harness.machine.health(), model::Health::Healthy);
+
     // The next daemon keeps the saved health status until its first probe.
     let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
@@ -400,6 +405,7 @@ fn paused_container_is_not_probed_and_is_unpaused_when_stopped() {
     assert_eq!(harness.step(Event::Stop(StopOptions::default())), [Action::Signal(15), Action::Resume]);
     assert_eq!(harness.machine.phase(), ContainerPhase::Running);
     assert_eq!(harness.after(10 * SECOND), [Action::Kill], "the usual grace period applies after unpausing");
+
     harness.exited(137);
     harness.step(Event::Paused(true));
     assert_eq!(harness.machine.phase(), ContainerPhase::Exited, "an exited container cannot be paused");
@@ -434,12 +440,14 @@ fn task_is_running_only_after_post_start_hooks() {
     assert_eq!(harness.machine.task_state(), TaskState::Starting);
     assert_eq!(harness.step(Event::Tick), []);
     assert_eq!(harness.hooked(HookPhase::PostStart, 0, HookResult::Passed), [hook(HookPhase::PostStart, 1)]);
+
     // The next daemon reruns the hook that was in progress.
     let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(harness.at)), [hook(HookPhase::PostStart, 1)]);
     assert_eq!(harness.hooked(HookPhase::PostStart, 1, HookResult::Passed), []);
     assert_eq!(harness.machine.task_state(), TaskState::Running);
+
     // The hooks run again for each run.
     harness.exited(1);
     harness.step(Event::Adopted { restarts: 0 });
@@ -454,6 +462,7 @@ fn failed_post_start_hook_fails_task_permanently() {
         ..with_hooks(1, 1)
     });
     harness.started();
+
     let end = HookResult::Failed("exited with status 3".into());
     assert_eq!(harness.hooked(HookPhase::PostStart, 0, end), [Action::Signal(15)], "pre_stop hooks are skipped");
     assert_eq!(
@@ -461,10 +470,12 @@ fn failed_post_start_hook_fails_task_permanently() {
         TaskState::Starting,
         "failing the task now would let a replacement run concurrently"
     );
+
     let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(harness.at)), [Action::Signal(15)]);
     assert_eq!(harness.after(10 * SECOND), [Action::Kill]);
+
     // A restart requested now is handled by the task that adopts the container.
     let restart = Event::Restart { count: Some(1), options: StopOptions::default() };
     assert_eq!(harness.step(restart), []);
@@ -474,6 +485,7 @@ fn failed_post_start_hook_fails_task_permanently() {
         (ContainerState::Exited, Some("exited with status 3"))
     );
     assert_eq!((harness.machine.task_state(), harness.machine.restarts_done()), (TaskState::Failed, 0));
+
     harness.step(Event::Adopted { restarts: 0 });
     assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 2 }]);
 }
@@ -490,10 +502,12 @@ fn restart_policy_applies_after_post_start_hook_is_killed() {
             if hook_first {
                 assert_eq!(harness.hooked(HookPhase::PostStart, 0, cut.clone()), [Action::Signal(15)]);
             }
+
             harness.exited(0);
             if !hook_first {
                 assert_eq!(harness.hooked(HookPhase::PostStart, 0, cut), []);
             }
+
             assert_eq!(harness.machine.state() == ContainerState::Exited, stays_exited);
             let state = if stays_exited { TaskState::Failed } else { TaskState::Starting };
             assert_eq!(harness.machine.task_state(), state, "{condition:?}");
@@ -513,6 +527,7 @@ fn pre_stop_hooks_precede_signal_and_grace_period() {
         [hook(HookPhase::PreStop, 1)],
         "a failed hook does not prevent the stop"
     );
+
     let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let event = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
     assert_eq!(next.step(event, now(harness.at)), [hook(HookPhase::PreStop, 1)]);
@@ -528,6 +543,7 @@ fn custom_grace_period_applies_after_hooks() {
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Stop(StopOptions::default()));
     assert_eq!(harness.step(Event::Stop(brief)), [], "the hook keeps running");
+
     harness.hooked(HookPhase::PreStop, 0, HookResult::Passed);
     assert_eq!(harness.after(SECOND), [Action::Kill]);
     let mut harness = Harness::running(with_hooks(0, 1));
@@ -543,6 +559,7 @@ fn service_hooks_time_out_so_rollouts_continue() {
     for phase in [HookPhase::PostStart, HookPhase::PreStop] {
         assert_eq!(harness.machine.hook_timeout(phase), Duration::MAX, "no timeout, as in Docker Compose");
     }
+
     let restart = RestartPolicy { ends_unhealthy: true, ..RestartPolicy::default() };
     harness.machine.set_policy(Policy { restart: restart.clone(), ..with_hooks(0, 1) });
     assert_eq!(harness.machine.hook_timeout(HookPhase::PostStart), 600 * SECOND);
@@ -550,6 +567,7 @@ fn service_hooks_time_out_so_rollouts_continue() {
         harness.step(Event::Stop(StopOptions { grace: Some(requested * SECOND), ..StopOptions::default() }));
         assert_eq!(harness.machine.hook_timeout(HookPhase::PreStop), limit * SECOND, "stop -t {requested}");
     }
+
     let mut harness = Harness::running(Policy { restart, grace: Duration::ZERO, ..with_hooks(0, 1) });
     harness.step(Event::SetDesiredState(DesiredState::Shutdown));
     assert_eq!(
@@ -567,14 +585,17 @@ fn kill_skips_pre_stop_hooks() {
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Stop(StopOptions::default()));
     assert_eq!(harness.step(Event::Stop(kill)), [Action::Signal(9)]);
+
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Stop(StopOptions::default()));
     let forced = Event::SetDesiredState(DesiredState::Remove { volumes: true, force: true });
     assert_eq!(harness.step(forced), [Action::Kill]);
+
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Paused(true));
     let thawed = Action::Hook { phase: HookPhase::PreStop, index: 0, thaw: true };
     assert_eq!(harness.step(Event::Stop(StopOptions::default())), [thawed]);
+
     let mut harness = Harness::running(with_hooks(0, 1));
     harness.step(Event::Stop(StopOptions::default()));
     harness.step(Event::Run);

@@ -157,6 +157,7 @@ fn stat(process: &Process) -> String {
         0 => {}
         _ => text.push('N'),
     }
+
     for (mark, holds) in [
         ('s', process.session == process.pid),
         ('l', process.threads > 1),

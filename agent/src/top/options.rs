@@ -67,6 +67,7 @@ pub fn columns(args: &[String]) -> Result<Columns> {
             parse_column_list(list, &mut listed)?;
             continue;
         }
+
         match arg {
             "--format" => parse_column_list(args.next().unwrap_or_default(), &mut listed)?,
             long if long.starts_with("--") => return Err(option_error(long, "this option is not supported")),
@@ -79,6 +80,7 @@ pub fn columns(args: &[String]) -> Result<Columns> {
             }
         }
     }
+
     let columns = match found {
         _ if !listed.is_empty() => listed,
         Some(columns) => columns,
@@ -123,6 +125,7 @@ fn parse_column_list(list: &str, columns: &mut Columns) -> Result<()> {
     if list.is_empty() {
         return Err(option_error("-o", "a list of columns must follow"));
     }
+
     let mut rest = list;
     while !rest.is_empty() {
         let end = rest.find([',', '=']).unwrap_or(rest.len());

@@ -88,6 +88,7 @@ impl Host {
             line.split_ascii_whitespace().next()?.parse::<u64>().ok()
         };
         let uptime = text("/proc/uptime");
+
         Self {
             uptime: uptime.split('.').next().and_then(|seconds| seconds.parse().ok()).unwrap_or(0),
             booted_at: first(&text("/proc/stat"), "btime").unwrap_or(0),
@@ -149,11 +150,13 @@ fn parse(stat: &str) -> Option<Process> {
     let (pid, rest) = stat.split_once(" (")?;
     let (comm, rest) = rest.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
+
     // `fields` starts at field 3 in the numbering of proc(5).
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or("0");
     let unsigned = |number: usize| field(number).parse::<u64>().unwrap_or(0);
     let id = |number: usize| field(number).parse::<u32>().unwrap_or(0);
     let signed = |number: usize| field(number).parse::<i64>().unwrap_or(0);
+
     Some(Process {
         pid: pid.parse().ok()?,
         comm: comm.to_owned(),

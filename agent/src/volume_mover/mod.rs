@@ -99,12 +99,14 @@ impl VolumeMover {
                     workers.spawn(self.clone().follow(id));
                 }
             }
+
             let volumes = self.node.volumes.clone();
             let needed = active.clone();
             let discard = move || volumes.discard_incoming(|id| node.is_none() || needed.contains(&id));
             if let Err(error) = blocking("deleting a partial copy", discard).await {
                 tracing::warn!(%error, "failed to delete the partial copy of a volume");
             }
+
             tokio::select! {
                 _ = changes.changed() => {}
                 Some(Ok(ended)) = workers.join_next() => active.retain(|id| *id != ended),
@@ -124,10 +126,12 @@ impl VolumeMover {
                     Err(Setback::Temporary(error)) => (MoveOutcome::Retrying, error),
                     Err(Setback::Permanent(error)) => (MoveOutcome::Failed, error),
                 };
+
                 let error: String = error.chars().take(ERROR_MAX).collect();
                 if self.report(MoveReport { id, step: step.step, outcome, bytes: 0, error: error.clone() }) {
                     tracing::info!(volume = step.names(), phase = ?step.phase, ?outcome, ?error, "volume move");
                 }
+
                 if outcome == MoveOutcome::Retrying {
                     let _ = tokio::time::timeout(RETRY_INTERVAL, self.superseded(step)).await;
                     continue;
@@ -135,6 +139,7 @@ impl VolumeMover {
             }
             self.superseded(step).await;
         }
+
         self.reports.send_if_modified(|reports| reports.remove(&id).is_some());
         self.connections.send_if_modified(|connections| connections.remove(&id).is_some());
         id

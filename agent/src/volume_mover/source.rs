@@ -32,6 +32,7 @@ impl VolumeMover {
         let id = step.id;
         let mut number = 0;
         self.connections.send_modify(|latest| number = *latest.entry(id).and_modify(|it| *it += 1).or_default());
+
         let superseded = self.superseded(&step);
         let mut connections = self.connections.subscribe();
         let cancelled = async move {
@@ -40,6 +41,7 @@ impl VolumeMover {
                 _ = connections.wait_for(|latest| latest.get(&id) != Some(&number)) => {}
             }
         };
+
         tokio::task::spawn_blocking(move || {
             let mut connection = Connection::new(BlockingStream::new(client, cancelled));
             // The target ends the exchange by closing the connection, which is also an error here.
@@ -78,6 +80,7 @@ impl VolumeMover {
             }
             labels.insert(name, volumes.get(name).ok_or_else(|| Error::NoSuchVolume(name.clone()))?.spec.labels);
         }
+
         connection.send_message(serde_json::json!(labels).to_string().as_bytes())?;
         loop {
             let requested = connection.receive_message()?;

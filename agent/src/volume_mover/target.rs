@@ -66,6 +66,7 @@ impl VolumeMover {
             }
             self.connect(step).await.map_err(Setback::Temporary)
         };
+
         let mut stream = tokio::select! {
             stream = prepare => BlockingStream::new(stream?, self.superseded(step)),
             () = self.superseded(step) => return Err(Setback::Temporary("the step is no longer needed".into())),
@@ -85,6 +86,7 @@ impl VolumeMover {
                 error => Setback::Permanent(format!("on the target: {error}")),
             }))
         }));
+
         loop {
             if let Ok(done) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
                 return done?;

@@ -97,6 +97,7 @@ fn inherited_volumes_survive_container_removal() {
         removal,
         "the task is no longer assigned"
     );
+
     let next = desired([task(2, "web-1", TaskState::Running)]);
     let rest =
         Observed { reports: [(TaskId::from_random(1), TaskState::Shutdown)].into(), ..observed([(id(1), holder())]) };
@@ -146,14 +147,17 @@ fn new_task_waits_until_its_container_name_is_free() {
         holder.is_idle = is_idle;
         observed([(id(1), holder)])
     };
+
     let with_old = |state| desired([new.clone(), task(1, "web-1", state)]);
     // The name's holder is being removed.
     assert_eq!(reconcile(&with_old(TaskState::Remove), &holder(REMOVE, true)), []);
+
     // The holder is still stopping.
     assert_eq!(reconcile(&with_old(TaskState::Shutdown), &holder(DesiredState::Shutdown, false)), []);
     // The holder has stopped.
     let remove_holder = [Action::SetDesiredState { container: id(1), desired_state: REMOVE }];
     assert_eq!(reconcile(&with_old(TaskState::Shutdown), &holder(DesiredState::Shutdown, true)), remove_holder);
+
     // A conflict with a standalone container is reported when the creation fails.
     let standalone = observed([(id(1), container("web-1", None, DesiredState::Run))]);
     assert_eq!(reconcile(&desired([new.clone()]), &standalone), [Action::Create(new.id)]);
@@ -299,6 +303,7 @@ fn apply_actions(observed: &mut Observed, desired: &Assignments, actions: &[Acti
             Action::DropReport(task) => drop(observed.reports.remove(task)),
         }
     }
+
     // Complete all pending removals.
     let gone: Vec<_> = observed
         .containers
@@ -306,6 +311,7 @@ fn apply_actions(observed: &mut Observed, desired: &Assignments, actions: &[Acti
         .filter(|(_, c)| matches!(c.desired_state, DesiredState::Remove { .. }))
         .map(|(id, _)| *id)
         .collect();
+
     for id in gone {
         if let Some(task) = observed.containers.remove(&id).and_then(|container| container.task) {
             observed.reports.insert(task, TaskState::Shutdown);

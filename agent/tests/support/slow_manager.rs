@@ -109,6 +109,7 @@ impl Dispatcher for SlowDispatcher {
             let _ = to.send(Ok(ManagerMessage { message: Some(ToAgent::SessionAccepted(welcome)) })).await;
             let _ = to.send(assignments(1, TASKS)).await;
             manager.start_reading.notified().await;
+
             let mut incoming = request.into_inner();
             let mut has_unassigned = false;
             while let Ok(Some(AgentMessage { message })) = incoming.message().await {
@@ -143,6 +144,7 @@ pub async fn coalesces_reports(agent: &Agent, socket: &Path) {
     wait_until("all tasks have containers", || rejected() == TASKS).await;
     manager.start_reading.notify_one();
     wait_until("all containers are removed", || agent.node().containers.list().is_empty()).await;
+
     let seen = manager.seen.lock().unwrap();
     assert!(!seen.regressed, "a task's report arrived after a newer one");
     assert!((seen.messages as u128) < TASKS / 2, "{} messages for {TASKS} tasks", seen.messages);

@@ -20,6 +20,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         zone.add_task("web", address);
         zone.set_reverse(address, &format!("web-{host}.net"));
     }
+
     zone.add("web", IpAddr::from([10, 1, 1, 1]));
     zone.add("web", "fd00::1".parse().unwrap());
     zone.add_port("web", "http", Protocol::Tcp, 80);

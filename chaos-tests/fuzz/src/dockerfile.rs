@@ -13,6 +13,7 @@ pub fn run(data: &[u8]) {
     if let Ok(ignore) = IgnoreRules::parse(&text) {
         let _ = (ignore.ignores(b"src/a/README.md"), ignore.prunes(b"src"));
     }
+
     let file = match Dockerfile::parse(&text) {
         Ok(file) => file,
         Err(error) => return drop(excerpt("Dockerfile", &text, error.span)),
@@ -24,6 +25,7 @@ pub fn run(data: &[u8]) {
         platform: Platform::host(),
         host: Platform::host(),
     };
+
     if let Ok(graph) = Graph::plan(&file, &options) {
         let bases = (0..file.stages.len()).map(|stage| (stage, RunConfig::default())).collect();
         let _ = lint(LintInput {
@@ -34,6 +36,7 @@ pub fn run(data: &[u8]) {
             bases: &bases,
         });
     }
+
     let mut config = RunConfig::default();
     for instruction in file.stages.iter().flat_map(|stage| &stage.instructions) {
         let before = config.clone();

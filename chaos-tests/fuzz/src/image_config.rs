@@ -17,6 +17,7 @@ pub fn run(data: &[u8]) {
             let _ = parse_trigger(trigger, Span::line(1));
         }
     }
+
     if let Ok(manifest) = Manifest::parse("manifest", data) {
         let _ = manifest.is_image();
     }

@@ -24,6 +24,7 @@ pub fn run(data: &[u8]) {
         packets.push(packet);
         rest = after;
     }
+
     packets.iter().for_each(|packet| from_unauthenticated(packet));
     from_peer(&packets);
     for packet in packets {
@@ -61,6 +62,7 @@ fn from_peer(packets: &[&[u8]]) {
         }
         start += packet.len();
     }
+
     coalescer.finish(&buffer, |head, parts| {
         let length = head.len() + parts.iter().map(|part| buffer[part.clone()].len()).sum::<usize>();
         assert!(length <= VNET_HEADER_LEN + MAX_PACKET_LEN, "a coalesced packet of {length} bytes");

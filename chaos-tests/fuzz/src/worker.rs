@@ -41,12 +41,14 @@ pub fn run(mut data: &[u8]) {
             }),
             Body::Heartbeat(_) | Body::Acknowledge(_) | Body::ChallengeResponse(_) | Body::Barrier(_) => None,
         };
+
         let Some(command) = command else { continue };
         let other_node = leader.state.nodes[&OTHER_NODE].description.hostname.clone();
         leader.commit(vec![command]);
         assert_eq!(leader.state.nodes[&OTHER_NODE].description.hostname, other_node);
         leader.reconcile();
     }
+
     invariants::check(&leader.state).unwrap();
     let _ = (assignments(&leader.state, WORKER.node), assignments(&leader.state, OTHER_NODE));
     // A state that cannot be decoded would prevent every manager from starting.
@@ -67,6 +69,7 @@ impl Leader {
         let mut leader = Self { state: State::default(), work_queue: WorkQueue::default(), ids: IdSource::new(1), now };
         let bootstrap = Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) };
         assert!(leader.commit(vec![bootstrap, Command::SetLevel { level: manager::LEVEL }]));
+
         let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
         let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
         Arc::make_mut(leader.state.cluster.as_mut().unwrap()).identity = Some(identity);
@@ -77,6 +80,7 @@ impl Leader {
             let description = NodeDescription { nano_cpus: 1 << 32, memory: 1 << 32, ..NodeDescription::default() };
             assert!(leader.commit(vec![admit, Command::RegisterNode { node, description }]));
         }
+
         assert!(leader.commit(vec![deploy()]));
         leader.reconcile();
         assert!(leader.state.tasks_on(WORKER.node).count() > 1);
@@ -151,16 +155,19 @@ fn deploy() -> Command {
             mode,
             ..ServiceSpec::default()
         };
+
         spec.container.image = "app".into();
         spec.container.restart.condition = condition;
         spec.container.resources.reservations.memory = 1 << 20;
         spec
     };
+
     let services = vec![
         service("agent", ServiceMode::Global, RestartCondition::Always),
         service("web", ServiceMode::Replicated { replicas: 2 }, RestartCondition::Always),
         service("batch", ServiceMode::Replicated { replicas: 2 }, RestartCondition::OnFailure),
     ];
+
     let subnets = vec!["10.9.0.0/16".parse().unwrap()];
     let network = NetworkSpec {
         name: NETWORK.into(),
@@ -169,6 +176,7 @@ fn deploy() -> Command {
         attachable: true,
         ..NetworkSpec::default()
     };
+
     Command::ApplyStack(Box::new(ApplyStack {
         stack: Stack { name: STACK.into(), services, networks: vec![network], ..Stack::default() },
         recreate: Recreate::Changed,

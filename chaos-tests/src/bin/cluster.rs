@@ -38,21 +38,25 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     // Catch SIGINT so that Ctrl-C stops a child command but not the prompt. Only `quit` should exit, because it cleans
     // up.
     // SAFETY: the handler does nothing.
     let caught =
         unsafe { libc::signal(libc::SIGINT, ignore_signal as extern "C" fn(libc::c_int) as libc::sighandler_t) };
+
     if caught == libc::SIG_ERR {
         eprintln!("cannot install the SIGINT handler: {}", std::io::Error::last_os_error());
         return ExitCode::FAILURE;
     }
+
     let mut cluster = Cluster::empty(&options.orca, options.disk.as_deref());
     let daemon_flags: Vec<&str> = options.daemon_flags.iter().map(String::as_str).collect();
     (0..options.hosts).for_each(|_| cluster.add(&daemon_flags));
     cluster.form(options.managers, options.hosts - options.managers);
     print_hosts(&cluster);
     println!("type help to list the commands, or quit to remove everything");
+
     for line in prompt_lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         if words == ["quit"] {
@@ -72,6 +76,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     if command != "up" {
         return Err(format!("unknown command {command}"));
     }
+
     let count = |text: &String| match text.parse() {
         Ok(number @ 1..=200) => Ok(number),
         _ => Err(format!("{text} is not a number from 1 to 200")),
@@ -91,12 +96,14 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             other => return Err(format!("unknown option {other}")),
         }
     }
+
     if parsed.managers > hosts {
         return Err(format!("cannot have {} managers: there are not enough hosts", parsed.managers));
     }
     if parsed.orca.as_os_str().is_empty() {
         parsed.orca = default_orca_binary()?;
     }
+
     match parsed.orca.canonicalize() {
         Ok(orca) => Ok(Options { orca, ..parsed }),
         Err(error) => Err(format!("{}: {error}; build it with `cargo build -p orca`", parsed.orca.display())),
@@ -140,6 +147,7 @@ fn execute(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
         _ => Err(format!("invalid host number {text}")),
     };
     let numbers = |text: &str| text.split(',').map(number).collect::<Result<Vec<usize>, String>>();
+
     match words {
         [] => {}
         ["help"] => println!("{HELP}"),

@@ -31,6 +31,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     match done {
         Ok(line) => {
             println!("{line}");
@@ -102,6 +103,7 @@ fn parse(arguments: &[String]) -> Result<Mode, String> {
             scenario = scenario_named(value)?;
             continue;
         }
+
         let number: u64 = value.parse().map_err(|_| format!("{value} is not a number"))?;
         let option = match name.as_str() {
             "--seed" => &mut first,
@@ -112,9 +114,11 @@ fn parse(arguments: &[String]) -> Result<Mode, String> {
         };
         *option = Some(number);
     }
+
     if let Some(tasks) = tasks {
         return u32::try_from(tasks).map(Mode::Scale).map_err(|_| format!("too many tasks: {tasks}"));
     }
+
     let start = first.unwrap_or(0);
     let count = count.unwrap_or(if first.is_some() { 1 } else { SEEDS });
     Ok(Mode::Runs { scenario, seeds: start..start.saturating_add(count), nodes })

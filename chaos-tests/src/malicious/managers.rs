@@ -18,10 +18,12 @@ impl Scenario {
         let role = NodeRole::Worker;
         let fresh = NodeId::from_random(fresh);
         let node = assign_id(self.world.state(), Join { role, key: &key, is_signed: true }, fresh).unwrap_or(fresh);
+
         if let Some(node) = requested.filter(|_| self.has_mutant(Mutant::JoinerChoosesId)) {
             self.world.manager.state.nodes.modify(node, |it| it.key = key);
             return node;
         }
+
         let address = String::new();
         let availability = Availability::Active;
         self.world.commit(Author::Nodes, vec![Command::AdmitNode { node, key, role, address, availability }]);
@@ -41,6 +43,7 @@ impl Scenario {
         if self.has_mutant(Mutant::KeepsOldSessions) {
             self.world.manager.state.nodes.modify(node, |it| it.state = model::NodeState::Ready);
         }
+
         let claims = description.claims.clone();
         self.write(Account::Descriptions(node), node, Command::RegisterNode { node, description });
         if self.has_mutant(Mutant::ClaimantGrantsOwnClaim) && !claims.is_empty() {

@@ -109,6 +109,7 @@ impl Scenario {
             let address = network.leases.get(&task.node?)?.first()?.nth(2 + u128::from(task.slot))?;
             Some(Attachment { network: network.id, addresses: vec![address] })
         };
+
         let bytes = task.id.bits().to_be_bytes();
         let container = ContainerStatus {
             id: ContainerId::from_random(std::array::from_fn(|at| bytes[at % 16])),
@@ -123,6 +124,7 @@ impl Scenario {
             finished_at: Timestamp::NEVER,
             attachments: task.spec.network.attachments().iter().filter_map(attachment).collect(),
         };
+
         let revision = task.status.revision.saturating_add(1);
         TaskStatus { state: TaskState::Running, revision, container: Some(container), ..TaskStatus::default() }
     }
@@ -142,6 +144,7 @@ pub fn init_swarm(world: &mut World) {
         availability: Availability::Active,
         data_path_port: model::MESH_PORT,
     };
+
     // A worker without a key has left.
     for node in world.nodes.iter().skip(1) {
         world.manager.state.nodes.modify(node.id, |it| it.key = node.id.to_string().into_bytes());
@@ -169,6 +172,7 @@ fn create_objects(world: &mut World) {
     let file = FileTarget { path: "/run/secrets/db".into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };
     db.container.secrets = vec![SecretFile { secret: DB.into(), id: None, template: false, file }];
     db.placement.constraints.extend("node.labels.zone==vault".parse::<model::Constraint>().ok());
+
     let mut monitor = service("monitor", &[SHARED]);
     monitor.mode = ServiceMode::Global;
     let commands = vec![

@@ -24,6 +24,7 @@ impl Bug {
             (Self::IgnoresErrors, Command::RollbackService { .. }) => true,
             _ => false,
         };
+
         match self {
             Self::ReplacesWithNewVersion => commands.iter_mut().for_each(|command| match command {
                 Command::CreateTask { task, .. } if task.service == service.id => {

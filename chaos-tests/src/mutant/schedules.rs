@@ -28,6 +28,7 @@ impl Bug {
             task.run.is_some()
                 && state.services.get(&task.service).is_some_and(|it| it.spec_version != task.spec_version)
         };
+
         match self {
             Self::WaitsForLatestPeriod if commands.iter().any(is_behind) => commands.clear(),
             Self::UpdateStopsRun => {

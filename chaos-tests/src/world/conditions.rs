@@ -16,6 +16,7 @@ impl World {
                 _ => conditions.mesh_unreachable = true,
             }
         }
+
         self.trace.record(self.queue.now(), format!("node {node} has the conditions {:?}", conditions.names()));
         self.nodes[node].conditions = conditions;
         self.schedule_description(node);

@@ -39,11 +39,13 @@ impl World {
         if self.mutant.is_some_and(|mutant| !mutant.allows_action(&action)) {
             return;
         }
+
         if self.chaos && self.random.below(300) == 0 {
             self.trace.record(self.queue.now(), "killed before an action");
             self.kill_daemon(node);
             return;
         }
+
         match action {
             Action::Prepare => {
                 let failed = self.inject_failure(4);
@@ -81,6 +83,7 @@ impl World {
             self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
             return;
         }
+
         let now = self.queue.now();
         let agent = &self.nodes[node];
         let leased = agent.containers.get(&id).filter(|record| record.fencing_token.is_some());
@@ -90,9 +93,11 @@ impl World {
             let error = "no lease".to_owned();
             return self.emit_later(node, id, 1, 5, TaskEvent::StartFailed { generation, code: 125, error });
         }
+
         if let Some(end) = end {
             self.queue.at(end, Event::CheckLease { node, container: id, generation });
         }
+
         let pid = 100 + u32::try_from(self.random.below(30_000)).unwrap_or_default();
         let started_at = self.node_wall_time(node);
         let since = now;
@@ -102,11 +107,13 @@ impl World {
                 id.short()
             ));
         }
+
         self.assign_addresses(node, id);
         self.nodes[node].shims.insert(id, Shim { generation, pid, started_at, since, exit: None });
         if let Some(record) = self.nodes[node].containers.get_mut(&id) {
             record.runs += u64::from(record.fencing_token.is_none());
         }
+
         self.write_volumes(node, id);
         self.check_invariants(&Observation::Started { node, container: id });
         self.emit_later(node, id, 1, 60, TaskEvent::Started { generation, pid, started_at });
@@ -125,6 +132,7 @@ impl World {
         if !record.addresses.is_empty() {
             return;
         }
+
         let mut used: BTreeSet<IpAddr> = agent.containers.values().flat_map(|other| other.addresses.clone()).collect();
         let mut addresses = Vec::new();
         for network in assigned.networks.values() {
@@ -138,6 +146,7 @@ impl World {
                 addresses.extend(ip_allocator::allocate(&[*subnet], blocks, &used, None).ok());
             }
         }
+
         if let Some(record) = self.nodes[node].containers.get_mut(&id) {
             record.addresses = addresses;
         }
@@ -182,6 +191,7 @@ impl World {
         if shim.generation != generation || shim.exit.is_some() {
             return;
         }
+
         let exit = Exit { code, oom_killed: false, started_at: shim.started_at, finished_at };
         shim.exit = Some(exit);
         self.write_volumes(node, container);

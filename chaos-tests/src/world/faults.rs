@@ -53,12 +53,14 @@ impl World {
         if !self.chaos {
             return;
         }
+
         let delay = self.random.millis(300, 5000) / self.scale_factor();
         self.queue.after(delay, Event::Fault);
         let node = usize::try_from(self.random.below(self.nodes.len() as u64)).unwrap_or_default();
         if self.random.chance(20) {
             self.toggle_condition(node);
         }
+
         // In a large cluster, faults must rarely hit the leader, or no leader would last long enough to make progress.
         let scale = self.scale_factor();
         let may_hit_leader = scale == 1 || self.random.below(scale.into()) == 0;

@@ -119,11 +119,13 @@ impl World {
             self.manager.last_arrival = self.manager.last_arrival.max(self.queue.now() + delay);
             delay = self.manager.last_arrival - self.queue.now();
         }
+
         let roll = if self.chaos { self.random.below(100) } else { 100 };
         let term = self.manager.term;
         let base_state = self.manager.state.clone();
         let now = self.leader_wall_time();
         self.manager.proposals += 1;
+
         let number = self.manager.proposals;
         let proposal = Proposal { number, term, author, now, base_state, answered: roll >= 10, commands };
         // Status reports are retried until they are committed, so they are never lost.
@@ -135,6 +137,7 @@ impl World {
             }
             self.queue.after(delay, Event::Commit(Box::new(proposal)));
         }
+
         if author == Author::Leader {
             self.manager.in_flight = Some(number);
             self.queue.after(PROPOSAL_TIMEOUT, Event::Plan { term, overdue: true });
@@ -147,12 +150,14 @@ impl World {
         if !current && (self.manager.confirmed || self.random.chance(50)) {
             return;
         }
+
         self.manager.confirmed |= current;
         let is_step = current && author == Author::Leader && !commands.is_empty();
         self.steps += u64::from(is_step);
         if is_step && self.kill_leader_at(KillPoint::Before(self.steps)) {
             return;
         }
+
         let before = self.manager.state.clone();
         let entry = Entry::new(now, commands);
         let applied = apply(&mut self.manager.state, &entry);
@@ -164,10 +169,12 @@ impl World {
                 if let Some(mutant) = self.mutant {
                     mutant.mutate_state(&entry, &mut self.manager.state);
                 }
+
                 if self.mutant == Some(Mutant::LosesEntries) {
                     self.manager.earlier.push_front(before.clone());
                     self.manager.earlier.truncate(LOST_ENTRIES);
                 }
+
                 let before = &before;
                 let base_state = &base_state;
                 self.check_invariants(&Observation::Entry {
@@ -184,9 +191,11 @@ impl World {
             }
             Err(error) => self.trace.record(self.queue.now(), format!("rejected: {error}")),
         }
+
         if is_step && self.kill_leader_at(KillPoint::After(self.steps)) {
             return;
         }
+
         // Ignore a response that the leader is no longer waiting for.
         if answered && current && self.manager.in_flight == Some(number) {
             self.manager.in_flight = None;
@@ -202,17 +211,20 @@ impl World {
         if !before.nodes.ptr_eq(&self.manager.state.nodes) {
             self.manager.any_down = any_down(&self.manager.state);
         }
+
         self.schedule_plan(COALESCE);
         self.schedule_orphan_check(COALESCE);
         let affected = AffectedNodes::between(before, &self.manager.state);
         if self.mutant != Some(Mutant::KeepsStaleTables) {
             self.manager.tables.invalidate(&affected);
         }
+
         self.manager.balancers.record_affected(&affected, self.manager.state.version);
         let nodes_to_update: Vec<usize> = match affected.nodes() {
             Some(nodes) => nodes.iter().filter_map(|node| self.indexes.get(node)).copied().collect(),
             None => self.manager.sessions.keys().copied().collect(),
         };
+
         for node in nodes_to_update {
             if let Some(session) = self.manager.sessions.get_mut(&node) {
                 session.pending.merge(&affected, self.nodes[node].id);
@@ -249,6 +261,7 @@ impl World {
         if term != self.manager.term || !self.manager.is_leader || overdue && self.manager.in_flight.is_none() {
             return;
         }
+
         self.manager.plan_scheduled &= overdue;
         if self.manager.in_flight.is_some() && !overdue {
             return;
@@ -256,16 +269,19 @@ impl World {
         if overdue {
             return self.propose_barrier();
         }
+
         let now = self.leader_wall_time();
         self.manager.work_queue.set_clock(now, self.queue.now());
         let outcome = self.manager.work_queue.plan(&self.manager.state, now, &mut self.manager.ids);
         if let Some(error) = outcome.refused {
             self.record_violation(format!("the planner produced a command that the state rejects: {error}"));
         }
+
         let mut commands = outcome.plan.commands;
         if let Some(mutant) = self.mutant {
             mutant.mutate_plan(&self.manager.state, &mut commands);
         }
+
         if !commands.is_empty() {
             self.propose(Author::Leader, commands);
         } else if self.manager.work_queue.mark_committed() {
@@ -297,6 +313,7 @@ impl World {
         if term != self.manager.term {
             return;
         }
+
         self.manager.is_leader = true;
         self.manager.ids = IdSource::new(self.random.next_u128());
         self.manager.skew_secs = if self.chaos { clock::random_skew(&mut self.random) } else { 0 };
@@ -304,9 +321,11 @@ impl World {
         for node in self.manager.state.nodes.keys() {
             liveness::step(&mut self.manager.liveness, liveness::Event::Known(*node), now);
         }
+
         if let Some(commands) = self.mutant.map(|mutant| mutant.on_elected(&self.manager.state)) {
             self.commit(Author::Leader, commands);
         }
+
         self.propose_barrier();
         self.schedule_deadline();
     }
@@ -339,12 +358,14 @@ impl World {
         if term != self.manager.term || !self.manager.is_leader {
             return;
         }
+
         let now = self.queue.now();
         // A future deadline is already in the queue.
         self.manager.deadline = self.manager.deadline.filter(|at| *at > now);
         for Down(node) in liveness::step(&mut self.manager.liveness, liveness::Event::Tick, now) {
             self.commit(Author::Nodes, vec![Command::SetNodeState { node, state: NodeState::Down }]);
         }
+
         self.manager.orphan_check_at = self.manager.orphan_check_at.filter(|at| *at > now);
         let mut lost = orphaned::orphan_tasks(&self.manager.state, &self.manager.liveness, now);
         if let Some(mutant) = self.mutant {
@@ -353,6 +374,7 @@ impl World {
         if let Some(left) = lost.waiting.values().map(|wait| wait.remaining).min() {
             self.schedule_orphan_check(left);
         }
+
         if !lost.commands.is_empty() {
             self.propose(Author::Nodes, lost.commands);
             // Check again in case the proposal is lost.

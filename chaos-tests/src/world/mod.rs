@@ -108,10 +108,12 @@ impl World {
             violation: None,
             random,
         };
+
         world.bootstrap();
         for node in 0..world.nodes.len() {
             world.queue.after(Duration::from_millis(node as u64), Event::Boot { node, incarnation: 1 });
         }
+
         world.queue.after(Duration::from_millis(500), Event::User);
         world.queue.after(Duration::from_secs(3), Event::Fault);
         world

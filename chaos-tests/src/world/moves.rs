@@ -68,6 +68,7 @@ impl World {
             if reported.is_some_and(|it| it.step == step.step && it.outcome != MoveOutcome::Retrying) {
                 continue;
             }
+
             let outcome = self.take_step(node, &step);
             self.trace.record(self.queue.now(), format!("  move of {} {:?}: {outcome:?}", step.names(), step.phase));
             retries |= outcome == MoveOutcome::Retrying;
@@ -78,6 +79,7 @@ impl World {
                 return self.kill_daemon(node);
             }
         }
+
         if retries {
             self.queue.after(self.random.millis(900, 1100), Event::MoveVolumes { node, incarnation });
         }
@@ -87,6 +89,7 @@ impl World {
         if step.phase < MovePhase::Releasing {
             return self.copy_volumes(self.indexes[&step.source], node, step);
         }
+
         let agent = &mut self.nodes[node];
         for (name, id) in &step.volumes {
             match (step.phase, agent.move_files.fences.get(name) == Some(&step.id)) {
@@ -119,6 +122,7 @@ impl World {
         if source.partitioned || target.partitioned || !source.daemon.moves.contains(step) {
             return MoveOutcome::Retrying;
         }
+
         let is_final = step.phase == MovePhase::Verifying;
         for (name, id) in &step.volumes {
             let is_replaced = id.is_some() && source.volume_ids.get(name) != id.as_ref();

@@ -148,6 +148,7 @@ impl Node {
             let writer = super::volumes::writer(record, machine.may_run());
             Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false, writer }))
         };
+
         Observed {
             containers: self.containers.iter().filter_map(container).collect(),
             reports: self.daemon.reports.iter().map(|(task, status)| (*task, status.state)).collect(),
@@ -206,6 +207,7 @@ fn status(id: ContainerId, machine: &StateMachine) -> TaskStatus {
         finished_at: exit.map_or(Timestamp::NEVER, |exit| exit.finished_at),
         attachments: Vec::new(),
     };
+
     let error = machine.error().map(Into::into);
     TaskStatus { state: machine.task_state(), error, container: Some(container), ..TaskStatus::default() }
 }
@@ -225,10 +227,12 @@ impl World {
         if agent.alive || agent.incarnation != incarnation {
             return;
         }
+
         agent.alive = true;
         if self.mutant == Some(Mutant::ForgetsRemoval) && agent.membership == Membership::Retired {
             agent.membership = Membership::Removed;
         }
+
         agent.daemon = Daemon { assignments: agent.saved_assignments.clone(), ..Daemon::default() };
         self.update_reachability(node);
         self.queue.after(Duration::from_millis(20), Event::Connect { node, incarnation });
@@ -252,11 +256,13 @@ impl World {
         let now = self.queue.now();
         let agent = &mut self.nodes[node];
         let Some(record) = agent.containers.get_mut(&id) else { return };
+
         // Skip past any revisions that the previous daemon sent but did not persist.
         record.status.revision += 1 << 20;
         if record.fencing_token.is_some() && record.persisted.desired_state == DesiredState::Run && agent.lease <= now {
             record.persisted.desired_state = DesiredState::AwaitLease;
         }
+
         let shim = agent.shims.get(&id).filter(|_| !forgets).cloned();
         agent.daemon.machines.insert(id, StateMachine::resume(policy(&record.spec), record.persisted.clone()));
         match shim {
@@ -330,20 +336,24 @@ impl World {
         if matches!(event, TaskEvent::Started { .. }) {
             self.await_listener(node, id, now);
         }
+
         let agent = &mut self.nodes[node];
         let Some(machine) = agent.daemon.machines.get_mut(&id) else { return };
         let actions = machine.step(event, now);
         let is_removed = machine.state() == ContainerState::Removed;
         self.save(node, id);
+
         if is_removed && let Some(record) = self.nodes[node].containers.remove(&id) {
             let agent = &mut self.nodes[node];
             agent.daemon.machines.remove(&id);
             agent.daemon.reports.insert(record.task, record.status);
         }
+
         for action in actions {
             let delay = self.random.millis(0, 3);
             self.queue.after(delay, Event::Execute { node, incarnation, container: id, action });
         }
+
         self.schedule_report(node);
         self.schedule_reconcile(node);
         self.schedule_tick(node);
@@ -358,12 +368,14 @@ impl World {
             return;
         };
         record.persisted = machine.save();
+
         let mut next = status(id, machine);
         let names = named_volumes(&record.spec, record.slot);
         next.volumes = names.filter_map(|name| Some((name.clone(), *agent.volume_ids.get(&name)?))).collect();
         if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
         }
+
         (next.revision, next.at) = (record.status.revision, record.status.at);
         if next != record.status {
             record.status = TaskStatus { revision: next.revision + 1, at: wall, ..next };
@@ -419,6 +431,7 @@ impl World {
         if let Some(mutant) = self.mutant {
             mutant.mutate_actions(&mut actions);
         }
+
         let incarnation = agent.incarnation;
         let acted = !actions.is_empty();
         for action in actions {
@@ -432,6 +445,7 @@ impl World {
                 return;
             }
         }
+
         self.nodes[node].daemon.assignments = Some(assignments);
         if acted {
             self.schedule_reconcile(node);
@@ -473,10 +487,12 @@ impl World {
         if secrets.iter().any(|file| file.id.is_none_or(|id| !assignments.secrets.contains_key(&id))) {
             self.record_violation(format!("task {} is assigned without its secret", short_id(&task.id)));
         }
+
         let mut bits = [0; 32];
         for chunk in bits.chunks_mut(8) {
             chunk.copy_from_slice(&self.random.next_u64().to_le_bytes());
         }
+
         let id = ContainerId::from_random(bits);
         let goal = worker::desired_state_of(task, self.queue.now() < self.nodes[node].lease);
         let persisted = PersistedState {
@@ -486,6 +502,7 @@ impl World {
             restarts_done: task.intent.restarts,
             ..PersistedState::default()
         };
+
         let machine = StateMachine::resume(policy(&task.spec.container), persisted.clone());
         let service = self.state().services.get(&task.service);
         let record = ContainerRecord {
@@ -508,6 +525,7 @@ impl World {
             runs: 0,
             requested_runs: 0,
         };
+
         let volumes: Vec<String> =
             named_volumes(&record.spec, record.slot).filter(|name| !self.nodes[node].is_reserved(name)).collect();
         let agent = &mut self.nodes[node];
@@ -515,6 +533,7 @@ impl World {
             self.record_violation(format!("two containers are named {}", record.name));
             return;
         }
+
         agent.containers.insert(id, record);
         agent.daemon.machines.insert(id, machine);
         agent.volumes.extend(volumes);
@@ -530,6 +549,7 @@ impl World {
         record.requested_runs += 1;
         record.fencing_token = task.fencing_token;
         record.is_compose = task.is_compose_container();
+
         let before = std::mem::replace(&mut record.task, task.id);
         let status = std::mem::take(&mut record.status);
         record.intent = task.intent;
@@ -538,6 +558,7 @@ impl World {
         if task.intent.stopped {
             self.on_container_event(node, id, TaskEvent::Stop(Default::default()));
         }
+
         let leased = self.queue.now() < self.nodes[node].lease;
         self.on_container_event(node, id, TaskEvent::SetDesiredState(worker::desired_state_of(task, leased)));
     }

@@ -31,10 +31,12 @@ impl World {
         if record.status.is_serving() || !record.must_listen && service.and_then(awaited_ports).is_none() {
             return;
         }
+
         let Some(machine) = agent.daemon.machines.get_mut(&container) else { return };
         if record.must_listen {
             machine.require_listener();
         }
+
         if record.must_listen || machine.await_listener(now) {
             let at = if self.mutant == Some(Mutant::ServesBeforeListening) {
                 Some(shim.since)

@@ -50,14 +50,17 @@ impl World {
         if self.nodes[node].membership == Membership::Retired {
             return self.drop_cluster_tasks(node);
         }
+
         if !self.manager.is_leader || self.nodes[node].partitioned {
             let delay = self.random.millis(200, 900);
             self.queue.after(delay, Event::Connect { node, incarnation });
             return;
         }
+
         if self.nodes[node].membership == Membership::Removed {
             return self.retire(node);
         }
+
         let id = self.nodes[node].id;
         let description = self.node_description(node);
         let mut commands = vec![Command::RegisterNode { node: id, description }];
@@ -68,11 +71,13 @@ impl World {
         if self.manager.state.must_rebuild_tasks(id, &tasks) {
             commands.push(Command::RebuildTasks { node: id, tasks });
         }
+
         self.commit(Author::Nodes, commands);
         self.session_count += 1;
         let number = self.session_count;
         let now = self.queue.now();
         self.manager.balancers.step(id, number, Progress::Started);
+
         let session = Session {
             number,
             since: now,
@@ -86,6 +91,7 @@ impl World {
             heartbeat: Some(now),
             last_arrival: now,
         };
+
         self.manager.sessions.insert(node, session);
         let first = self.session_count <= self.nodes.len() as u64;
         let daemon = &mut self.nodes[node].daemon;
@@ -93,6 +99,7 @@ impl World {
         if first || self.mutant != Some(Mutant::ReportsOnce) {
             daemon.sent_revisions.clear();
         }
+
         self.record_heartbeat(node);
         self.schedule_dispatch(node);
         self.schedule_report(node);
@@ -111,6 +118,7 @@ impl World {
             labels.insert("disk".into(), "ssd".into());
             generic.insert("gpu".into(), 2);
         }
+
         let nano_cpus = 4_000_000_000;
         let memory = 8 << 30;
         let volumes = self.nodes[node].volumes.clone();
@@ -172,6 +180,7 @@ impl World {
                     self.schedule_dispatch(node);
                 }
             }
+
             self.queue.after(
                 liveness::heartbeat_interval(self.manager.liveness.timeout()),
                 Event::Heartbeat { node, session },
@@ -191,11 +200,13 @@ impl World {
         if !self.is_open(node, number) {
             return;
         }
+
         if self.chaos && self.random.chance(1) {
             self.trace.record(self.queue.now(), "the stream breaks");
             self.end_session(node);
             return;
         }
+
         let slow = if self.chaos && self.random.chance(5) { 800 } else { 10 };
         let delay = self.random.millis(1, slow);
         let id = self.nodes[node].id;
@@ -213,10 +224,12 @@ impl World {
                 again = balancers.delay_shutdowns(mutated.as_ref().unwrap_or(state), next, now);
             }
         });
+
         let mut next = session.tracker.complete(id);
         if let Some(mutant) = mutant {
             mutant.mutate_backends(state, &mut next);
         }
+
         let mut diff = session.sent.diff(&next);
         session.sent = next;
         if let Some(at) = again {
@@ -225,12 +238,14 @@ impl World {
                 self.queue.at(at, Event::Dispatch { node, session: number });
             }
         }
+
         session.dispatch_scheduled = false;
         let full = session.sequence == 0;
         session.needs_lease = session.sent.tasks.values().any(|task| task.fencing_token.is_some());
         session.last_arrival = session.last_arrival.max(now + delay);
         let arrives = session.last_arrival;
         let heartbeat = session.heartbeat.filter(|_| session.needs_lease);
+
         if full || !diff.is_empty() {
             session.sequence += 1;
             let sequence = session.sequence;
@@ -243,6 +258,7 @@ impl World {
         } else if self.manager.balancers.step(id, number, Progress::Unchanged { version }) {
             self.dispatch_held();
         }
+
         self.check_invariants(&Observation::Dispatched(node));
         // Send the lease after the assignments that were computed from the same state. Only a ready node gets a lease,
         // because the tasks of other nodes may be getting replaced.
@@ -266,6 +282,7 @@ impl World {
         if daemon.session != Some(session) {
             return;
         }
+
         let assignments = daemon.assignments.get_or_insert_default();
         let live = |assignments: &Assignments| {
             let live = assignments.tasks.values().filter(|task| task.is_live()).map(|task| task.id);
@@ -275,6 +292,7 @@ impl World {
         if full {
             *assignments = Assignments::default();
         }
+
         assignments.apply(diff);
         let after = live(assignments);
         let is_assigned = |id: &TaskId| assignments.tasks.contains_key(id);
@@ -310,9 +328,11 @@ impl World {
         if reports.is_empty() {
             return;
         }
+
         for (task, status) in &reports {
             agent.daemon.sent_revisions.insert(*task, status.revision);
         }
+
         let copies = if self.chaos && self.random.chance(10) { 2 } else { 1 };
         for _ in 0..copies {
             let delay = self.random.millis(1, if self.chaos { 60 } else { 5 });

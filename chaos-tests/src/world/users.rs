@@ -23,6 +23,7 @@ impl World {
         if !self.chaos {
             return;
         }
+
         let delay = self.random.millis(500, 6000) / self.user_count();
         self.queue.after(delay, Event::User);
         if self.manager.state.volumes.values().next().is_some() && self.random.chance(30) {
@@ -31,6 +32,7 @@ impl World {
         if self.random.chance(10) {
             return self.update_random_node();
         }
+
         let kind = self.random.pick(&NAMES).unwrap_or_default();
         let number = self.random.below(self.user_count().into());
         let name = &format!("{kind}{number}");
@@ -79,6 +81,7 @@ impl World {
                 self.update_node(node, |spec| spec.labels = labels.clone().into());
             });
         }
+
         let availability = self.random.pick(&[Availability::Active, Availability::Pause, Availability::Drain]);
         if let (Some(node), Some(availability)) = (self.random.pick(&nodes), availability) {
             self.set_availability(node, availability);
@@ -101,6 +104,7 @@ impl World {
         let stack = stacks::scaled(self.stacks.get(name)?.clone(), self.scale_factor() / self.user_count());
         let start_stopped = self.random.chance(70);
         let ids = IdSource::new(self.random.next_u128());
+
         // Some deployments find that the second replicas run an old image.
         let state = &self.manager.state;
         let tasks = state.services_of_stack(name).flat_map(|service| state.tasks_of(service.id));

@@ -30,6 +30,7 @@ impl World {
         if named_volumes(&record.spec, record.slot).any(|name| agent.is_reserved(&name)) {
             return false;
         }
+
         let task = agent.saved_assignments.as_ref().and_then(|assigned| assigned.tasks.get(&record.task));
         let mut claims = task.into_iter().flat_map(|task| &task.volumes);
         let is_lost = claims.any(|(name, id)| id.is_some() && agent.volume_ids.get(name) != id.as_ref());
@@ -38,6 +39,7 @@ impl World {
             agent.volume_ids.extend(agent.move_files.released.remove_entry(&name));
             agent.volume_ids.entry(name).or_insert_with(|| VolumeId::from_random(self.random.next_u128()));
         }
+
         self.schedule_description(node);
         !is_lost || self.mutant == Some(Mutant::IgnoresVolumeIds)
     }

@@ -21,6 +21,7 @@ pub async fn start() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(failed("no daemon is running, and starting one requires root; try sudo".into()));
     }
+
     let file = image::permissions::open_private_log(&log);
     let file = file.map_err(|source| Error::File { action: "open", path: log.clone(), source })?;
     let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
@@ -32,6 +33,7 @@ pub async fn start() -> Result<()> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(file);
+
     // SAFETY: setsid(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
         command.pre_exec(|| {
@@ -39,6 +41,7 @@ pub async fn start() -> Result<()> {
             Ok(())
         });
     }
+
     let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
     eprintln!("orca: no daemon is running; starting one in the background (log: {LOG_PATH})");
     let host = DaemonTarget {
@@ -49,6 +52,7 @@ pub async fn start() -> Result<()> {
         dry_run: false,
         for_projects: false,
     };
+
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     loop {
         if Client::connect(&host).await.is_ok() {

@@ -18,6 +18,7 @@ pub async fn find(client: &Client, name: &str) -> Result<(Client, String)> {
         Err(status) if status.code() == Code::NotFound => status,
         Err(status) => return Err(status.into()),
     };
+
     match local.control.locate_container(LocateContainerRequest { name: name.into() }).await {
         Ok(reply) => {
             let LocateContainerResponse { node, container, .. } = reply.into_inner();

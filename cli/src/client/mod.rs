@@ -62,6 +62,7 @@ async fn channel(host: &DaemonTarget) -> Result<Channel> {
                 .into(),
         )
     })?;
+
     let found = registry::lookup(name).await.map_err(|error| remote(error.to_string()))?;
     let addresses = found.into_iter().map(|address| SocketAddr::new(address, *port)).collect();
     Ok(api::remote::connect(name, addresses, identity).await?)
@@ -165,6 +166,7 @@ pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
         let _ = requests.shutdown().await;
         std::future::pending().await
     };
+
     // An attached client keeps its input open until it sees the end of the output, which is the exit of this process.
     let copied = tokio::select! {
         copied = tokio::io::copy(&mut responses, &mut stdout) => copied,

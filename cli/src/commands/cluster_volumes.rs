@@ -15,6 +15,7 @@ pub fn find_copy<'a>(cluster: &'a ClusterVolumes, name: &str, node: Option<&str>
         None if found.iter().any(|copy| !copy.users.is_empty()) => found.retain(|copy| !copy.users.is_empty()),
         None => {}
     }
+
     match found.as_slice() {
         [] => Err(Error::NotFound { kind: "volume", name: name.to_owned() }),
         [only] => Ok(only),

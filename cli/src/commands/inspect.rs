@@ -77,6 +77,7 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
             found => return found,
         }
     }
+
     for kind in available_cluster_kinds(client).await? {
         match find(client, kind, name, args).await {
             Err(Error::NotFound { .. }) => {}
@@ -111,6 +112,7 @@ pub async fn find(client: &mut Client, kind: &'static str, name: &str, args: &In
     if args.size && kind != "container" && found.is_ok() {
         eprintln!("WARNING: --size ignored for {kind}");
     }
+
     match found {
         Err(Error::Daemon { missing: true, .. }) => Err(Error::NotFound { kind, name: name.to_owned() }),
         found => found,

@@ -323,6 +323,7 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
         );
         return Err(compat::BAD_FLAG);
     }
+
     let global = GlobalArgs::from_arg_matches_mut(&mut matches);
     global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?))).map_err(|error| {
         let _ = error.print();
@@ -340,6 +341,7 @@ pub fn main() -> ExitCode {
     if let Some(directory) = &config {
         docker_config::set_directory(directory.clone());
     }
+
     let choice = ConnectionOptions { host, context, config, tls, ..ConnectionOptions::default() }.with_environment();
     // These commands do not connect to a daemon.
     let command = match command {
@@ -363,6 +365,7 @@ pub fn main() -> ExitCode {
         Command::Man { directory } => return report_and_exit_code(completion::write_man_pages(&directory), 1),
         command => command,
     };
+
     log.init();
     let wait_flags = match &command {
         Command::Service(subcommand) => subcommand.wait_flags(),
@@ -373,6 +376,7 @@ pub fn main() -> ExitCode {
     if let Some(flags) = wait_flags {
         flags.init_output();
     }
+
     let default_code = match command {
         Command::Run(_) | Command::Container(ContainerCommand::Run(_)) => compat::BAD_FLAG,
         // Commands that wait for services reserve the other exit codes for the outcome of those services, including a
@@ -380,6 +384,7 @@ pub fn main() -> ExitCode {
         _ if wait_flags.is_some() => compat::BAD_FLAG,
         _ => 1,
     };
+
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(source) => {
@@ -387,6 +392,7 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let result = runtime.block_on(async {
         match command {
             Command::Context(subcommand) => context::run(&choice, subcommand).await,
@@ -397,6 +403,7 @@ pub fn main() -> ExitCode {
             }
         }
     });
+
     // A thread may still be blocked reading standard input. Do not wait for it.
     runtime.shutdown_background();
     report_and_exit_code(result, default_code)

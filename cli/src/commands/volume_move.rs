@@ -77,6 +77,7 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
             MovePhase::Cleaning if is_source_down => break cluster,
             _ => {}
         }
+
         let line = cluster.describe_move(current);
         if line != shown {
             progress::report("Volume", &names, &line, false);
@@ -84,6 +85,7 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+
     progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
     Ok(cluster)
 }
@@ -131,6 +133,7 @@ pub async fn wait_for_tasks(
     let services = persistently(async || client.control.services(request.clone()).await).await?;
     let services = services.iter().map(|service| service.id.to_string()).collect();
     let request = ListTasksRequest { services, ..Default::default() };
+
     // A task has no claims until it is assigned, but its name starts with its slot.
     let slots: Vec<String> = copies.flat_map(|copy| &copy.users).map(|user| format!("{user}.")).collect();
     let is_user = |task: &&Task| match task.node {
@@ -150,10 +153,12 @@ pub async fn wait_for_tasks(
         let reason = task.status.error.as_ref().or(waiting.get(&task.id.to_string()));
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
         let line = format!("Starting{reason}");
+
         if line != shown {
             progress::report("Task", &task.name, &line, false);
             shown = line;
         }
+
         if start.elapsed() > START_TIMEOUT {
             return Err(Error::NotConverged(format!(
                 "volume {} has moved, but task {} is not running yet{reason}: see `orca why {}`",

@@ -30,15 +30,18 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     if let Ok(found) = services::find(&services, &args.name) {
         return print_services(&mut client, &mut state, &[found]).await;
     }
+
     if let Some(node) = state.find_node(&args.name).cloned() {
         let request = ListTasksRequest { nodes: vec![node.id.to_string()], whole_slots: true, ..Default::default() };
         add_tasks(&mut client, &mut state, request).await?;
         return format::write(&Explainer::new(&state, clock::now()).node(&node).to_string());
     }
+
     let routed: Vec<&Service> = services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
     if !routed.is_empty() {
         return print_services(&mut client, &mut state, &routed).await;
     }
+
     // The explanation of a task also needs the earlier tasks of its slot.
     let request = ListTasksRequest { prefix: Some(args.name.clone()), ..Default::default() };
     let mut owners = BTreeSet::from_iter(client.control.tasks(request).await?.tasks.iter().map(|task| task.service));
@@ -46,6 +49,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     if !owners.is_empty() {
         add_tasks(&mut client, &mut state, of_services(owners)).await?;
     }
+
     let tasks: Vec<&Task> = state.tasks().filter(|task| task_matches(&state, task, &args.name)).collect();
     match tasks.as_slice() {
         [task] if !args.name.is_empty() => format::write(&(explainer(&client, &state, &tasks).await.task(task) + "\n")),

@@ -149,6 +149,7 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
         _ if in_compose => BAD_COMMAND,
         _ => BAD_FLAG,
     };
+
     let unsupported = match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => unsupported_flag(&position.command, flag),
         (ErrorKind::ValueValidation, Some(ContextValue::String(arg))) => unsupported_value(&position.command, arg),
@@ -176,6 +177,7 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
         if word == "-" || word == "--" {
             break;
         }
+
         if word.starts_with('-') {
             let Some(words) = flag_arg_count(command, word) else { break };
             index += words;
@@ -186,6 +188,7 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
             index += 1;
         }
     }
+
     let typed = path.iter().map(ToString::to_string).collect();
     // `orca up` and `orca down` have the flags of their Compose equivalents.
     if matches!(path.first(), Some(&("up" | "down"))) {
@@ -206,6 +209,7 @@ pub fn flag_arg_count(command: &Command, word: &str) -> Option<usize> {
         let arg = find(command, |arg| has_long(arg, name))?;
         return Some(if value.is_none() && takes_value(arg) { 2 } else { 1 });
     }
+
     let letters: Vec<char> = word.chars().skip(1).collect();
     for (index, letter) in letters.iter().enumerate() {
         let arg = find(command, |arg| has_short(arg, *letter))?;

@@ -33,11 +33,13 @@ fn noop_flag(entry: Entry, value: &'static str) -> Arg {
         true => go_bool(text).is_ok_and(|switch| value.split(" or ").any(|word| word == switch.to_string())),
         false => text == value,
     };
+
     // The reason that the user sees comes from `refused.tsv`.
     let parser = move |text: &str| if is_value(text) { Ok(()) } else { Err(format!("expected {value}")) };
     let arg = Arg::new(entry.flag).long(entry.flag.trim_start_matches('-')).short(entry.short.chars().nth(1));
     let arg = arg.hide(true).action(ArgAction::Set).overrides_with(entry.flag);
     let arg = arg.value_name("VALUE").value_parser(parser).allow_hyphen_values(true);
+
     match is_switch {
         true => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         false => arg,

@@ -81,6 +81,7 @@ pub fn noop_flags() -> impl Iterator<Item = (Entry, &'static str)> {
             _ => None,
         })
         .collect();
+
     // This runs at every CLI start, so filter by flag name before matching against the rules.
     let flags: Vec<&str> = rules.iter().flat_map(|(rule, _)| rule.flags.split(',')).collect();
     entries().filter(move |entry| flags.contains(&entry.flag)).filter_map(move |entry| {

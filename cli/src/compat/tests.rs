@@ -68,14 +68,17 @@ fn accepted_flags_have_docker_syntax() {
         {
             wrong.push(format!("{flag_name}: Docker's short name is {}", entry.short));
         }
+
         if takes_value(arg) == (entry.value == "bool") {
             wrong.push(format!("{flag_name}: Docker's value type is {}", entry.value));
         }
+
         let is_list =
             matches!(arg.get_action(), ArgAction::Append) || SINGLE_USE_FLAGS.contains(&arg.get_id().as_str());
         if REPEATABLE_TYPES.contains(&entry.value) && !is_list {
             wrong.push(format!("{flag_name}: repeatable in Docker, but here only the last value would be used"));
         }
+
         // Some values, such as cache options, contain commas themselves.
         if entry.value == "strings"
             && arg.get_value_delimiter() != Some(',')
@@ -128,6 +131,7 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
     let (words, code) = error_of("run -d --name x --cpu-count=2 busybox");
     assert!(words.starts_with("`orca run --cpu-count` is not supported: "), "{words}");
     assert!(code == 125, "{words}");
+
     let (words, code) = error_of("swarm init --max-snapshots 3");
     assert!(words.starts_with("`orca swarm init --max-snapshots` is not supported: "), "{words} {code}");
     assert!(code == 125, "{words} {code}");
@@ -139,6 +143,7 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
     assert_eq!(error_of("run -itY x"), (String::new(), 125));
     assert_eq!(error_of("no-such-command"), (String::new(), 1));
     assert_eq!(error_of("rm").1, 1);
+
     for valid in ["run -it x --rm -Y", "run -e A=b --name=x -- x", "exec -it x sh -c --y", "ps -aq --no-trunc=false"] {
         assert!(parse_error(&root, valid).is_none(), "{valid}");
     }
@@ -151,6 +156,7 @@ fn noop_flags_accept_only_their_fixed_value() {
         let error = parse_error(&root, line)?;
         Some((error.unsupported.unwrap_or_default(), error.code))
     };
+
     for valid in [
         "compose up --menu=false",
         "up -d --menu=0",
@@ -165,6 +171,7 @@ fn noop_flags_accept_only_their_fixed_value() {
     ] {
         assert_eq!(message(valid), None, "{valid}");
     }
+
     for (line, prefix, code) in [
         ("up --menu", "`orca compose up --menu` only accepts false: ", 1),
         ("run --isolation hyperv x", "`orca run --isolation` only accepts default: ", 125),
@@ -222,12 +229,14 @@ fn no_rule_is_stale() {
     let last = tables::rules().last().unwrap().line;
     let stale: BTreeSet<usize> =
         tables::rules().map(|rule| rule.line).filter(|line| !used.contains(line) && *line != last).collect();
+
     if std::env::var_os("ORCA_BLESS").is_some() && !stale.is_empty() {
         let text = std::fs::read_to_string(&path).unwrap();
         let kept = text.lines().enumerate().filter(|(index, _)| !stale.contains(&(index + 1)));
         std::fs::write(&path, kept.map(|(_, line)| format!("{line}\n")).collect::<String>()).unwrap();
         return;
     }
+
     assert!(
         stale.is_empty(),
         "lines {stale:?} of refused.tsv no longer match anything; run with ORCA_BLESS=1 to remove them"
@@ -248,10 +257,12 @@ fn document(root: &Command) -> String {
                 _ => commands.push((entry.command, vec![entry])),
             }
         }
+
         for (name, entries) in commands {
             text.push_str(&rows(root, name, &entries));
         }
     }
+
     text.push_str(&additions(root));
     text
 }
@@ -293,6 +304,7 @@ fn additions(root: &Command) -> String {
         waiting.extend(children.iter().map(|sub| (words(sub), *sub, Some(command))));
         let is_known = tables::entries().any(|entry| super::is_within(entry.command, &name));
         let long = |arg: &Arg| Some(format!("--{}", arg.get_long().filter(|long| *long != "help")?));
+
         // A global flag that is inherited from the parent command is listed only for the parent.
         let is_inherited =
             |arg: &Arg| parent.is_some_and(|parent| parent.get_arguments().any(|it| it.get_id() == arg.get_id()));
@@ -303,6 +315,7 @@ fn additions(root: &Command) -> String {
             .map(|flag| format!("`{flag}`"))
             .collect();
         flags.sort();
+
         // `up` and `down` have Compose's flags.
         let short = matches!(name.as_str(), "up" | "down");
         if short {
@@ -322,11 +335,13 @@ fn help_shows_bool_flags_without_value() {
         let error = parse_error(&root, line).unwrap();
         super::subcommand_at(commands::help_command(), &error.path).render_help().to_string()
     };
+
     for line in ["run --help", "help run", "container run --help"] {
         let help = help(line);
         assert!(help.contains("  -d, --detach\n"), "{line}: {help}");
         assert!(help.contains("[OPTIONS] IMAGE [COMMAND] [ARG...]"), "{line}: {help}");
     }
+
     assert!(help("up --help").contains("Usage: orca up [OPTIONS] [SERVICES]..."));
     assert!(help("--help").contains("Usage: orca [OPTIONS] <COMMAND>"));
 }

@@ -36,6 +36,7 @@ impl<'a> Item<'a> {
             reads: Vec::new(),
             destructured: Vec::new(),
         };
+
         for (index, three) in words.windows(3).enumerate() {
             match three {
                 [holder, ".", field] => item.reads.push((*holder, *field)),
@@ -49,6 +50,7 @@ impl<'a> Item<'a> {
                 _ => {}
             }
         }
+
         item.words = words.into_iter().collect();
         item
     }
@@ -81,10 +83,12 @@ fn every_flag_is_read() {
         r"(?m)^    (\w+)\((\w+)\)",
     ]
     .map(|pattern| Regex::new(pattern).unwrap());
+
     let mut texts = Vec::new();
     collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), None, &comment, &mut texts);
     let items = texts.iter().flat_map(|(module, text)| text.split("\n}\n").map(move |item| (module, item)));
     let items: Vec<Item<'_>> = items.map(|(module, text)| Item::new(module, text, &word)).collect();
+
     // Index the accessed fields by receiver name, and the receiver names by type, to resolve accesses such as
     // `args.streams.attach`.
     let mut accessed: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -101,6 +105,7 @@ fn every_flag_is_read() {
             }
         }
     }
+
     let mut unread = Vec::new();
     for item in &items {
         let Some(name) = flags.captures(item.text).map(|found| found.get(1).unwrap().as_str()) else { continue };
@@ -121,9 +126,11 @@ fn every_flag_is_read() {
                 );
             }
         }
+
         let own = field.captures_iter(item.text).map(|found| found.get(1).unwrap().as_str());
         unread.extend(own.filter(|field| !read.contains(field)).map(|field| format!("{name}.{field}")));
     }
+
     unread.sort();
     assert_eq!(unread, HANDLED_BY_CLAP, "these flags are accepted but never read");
 }

@@ -24,6 +24,7 @@ pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
         }
         return std::io::stdout().write_all(&bytes).map_err(error);
     }
+
     // Create the file with mode 0600, because the archive may contain a private key.
     let mut options = std::fs::OpenOptions::new();
     let mut out = options.write(true).create_new(true).mode(0o600).open(&path).map_err(error)?;
@@ -48,12 +49,14 @@ fn pack(context: &Context) -> std::io::Result<Vec<u8>> {
         "Metadata": { "Description": context.description },
         "Endpoints": { "docker": { "Host": context.host, "SkipTLSVerify": false } },
     });
+
     let text = meta.to_string();
     let mut header = tar::Header::new_ustar();
     header.set_size(text.len() as u64);
     header.set_mode(0o644);
     let mut archive = tar::Builder::new(Vec::new());
     archive.append_data(&mut header, "meta.json", text.as_bytes())?;
+
     if let Some(tls) = &context.tls {
         for (name, text) in TLS_FILES.iter().zip([&tls.ca, &tls.cert, &tls.key]) {
             let mut header = tar::Header::new_ustar();
@@ -75,6 +78,7 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
         true => std::io::stdin().take(FILE_MAX).read_to_end(&mut bytes).map_err(error)?,
         false => std::fs::File::open(file).map_err(error)?.take(FILE_MAX).read_to_end(&mut bytes).map_err(error)?,
     };
+
     let invalid =
         |reason: &str| Error::Flag { flag: "the file", value: file.display().to_string(), reason: reason.into() };
     let ArchiveContents { meta, tls } = unpack(&bytes).map_err(error)?;
@@ -88,6 +92,7 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
         [None, None, None] => None,
         _ => return Err(invalid("the archive must contain all of ca.pem, cert.pem and key.pem, or none")),
     };
+
     match &tls {
         None if is_tcp => return Err(invalid("the context has a tcp:// address but no certificates")),
         Some(_) if !is_tcp => return Err(invalid("the archive has certificates, which are for tcp:// only")),
@@ -147,14 +152,17 @@ mod tests {
         let path = dir.path().join("a.tar");
         std::fs::write(&path, pack(&context).unwrap()).unwrap();
         assert_eq!(import("near", &path).unwrap(), Context { name: "near".into(), ..context });
+
         std::fs::write(&path, pack(&tcp).unwrap()).unwrap();
         assert_eq!(import("near", &path).unwrap(), Context { name: "near".into(), ..tcp.clone() });
         std::fs::write(&path, pack(&Context { tls: Some(no_key), ..tcp.clone() }).unwrap()).unwrap();
         assert!(import("near", &path).is_err(), "invalid private key");
+
         std::fs::write(&path, pack(&Context { tls: None, ..tcp }).unwrap()).unwrap();
         assert!(import("near", &path).is_err(), "tcp without certificates");
         std::fs::write(&path, [0; 4096]).unwrap();
         assert!(import("near", &path).is_err());
+
         std::fs::write(&path, "no tar").unwrap();
         assert!(import("near", &path).is_err());
     }

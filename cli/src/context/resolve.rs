@@ -71,6 +71,7 @@ impl TlsOptions {
         if !self.has_flags() && ["ORCA_TLS_VERIFY", "DOCKER_TLS_VERIFY"].into_iter().find_map(variable).is_none() {
             return Ok(None);
         }
+
         let home = || docker_config::directory().unwrap_or_else(|| "/root/.docker".into());
         let directory = ["ORCA_CERT_PATH", "DOCKER_CERT_PATH"].into_iter().find_map(variable);
         let directory = directory.map_or_else(home, PathBuf::from);
@@ -123,6 +124,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             instead: "specify only one of them".into(),
         });
     }
+
     let address = options.host.as_ref().or(options.environment_host.as_ref()).filter(|_| options.context.is_none());
     if options.tls.has_flags() && !address.is_some_and(|address| address.starts_with("tcp://")) {
         return Err(Error::Unsupported {
@@ -131,6 +133,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
                 .into(),
         });
     }
+
     if let Some(address) = address {
         let is_tcp = address.starts_with("tcp://");
         let identity = if is_tcp { options.tls.identity()? } else { None };
@@ -143,11 +146,13 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             for_projects: false,
         });
     }
+
     let store = Store::open(options.config.clone());
     let name = match options.context.as_ref().or(options.environment_context.as_ref()) {
         Some(name) => name.clone(),
         None => store.current()?,
     };
+
     if name == DEFAULT {
         return Ok(DaemonTarget {
             address: DEFAULT_HOST.into(),
@@ -158,6 +163,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             for_projects: false,
         });
     }
+
     let context = store.get(&name)?;
     let identity = context.tls.map(Identity::from);
     Ok(DaemonTarget {
@@ -191,6 +197,7 @@ mod tests {
                 ..ConnectionOptions::default()
             }
         };
+
         let address = |options: &ConnectionOptions| {
             resolve(options).map(|host| host.address).unwrap_or_else(|error| error.to_string())
         };
@@ -200,10 +207,12 @@ mod tests {
         assert_eq!(address(&options("", "", "unix:///b", "far")), "unix:///b");
         assert_eq!(address(&options("", "", "", "far")), "ssh://far");
         assert!(address(&options("unix:///a", "far", "", "")).contains("--context"));
+
         let tls = TlsOptions { tlsverify: true, ..TlsOptions::default() };
         for other in [options("", "", "", ""), options("unix:///a", "", "", ""), options("", "far", "tcp://a", "")] {
             assert!(address(&ConnectionOptions { tls: tls.clone(), ..other }).contains("tcp://"));
         }
+
         assert!(address(&options("", "nowhere", "", "")).contains("nowhere"));
         store.set_current("far").unwrap();
         assert_eq!(address(&options("", "", "", "")), "ssh://far");

@@ -225,12 +225,14 @@ mod tests {
         store.add(&far).unwrap();
         assert!(store.add(&far).is_err(), "a duplicate name is rejected");
         assert_eq!(store.get("far").unwrap(), far);
+
         let file = dir.path().join("config.json");
         std::fs::write(&file, r#"{"auths": {"r.example": {"auth": "YTpi"}}}"#).unwrap();
         store.set_current("far").unwrap();
         assert_eq!(store.current().unwrap(), "far");
         assert!(std::fs::read_to_string(&file).unwrap().contains("YTpi"), "credentials are preserved");
         assert_eq!(store.names(), ["default", "far"]);
+
         store.remove("far").unwrap();
         assert_eq!(store.current().unwrap(), DEFAULT, "removing the current context selects the default");
         for bad in ["", "a", "../x", "a/b", ".hidden", "default", &"a".repeat(200)] {

@@ -59,6 +59,7 @@ pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send +
             open.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
+
         let handler = Arc::clone(&handler);
         let open = Arc::clone(&open);
         std::thread::spawn(move || {
@@ -119,6 +120,7 @@ pub fn get(url: &str) -> Result<(u16, String)> {
     connection.set_read_timeout(Some(IO_TIMEOUT))?;
     connection.set_write_timeout(Some(IO_TIMEOUT))?;
     write!(connection, "GET /{path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n")?;
+
     let mut response = Vec::new();
     connection.take(SIZE_MAX).read_to_end(&mut response)?;
     parse_response(&String::from_utf8_lossy(&response)).ok_or_else(|| invalid("malformed response"))

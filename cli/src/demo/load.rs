@@ -32,10 +32,12 @@ pub fn run(url: &str, requests: u32, concurrency: u32) -> Result<()> {
             });
         }
     });
+
     let tally = tally.into_inner();
     for (response, count) in tally.responses.iter().chain(&tally.failures) {
         println!("{count:6}  {response}");
     }
+
     println!("{requests} requests in {:.2} s", start.elapsed().as_secs_f64());
     let failed: u32 = tally.failures.values().sum();
     if failed == 0 { Ok(()) } else { Err(Error::other(format!("{failed} of {requests} requests failed"))) }

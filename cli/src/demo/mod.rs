@@ -81,6 +81,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
+
     exit_on_signal();
     let result = match demo.mode {
         Mode::Whoami { port, counter } => whoami::serve(listen(port), counter),
@@ -89,6 +90,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         Mode::Health { url } => probe::probe(&url),
         Mode::Load { url, requests, concurrency } => load::run(&url, requests, concurrency),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -20,6 +20,7 @@ pub fn resolve(host: &str) -> Result<IpAddr> {
     if let Ok(address) = host.parse() {
         return Ok(address);
     }
+
     let server = name_server()?;
     let none = || Error::new(ErrorKind::NotFound, format!("no address for {host}"));
     let mut last = none();

@@ -108,6 +108,7 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, ValueError> {
     if !text.contains([',', '=']) {
         return Ok(default_filter(level(text)?));
     }
+
     // A module name, which may be followed or replaced by a `[span]`.
     let is_selector = |selector: &str| {
         let module = selector.split('[').next().unwrap_or_default();
@@ -118,6 +119,7 @@ pub fn parse_filter(text: &str) -> Result<EnvFilter, ValueError> {
         Some((selector, name)) if is_selector(selector) => Ok(format!("{selector}={}", level(name)?)),
         Some((other, _)) => Err(format!("{other:?} is not a module name such as manager::raft")),
     });
+
     let directives = directives.collect::<Result<Vec<_>, String>>()?;
     EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string().into())
 }

@@ -40,11 +40,13 @@ impl Limiter {
                 return Some(0);
             }
         }
+
         let window = self.windows.entry(line).or_insert(Window { start: now, count: 0 });
         if is_current(window) {
             window.count += 1;
             return (window.count <= LINES_PER_WINDOW).then_some(0);
         }
+
         let expired = std::mem::replace(window, Window { start: now, count: 1 });
         Some(expired.count.saturating_sub(LINES_PER_WINDOW))
     }
@@ -80,6 +82,7 @@ where
         if !matches!(*event.metadata().level(), Level::WARN | Level::INFO) {
             return self.format.format_event(context, writer, event);
         }
+
         let mut text = String::new();
         Format::default().without_time().format_event(context, Writer::new(&mut text), event)?;
         let line = self.hasher.hash_one((event.metadata().callsite(), &text));
@@ -132,6 +135,7 @@ mod tests {
                 tracing::error!("severe");
             }
         });
+
         let log = std::fs::read_to_string(file.path()).unwrap();
         assert_eq!(["repeated", "distinct", "severe"].map(|text| log.matches(text).count()), [5, 8, 8], "{log}");
     }

@@ -67,10 +67,12 @@ mod tests {
         let mut log = open_private_log(&path).unwrap();
         let mut other_writer = open_private_log(&path).unwrap();
         let rotation = LogRotation::new(&log, &path, 4).unwrap();
+
         for line in 1..=5 {
             rotation.rotate_if_full(&log);
             writeln!(log, "{line}").unwrap();
         }
+
         writeln!(other_writer, "other").unwrap();
         assert_eq!([&previous, &path].map(|path| fs::read_to_string(path).unwrap()), ["3\n4\n", "5\nother\n"]);
         assert_eq!(fs::metadata(&previous).unwrap().permissions().mode() & 0o777, 0o600);

@@ -126,6 +126,7 @@ pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTre
         })?;
         all.extend(labels(&lines));
     }
+
     all.extend(labels(items));
     Ok(all)
 }
@@ -193,12 +194,14 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, ValueError> {
             other => return Err(format!("{other:?} is not one of count, device, driver, capabilities, options").into()),
         }
     }
+
     if request.device_ids.is_some() {
         if has_count {
             return Err("specify either count or device, not both".into());
         }
         request.count = 0;
     }
+
     if !capabilities.iter().any(|capability| capability == "gpu") {
         capabilities.push("gpu".into());
     }
@@ -215,6 +218,7 @@ fn device(value: &str) -> Result<DeviceMapping, ValueError> {
         [source, target, permissions] if is_permissions(permissions) => (source, target, permissions),
         _ => return Err("expected SOURCE[:TARGET][:rwm]".into()),
     };
+
     Ok(DeviceMapping {
         path_on_host: source.into(),
         path_in_container: target.into(),
@@ -245,6 +249,7 @@ mod tests {
         assert!(duration("5").is_err());
         assert!(duration("").is_err());
         assert!(duration("s").is_err());
+
         let grace_period = docker_types::parse::grace_period;
         assert_eq!((grace_period(5), grace_period(-1)), (Duration::from_secs(5), Duration::MAX));
         assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));

@@ -20,6 +20,7 @@ pub fn updated_config(current: LogDriver, driver: Option<&str>, options: &[Strin
     if driver == LogDriver::None && !options.is_empty() {
         return Err(invalid("--log-opt", &options.join(" "), "the logging driver none has no options".into()));
     }
+
     let pair = |option: &String| match option.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.to_owned())),
         None => Err(invalid("--log-opt", option, "expected KEY=VALUE".into())),
@@ -39,6 +40,7 @@ mod tests {
         let log = config(Some("local"), &options(&["max-size=1m", "max-file=2"])).unwrap();
         assert_eq!((log.driver, log.options.len()), (LogDriver::Local, 2));
         assert_eq!(config(None, &[]).unwrap(), LogConfig::default());
+
         for (driver, option, expected) in [
             ("splunk", "", "splunk"),
             ("local", "max-size", "KEY=VALUE"),

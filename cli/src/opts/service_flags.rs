@@ -15,11 +15,13 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
         }
         return Ok(ports.into_iter().map(|port| PortSpec { mode: PublishMode::Ingress, ..port }).collect());
     }
+
     let mut published = None;
     let mut target = None;
     let mut protocol = Protocol::Tcp;
     let mut mode = PublishMode::Ingress;
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+
     for field in value.split(',') {
         let (key, text) = field.split_once('=').ok_or_else(|| format!("{field:?}: expected KEY=VALUE"))?;
         let port = || number(text).ok_or_else(|| format!("{text:?} is not a port: expected 1 to 65535"));
@@ -45,6 +47,7 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
             _ => return Err(format!("unknown option {key:?}: expected published, target, protocol or mode").into()),
         }
     }
+
     let target = target.ok_or("missing container port: expected target=PORT")?;
     Ok(vec![PortSpec { published, target, protocol, mode, ..PortSpec::default() }])
 }
@@ -54,6 +57,7 @@ pub fn network(value: &str) -> Result<AttachmentSpec, ValueError> {
     if !value.contains('=') {
         return Ok(AttachmentSpec { network: value.to_owned(), ..AttachmentSpec::default() });
     }
+
     let mut attachment = AttachmentSpec::default();
     for field in value.split(',') {
         match field.split_once('=') {
@@ -91,6 +95,7 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), ValueError> {
     } else {
         source = value.to_owned();
     }
+
     if source.is_empty() {
         return Err("missing source: expected source=NAME".into());
     }
@@ -155,6 +160,7 @@ pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Resul
         "global-job" => ServiceMode::GlobalJob,
         _ => return Err("expected replicated, global, replicated-job or global-job".into()),
     };
+
     match mode {
         _ if replicas.is_some() && mode.is_global() => {
             Err(format!("replicas can only be used with replicated or replicated-job mode, not with {name}").into())

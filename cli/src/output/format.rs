@@ -88,6 +88,7 @@ impl Listing<'_> {
             Format::Table => self.columns,
             Format::Columns(text) => text,
         };
+
         let headers =
             self.headers.iter().map(|(field, header)| ((*field).to_owned(), Value::Text((*header).to_owned())));
         let header = Value::header(headers.collect());
@@ -255,6 +256,7 @@ where
             }
         }
     }
+
     print_inspected(format, &found)?;
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
 }

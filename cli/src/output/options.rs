@@ -103,11 +103,13 @@ impl OutputArgs {
             (None, Some(text)) => parse("COMPOSE_ANSI", text)?,
             (None, None) => Ansi::Auto,
         };
+
         let kind = match (self.progress, variable("COMPOSE_PROGRESS")) {
             (Some(kind), _) => kind,
             (None, Some(text)) => parse("COMPOSE_PROGRESS", text)?,
             (None, None) => ProgressMode::Auto,
         };
+
         let parallel = match (self.parallel, variable("COMPOSE_PARALLEL_LIMIT")) {
             (Some(number), _) => Some(number),
             (None, Some(text)) => Some(text.parse().map_err(|_| Error::Flag {
@@ -117,6 +119,7 @@ impl OutputArgs {
             })?),
             (None, None) => None,
         };
+
         let conflict = |value: &str, reason: &str| {
             Err(Error::Flag { flag: "--progress", value: value.into(), reason: reason.into() })
         };
@@ -252,6 +255,7 @@ mod tests {
             "COMPOSE_PARALLEL_LIMIT" => Some("2".to_owned()),
             _ => None,
         };
+
         let resolved = OutputArgs::default().resolve(environment).unwrap();
         assert_eq!((resolved.ansi, resolved.kind, resolved.parallel), (Ansi::Never, ProgressMode::Json, Some(2)));
         let args = OutputArgs {
@@ -260,6 +264,7 @@ mod tests {
             parallel: Some(-1),
             no_ansi: false,
         };
+
         let resolved = args.resolve(environment).unwrap();
         assert_eq!((resolved.ansi, resolved.kind, resolved.parallel), (Ansi::Auto, ProgressMode::Tty, Some(-1)));
         assert!(OutputArgs::default().resolve(|_| Some("rainbow".into())).is_err());
@@ -273,6 +278,7 @@ mod tests {
         };
         assert!(resolve(Ansi::Never, ProgressMode::Tty).is_err());
         assert!(resolve(Ansi::Always, ProgressMode::Plain).is_err());
+
         let style = |ansi, kind, to_terminal| resolve_style(resolve(ansi, kind).unwrap(), to_terminal);
         assert_eq!(style(Ansi::Auto, ProgressMode::Auto, true), Style::Tty);
         assert_eq!(style(Ansi::Never, ProgressMode::Auto, true), Style::Plain);

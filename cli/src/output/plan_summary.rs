@@ -57,6 +57,7 @@ pub fn changes(plan: &Plan, service: &ServicePlan) -> String {
         let differences: Vec<String> = service.differences.iter().map(difference).collect();
         let _ = write!(text, " ({})", differences.join(", "));
     }
+
     // Group tasks with the same action, in order of first appearance.
     let mut groups: Vec<(String, usize, BTreeSet<String>)> = Vec::new();
     for task in &service.tasks {
@@ -69,6 +70,7 @@ pub fn changes(plan: &Plan, service: &ServicePlan) -> String {
             None => groups.push((action_text, 1, node_name.into_iter().collect())),
         }
     }
+
     for (index, (action_text, count, node_names)) in groups.into_iter().enumerate() {
         let tasks = if count == 1 { "1 task".to_owned() } else { format!("{count} tasks") };
         let node_names = node_names.into_iter().collect::<Vec<_>>().join(", ");

@@ -35,6 +35,7 @@ pub fn ports(container: &Container) -> String {
     if !is_up(container) {
         return String::new();
     }
+
     let mut ended = Vec::new();
     let mut open = Vec::<PortRange>::new();
     let mut others = Vec::new();
@@ -51,6 +52,7 @@ pub fn ports(container: &Container) -> String {
             None => open.push(next),
         }
     }
+
     let ranges = ended.iter().chain(&open).map(ToString::to_string);
     ranges.chain(others).collect::<Vec<_>>().join(", ")
 }
@@ -64,6 +66,7 @@ fn sorted_ports(container: &Container) -> Vec<(u32, String, u32, String)> {
         let protocol = protocol(port).to_owned();
         addresses.into_iter().map(move |address| (target, address, published, protocol.clone()))
     };
+
     let mut all: Vec<_> = container.ports.iter().flat_map(of).collect();
     for text in exposed(container) {
         let Some((port, protocol)) = text.split_once('/') else { continue };
@@ -72,6 +75,7 @@ fn sorted_ports(container: &Container) -> Vec<(u32, String, u32, String)> {
             all.push((port, String::new(), 0, protocol.to_owned()));
         }
     }
+
     all.sort();
     all
 }
@@ -91,6 +95,7 @@ mod tests {
             host_ip: Some("127.0.0.1".into()),
             ..PortSpec::default()
         };
+
         let mut published: Vec<PortSpec> =
             [8001, 8000, 8003, 8002, 9000].map(|number| port(number, number, Protocol::Tcp)).into();
         published.extend([port(8080, 80, Protocol::Tcp), port(8000, 8000, Protocol::Udp)]);
@@ -102,6 +107,7 @@ mod tests {
             status: Some(ContainerStatus { phase: ContainerPhase::Running.into(), ..ContainerStatus::default() }),
             ..Container::default()
         };
+
         let expected = "127.0.0.1:8000-8003->8000-8003/tcp, 53/udp, 7000-7001/tcp, 127.0.0.1:9000->9000/tcp, 127.0.0.1:8000->8000/udp, \
                         0.0.0.0:8001->8001/tcp, [::]:8001->8001/tcp, 127.0.0.1:8080->80/tcp";
         assert_eq!(ports(&container), expected);

@@ -61,6 +61,7 @@ impl Progress {
                 self.shown.insert(task.name.clone(), line);
             }
         }
+
         self.mark_removed(tasks, tenths, &mut changed);
         match self.style {
             Style::Tty => self.draw(),
@@ -90,11 +91,13 @@ impl Progress {
         let columns = terminal::size().map_or(80, |size| size.columns as usize).max(20);
         let mut visible = Vec::from_iter(&self.shown);
         let hidden = visible.len().saturating_sub(MAX_DRAWN_LINES);
+
         if hidden > 0 {
             visible.sort_by_key(|(_, line)| (!line.failed, line.settled));
             visible.truncate(MAX_DRAWN_LINES);
             text.control("\x1b[2K ").push(&format!("{hidden} more containers are not shown\n"));
         }
+
         for (name, line) in &visible {
             let mark = match (line.settled, line.failed) {
                 (_, true) => "\x1b[31m✘\x1b[0m",
@@ -105,11 +108,13 @@ impl Progress {
             let seconds = format!("{}.{}s", line.tenths / 10, line.tenths % 10);
             text.control("\x1b[2K ").control(mark).push(&format!(" Container {name:width$}  {message:24} {seconds}\n"));
         }
+
         // Clear the rest of the screen, because a note can wrap and may now need fewer lines than before.
         text.control("\x1b[J");
         for note in self.notes.values() {
             text.push(note).push("\n");
         }
+
         let lines = |note: &String| note.chars().count().div_ceil(columns).max(1);
         self.drawn = visible.len() + usize::from(hidden > 0) + self.notes.values().map(lines).sum::<usize>();
         text.eprint();
@@ -180,6 +185,7 @@ fn task_status(task: &Task, waiting: &BTreeMap<TaskId, String>) -> (String, bool
             ("Stopping".into(), false, false)
         };
     }
+
     let wait = waiting.get(&task.id);
     match status.state {
         TaskState::New | TaskState::Pending => (wait.cloned().unwrap_or_else(|| "Pending".into()), false, false),

@@ -19,11 +19,13 @@ pub fn details(job: &Service, now: Timestamp) -> Vec<String> {
     lines.extend(schedule.timeout.map(|limit| format!(" Timeout:\t{}", duration(limit))));
     lines.push(format!(" Next Run:\t{}", next_run(job, now)));
     lines.push(format!(" Last Success:\t{}", time(job, job.runs.last_success)));
+
     for (name, dropped) in [("Missed", job.runs.missed), ("Skipped", job.runs.skipped)] {
         if dropped.count > 0 {
             lines.push(format!(" {name}:\t{}, last at {}", dropped.count, time(job, dropped.last)));
         }
     }
+
     if !job.runs.history.is_empty() {
         let mut table = Table::new(&["RUN", "SCHEDULED", "STARTED", "DURATION", "RESULT"]);
         job.runs.history.iter().rev().for_each(|run| table.row(row(job, run, now)));

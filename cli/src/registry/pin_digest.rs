@@ -40,6 +40,7 @@ pub async fn pin_images(
     if when == ResolveImage::Never {
         return Ok(());
     }
+
     let before: BTreeMap<&str, &ServiceSpec> =
         before.iter().map(|deployed| (deployed.name.as_str(), deployed)).collect();
     let deployed = |service: &ServiceSpec| {
@@ -47,6 +48,7 @@ pub async fn pin_images(
         deployed.filter(|deployed| is_pinned_form_of(&deployed.container.image, &service.container.image))
     };
     let unchanged = |service: &ServiceSpec| deployed(service).filter(|_| when == ResolveImage::Changed);
+
     // The lookup key: the image name, and the digest that the service is currently pinned to.
     let lookup_key = |service: &ServiceSpec| {
         let current = deployed(service).and_then(|deployed| deployed.container.image.split_once('@'));
@@ -59,6 +61,7 @@ pub async fn pin_images(
     };
     let results = futures::stream::iter(others).map(resolve).buffered(MAX_CONCURRENT);
     let pinned: BTreeMap<_, PinnedImage> = results.try_collect().await?;
+
     for service in services {
         match (unchanged(service), pinned.get(&lookup_key(service))) {
             (Some(deployed), _) => {
@@ -89,12 +92,14 @@ pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: 
     if private.is_empty() {
         return Ok(());
     }
+
     if has_mixed_architectures(client).await? {
         return Err(Error::Unsupported {
             what: "--with-registry-auth in a cluster with mixed architectures".into(),
             instead: format!("run `orca login` and `orca pull {}` on the nodes that need the image", private.join(" ")),
         });
     }
+
     for image in private {
         pull_image(client, &image, None, quiet).await?;
     }

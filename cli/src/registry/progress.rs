@@ -107,11 +107,13 @@ impl ProgressBars {
         if self.quiet {
             return;
         }
+
         match self.lines.iter_mut().find(|(existing, _)| existing == id) {
             Some((_, before)) if *before == text => return,
             Some((_, before)) => before.clone_from(&text),
             None => self.lines.push((id.to_owned(), text.clone())),
         }
+
         if self.redraw {
             self.draw();
         } else if plain && self.json {

@@ -52,6 +52,7 @@ pub async fn create_container(
         pull_image(client, &image, platform, flags.quiet).await?;
         return Ok(client.node.create_container(request).await?.into_inner());
     }
+
     match client.node.create_container(request.clone()).await {
         Ok(reply) => Ok(reply.into_inner()),
         Err(status)
@@ -89,10 +90,12 @@ async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Re
         value: text.to_owned(),
         reason: error.to_string(),
     })?;
+
     let Some(found) = find_image(client, image).await? else { return Ok(true) };
     if wanted.os == found.os && wanted.architecture == found.architecture {
         return Ok(true);
     }
+
     if flags.policy == PullPolicy::Never {
         let os = found.os;
         let architecture = found.architecture;

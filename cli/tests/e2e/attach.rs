@@ -30,11 +30,13 @@ impl PtySession {
         unlockpt(&master).unwrap();
         let name = ptsname(&master, Vec::new()).unwrap().into_string().unwrap();
         set_window_size(&master, 30, 90);
+
         let slave = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
         let child = command.stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
         let output = Arc::new(Mutex::new(String::new()));
         let reader = master.try_clone().unwrap();
         let sink = output.clone();
+
         std::thread::spawn(move || {
             let mut reader = File::from(reader);
             let mut buffer = [0; 4096];
@@ -143,12 +145,14 @@ fn attach_and_start_connect_stdio_pipes() {
                 b"and more\n",
                 "{command_args:?}"
             );
+
             let output = first.join().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), "got it\nand more\n", "{command_args:?}");
             assert_eq!(String::from_utf8_lossy(&output.stderr), "no\n", "{command_args:?}");
             assert_eq!(output.status.code(), Some(3), "{command_args:?}");
         });
     }
+
     let both = ["busybox", "sh", "-c", "echo out; echo err >&2"];
     let output = node.orca(&[&["run", "--rm", "-a", "stderr"][..], &both].concat());
     assert_eq!((output.stdout, output.stderr), (Vec::new(), b"err\n".to_vec()));
@@ -197,11 +201,13 @@ fn run_proxies_signals_to_container() {
         rustix::process::kill_process(pid, signal).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(11), "{name}");
     }
+
     // Repeated SIGINT detaches the client from a process that ignores the signal.
     let mut run = node.orca_command(&["run", "--name", "deaf", "busybox", "sh", "-c", "echo ready; exec sleep 1000"]);
     let mut child = run.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_exact(&mut [0; 6]).unwrap();
     let pid = rustix::process::Pid::from_child(&child);
+
     node.wait_for("the client detaches", || {
         let exit_status = child.try_wait().unwrap();
         if exit_status.is_none() {
@@ -251,15 +257,18 @@ fn update_changes_limits_live_and_persists_them() {
     node.ok(&["run", "-d", "--name", "limited", "-m", "64m", "busybox", "sleep", "1000"]);
     let limit = |node: &Node| node.ok(&["stats", "--no-stream", "--format", "json", "limited"]);
     assert!(limit(&node).contains(" / 64MiB"));
+
     node.ok(&["update", "-m", "100m", "--pids-limit", "3", "--cpus", "0.5", "--restart", "on-failure:3", "limited"]);
     assert!(limit(&node).contains(" / 100MiB"));
     let error = node.fails(2, &["exec", "limited", "sh", "-c", "sleep 5 & sleep 5 & sleep 5 & sleep 5 & wait"]);
     assert!(error.contains("fork"), "the PID limit applies: {error}");
+
     // `--cpu-period` and `--cpu-quota` are accepted only if `--cpus` was not set.
     let error = node.fails(1, &["update", "--cpu-quota", "20000", "limited"]);
     assert!(error.contains("cpu_quota"), "{error}");
     node.ok(&["run", "-d", "--name", "timed", "busybox", "sleep", "1000"]);
     node.ok(&["update", "--cpu-period", "50000", "--cpu-quota", "20000", "--cpuset-mems", "0", "timed"]);
+
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", "timed"])).unwrap();
     let config = &state[0]["HostConfig"];
     assert_eq!((&config["CpuPeriod"], &config["CpuQuota"]), (&50_000.into(), &20_000.into()));
@@ -267,15 +276,18 @@ fn update_changes_limits_live_and_persists_them() {
     let find = format!("find /sys/fs/cgroup -path '*{id}/cpu.cfs_quota_us' -o -path '*{id}/cpu.max'");
     let found = std::process::Command::new("sh").args(["-c", &format!("cat $({find})")]).output().unwrap();
     assert!(found.stdout.starts_with(b"20000"), "{}", String::from_utf8_lossy(&found.stdout));
+
     node.ok(&["update", "-m", "50m", "limited"]);
     assert!(limit(&node).contains(" / 50MiB"));
     let error = node.fails(1, &["update", "-m", "1m", "limited"]);
     assert!(error.contains("6 MiB"), "{error}");
+
     node.fails(1, &["update", "limited"]);
     node.kill_daemon();
     node.start_daemon();
     node.ok(&["restart", "-t", "0", "limited"]);
     assert!(limit(&node).contains(" / 50MiB"));
+
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", "limited"])).unwrap();
     assert_eq!(state[0]["HostConfig"]["RestartPolicy"]["MaximumRetryCount"], 3);
     // A value of 0 removes a limit, even from a running container.
@@ -311,6 +323,7 @@ fn local_exec_uses_direct_pipes_without_data_loss() {
     };
     assert!((3..256).any(|fd| is_exec_pipe(&fd.to_string())), "the client holds the other end of {pipe}");
     assert!(!is_exec_pipe("0"), "the pipe is not the client's stdin");
+
     let sent: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_be_bytes).collect();
     let mut stdin = exec.stdin.take().unwrap();
     let bytes = sent.clone();
@@ -333,6 +346,7 @@ fn nonblocking_stdio_pipes_lose_no_data() {
             node.orca_command(command_args).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
         let mut output_reader = BufReader::new(output_reader);
         let mut text = String::new();
+
         // By the first line of output, the client has found stdin empty, and it will soon find stdout full. Both cause
         // `EAGAIN`.
         output_reader.read_line(&mut text).unwrap();

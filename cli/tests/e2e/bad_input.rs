@@ -28,6 +28,7 @@ fn invalid_compose_files_are_rejected() {
         ("no yaml", "services: [", "compose.yml"),
         ("empty", "", "empty"),
     ];
+
     for (case, text, expected) in table {
         let file = node.file("compose.yml", text);
         let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
@@ -48,6 +49,7 @@ fn node_findings_name_the_file_line_and_key_once() {
         let located: Vec<&str> = stderr.lines().filter_map(|line| Some(line.split_once("compose.yml:")?.1)).collect();
         (output.status.success(), located.join("\n"))
     };
+
     let error = "5:22: services.a.cap_add[1]: capability FLY: unknown capability";
     assert_eq!(up("cap_add: [CHOWN, FLY]"), (false, error.into()));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
@@ -67,11 +69,13 @@ fn invalid_workdir_hostname_and_domainname_are_rejected() {
         let error = node.fails(125, &[&["run", "--rm"], args, &["busybox", "true"]].concat());
         assert!(error.contains(expected), "{args:?}: {error}");
     }
+
     node.ok(&["run", "--rm", "-h", &long[..64], "busybox", "true"]);
     node.ok(&["network", "create", "n"]);
     // The exit code is still correct when stderr is a closed pipe.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
+
     let status = node.orca_command(&["inspect", "nobody"]).stderr(writer).status().unwrap();
     assert_eq!(status.code(), Some(1));
 }
@@ -99,6 +103,7 @@ fn too_many_published_ports_are_rejected() {
         let error = run(args);
         assert!(error.contains("at most 16384 can be published"), "{args:?}: {error}");
     }
+
     let ports = "['1-9000:1-9000', '1-9000:1-9000/udp']";
     let file = node.file("compose.yml", &format!("services: {{ a: {{ image: busybox, ports: {ports} }} }}"));
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
@@ -132,6 +137,7 @@ fn unreadable_file_error_names_the_file() {
         ("a directory", service("env_file: ./dir"), "dir"),
         ("config", format!("{}\nconfigs: {{ c: {{ file: ./gone }} }}", service("configs: [c]")), "gone"),
     ];
+
     std::fs::create_dir(node.files().join("dir")).unwrap();
     for (case, text, expected) in table {
         let file = node.file("compose.yml", &text);
@@ -139,6 +145,7 @@ fn unreadable_file_error_names_the_file() {
         assert!(error.contains(expected), "{case}: {error}");
         assert!(!error.contains("panicked"), "{case}: {error}");
     }
+
     std::fs::write(node.files().join("bytes.yml"), b"services:\n  a: \xff\xfe").unwrap();
     let error = node.fails(1, &["up", "-d", "-f", "bytes.yml"]);
     assert!(error.contains("bytes.yml"), "{error}");
@@ -197,6 +204,7 @@ fn archive_entries_cannot_escape_rootfs() {
     let plain = outside.join("absolute");
     let table: [&[(&str, &str)]; 3] =
         [&[(&dots, "file")], &[("link", link), ("link/through", "file")], &[(plain.to_str().unwrap(), "file")]];
+
     for (number, entries) in table.iter().enumerate() {
         write_tar(&evil, entries);
         let name = format!("evil{number}");
@@ -205,6 +213,7 @@ fn archive_entries_cannot_escape_rootfs() {
         assert!(!run.status.success(), "{number}: {imported:?} {run:?}");
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{number}: written outside: {imported:?} {run:?}");
     }
+
     assert_eq!(node.ok(&["run", "--rm", "busybox", "echo", "still working"]), "still working\n");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
@@ -227,6 +236,7 @@ fn write_tar(path: &std::path::Path, entries: &[(&str, &str)]) {
         if !is_file {
             header[157..157 + content.len()].copy_from_slice(content.as_bytes());
         }
+
         header[257..265].copy_from_slice(b"ustar\x0000");
         let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
         header[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
@@ -236,6 +246,7 @@ fn write_tar(path: &std::path::Path, entries: &[(&str, &str)]) {
             out.resize(out.len().next_multiple_of(512), 0);
         }
     }
+
     out.resize(out.len() + 1024, 0);
     std::fs::write(path, out).unwrap();
 }

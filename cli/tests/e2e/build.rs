@@ -117,6 +117,7 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
         RUN --network=none test $(ip -o link | wc -l) = 1\nRUN --network=host ip link show of-the-host\n\
         RUN --mount=type=cache,id=two,target=/x,sharing=locked --mount=type=cache,id=two,target=/y,sharing=locked touch /x/f && test -e /y/f\n\
         RUN test ! -e /cache/n && test ! -e /run/secrets && test ! -e /src\n";
+
     let node = node_with_context(&[
         ("Dockerfile", file),
         ("a.txt", "a"),
@@ -124,6 +125,7 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
         ("no.md", ""),
         (".dockerignore", "*.md"),
     ]);
+
     node.in_host(&["ip", "link", "add", "of-the-host", "type", "bridge"]);
     node.in_host(&["ip", "address", "add", "192.0.2.1/24", "dev", "of-the-host"]);
     let secret = node.file("secret.txt", "a-word-that-is-nowhere-else\n");
@@ -136,6 +138,7 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
     assert!(progress.contains("a.txt"), "{progress}");
     assert!(!progress.contains("no.md"), "{progress}");
     assert!(build(&node, &[&args[..], &["--network", "host"]].concat()).contains("lines 2"));
+
     let file = "FROM busybox\nENV V=env\nARG V=arg\n\
         RUN --mount=type=cache,target=/cache echo x >> /cache/n; echo \"$(hostname) has $(wc -l < /cache/n) $V\"\n\
         ENV V=late\nRUN echo \"then $V\"\n";
@@ -145,12 +148,14 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
     let progress = build(&node, &custom);
     assert!(progress.contains("forge has 1 arg"), "{progress}");
     assert!(progress.contains("then late"), "{progress}");
+
     // By default a build step has a separate network, from which the node and its published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
     node.wait_for("both servers respond", || {
         [8080, 8081].iter().all(|port| node.get(&format!("http://192.0.2.1:{port}/passwd")).is_some())
     });
+
     let custom = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && wget -O - 192.0.2.1:8081/passwd\n";
     node.file("ctx/Dockerfile", custom);
     build(&node, &["ctx"]);
@@ -161,6 +166,7 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
         node.ok(&["run", "--rm", "m", "sh", "-c", "cat /copied; ls / | grep -e cache -e src -e '^t$' | wc -l"]),
         "a0\n"
     );
+
     let files = std::process::Command::new("grep")
         .args(["-rl", "a-word-that-is-nowhere-else"])
         .arg(node.data_dir())
@@ -185,6 +191,7 @@ fn run_variants_and_copy_flags_are_supported() {
     let script = "stat -c %u /owned /first; find /kept -type f; test -e '/two words' -a -e /by-the-shell && echo made";
     assert_eq!(node.ok(&["run", "--rm", "forms", "sh", "-c", script]), "8\n7\n/kept/a/b/in\nmade\n");
     assert_eq!(inspect(&node, "forms")["Author"], "Ann");
+
     // A step's mounts are part of its cache key.
     let build_with_env = |name: &str| {
         let file = format!("FROM busybox\nRUN --mount=type=secret,id=s,env={name} echo \"says $WORD\"\n");
@@ -193,6 +200,7 @@ fn run_variants_and_copy_flags_are_supported() {
     };
     assert!(!build_with_env("OTHER").contains("says 1"));
     assert!(build_with_env("WORD").contains("says 1"));
+
     // On a terminal, the progress display is redrawn in place.
     let tty = ["build", "--progress", "tty", "--secret", "id=s,env=NO_COLOR", "ctx"];
     let session = PtySession::spawn(node.orca_command(&tty));
@@ -200,6 +208,7 @@ fn run_variants_and_copy_flags_are_supported() {
     session.wait_for(" => [2/2] RUN --mount=type=secret,id=s,env=WORD");
     assert_eq!(session.exit_code(), Some(0));
     assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is not a terminal"));
+
     // A secret passed as an environment variable is byte-exact, even in an image without `/bin/sh`.
     node.file("word", "two\n\n");
     let run = r#"RUN --mount=type=secret,id=s,env=WORD ["/busybox", "sh", "-c", "echo has ${#WORD}"]"#;
@@ -217,6 +226,7 @@ fn build_errors_report_dockerfile_line() {
             assert!(progress.contains(part), "the output for {file:?} lacks {part:?}:\n{progress}");
         }
     };
+
     fails(
         "FROM busybox\nRUM x\n",
         &["Dockerfile:2", "   2 | >>> RUM x", "unknown instruction: RUM (did you mean RUN?)"],
@@ -229,6 +239,7 @@ fn build_errors_report_dockerfile_line() {
             "------\n > [2/2] RUN echo out; exit 3:\nout\n",
         ],
     );
+
     fails("FROM busybox\nCOPY missing /\n", &["Dockerfile:2", "\"/missing\": not found"]);
     fails("FROM busybox\nCOPY ../../etc/passwd /\n", &["\"/../../etc/passwd\": not found"]);
     fails(
@@ -241,12 +252,14 @@ fn build_errors_report_dockerfile_line() {
     fails("FROM busybox\nCOPY ok /etc/passwd/x\n", &["not a directory"]);
     fails("FROM busybox\nRUN --security=insecure x\n", &["security.insecure is not allowed"]);
     fails("FROM busybox\nRUN --network=host x\n", &["Dockerfile:2", "network.host is not allowed"]);
+
     fails(
         "# check=error=true\nFROM busybox as a\n",
         &["WARN: FromAsCasing: 'as' and", "Dockerfile:2", "lint violation found for rules: FromAsCasing"],
     );
     fails("FROM scratch\nRUN x\n", &["Dockerfile:2"]);
     assert!(node.fails(1, &["build", "none"]).contains("Dockerfile"));
+
     node.file("ctx/Dockerfile", "FROM busybox\n");
     assert_eq!(node.ok(&["build", "--check", "ctx"]), "Check complete, no warnings found.\n");
     node.file("ctx/Dockerfile", "FROM busybox as a\nCMD sleep 1\n");
@@ -258,6 +271,7 @@ fn build_errors_report_dockerfile_line() {
     assert!(progress.contains("   2 | >>> CMD sleep 1\n"), "{progress}");
     assert!(node.fails(1, &["build", "-t", "BAD NAME", "ctx"]).contains("--tag"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
+
     // Users cannot label a container as a build container. Build containers are hidden from listings and removed at the
     // next daemon start.
     assert!(node.fails(1, &["create", "-l", "io.orca.build=x", "busybox"]).contains("io.orca.build"));
@@ -276,17 +290,20 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
         ),
         ("x/inner", "inner"),
     ]);
+
     let files = node.files();
     let tar = |args: &[&str]| {
         assert!(std::process::Command::new("tar").current_dir(&files).args(args).status().unwrap().success())
     };
     tar(&["-C", "ctx/x", "-czf", "ctx/t.tar.gz", "inner"]);
+
     let epoch = |time: &str, args: &[&str]| {
         let output =
             node.orca_command(&[&["build", "-q"], args].concat()).env("SOURCE_DATE_EPOCH", time).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
+
     // With `SOURCE_DATE_EPOCH`, a rebuild without the cache yields the same digest.
     let time = "1700000000";
     let later = "1700000001";
@@ -296,24 +313,29 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
     let files_first = epoch(time, &from_files);
     std::thread::sleep(std::time::Duration::from_millis(1100));
     assert_eq!(first, epoch(time, &["--no-cache", "-t", "r", "ctx"]));
+
     node.file("ctx/x/inner", "inner");
     assert_eq!(files_first, epoch(time, &from_files));
     // Cache entries from a build with a different `SOURCE_DATE_EPOCH` are not reused.
     assert_ne!(first, epoch(later, &["--no-cache", "ctx"]));
     assert_eq!(first, epoch(time, &["-t", "r", "ctx"]));
     assert_eq!(std::fs::read_to_string(files.join("id")).unwrap(), first.trim());
+
     let meta: Value = serde_json::from_str(&std::fs::read_to_string(files.join("meta")).unwrap()).unwrap();
     assert_eq!(meta["containerimage.config.digest"], first.trim());
     node.ok(&["build", "-q", "-o", "out", "ctx"]);
     assert_eq!(std::fs::read_to_string(files.join("out/in/inner")).unwrap(), "inner");
     assert_eq!(std::fs::read_to_string(files.join("out/made")).unwrap(), "made\n");
+
     node.ok(&["build", "-q", "-o", "type=tar,dest=all.tar", "ctx"]);
     tar(&["-xf", "all.tar", "made"]);
     assert_eq!(std::fs::read_to_string(files.join("made")).unwrap(), "made\n");
     assert_eq!(node.orca(&["build", "-q", "-o", "-", "ctx"]).stdout, std::fs::read(files.join("all.tar")).unwrap());
+
     node.ok(&["build", "-q", "-t", "kept:1", "-o", "type=oci,dest=a.tar", "ctx"]);
     assert!(node.fails(1, &["image", "inspect", "kept:1"]).contains("No such image"));
     assert!(node.ok(&["load", "-i", "a.tar"]).contains("kept:1"));
+
     // Standard input can supply a context archive or just a Dockerfile.
     tar(&["-C", "ctx", "-cf", "ctx.tar", "."]);
     let piped = |bytes: &[u8], args: &[&str]| {
@@ -322,6 +344,7 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
         let _ = child.stdin.take().unwrap().write_all(bytes);
         child.wait_with_output().unwrap()
     };
+
     let output = piped(&std::fs::read(files.join("ctx.tar")).unwrap(), &["-t", "t", "-"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     // Files from the archive are owned by root. Ignored files are omitted, but a hard link to an ignored file keeps its
@@ -332,15 +355,18 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
     node.file("tar/plain", "");
     std::fs::hard_link(node.file("tar/dir/file", "content"), files.join("tar/link")).unwrap();
     tar(&["-C", "tar", "--owner=7", "--group=7", "--sort=name", "-cf", "owned.tar", "."]);
+
     let output = piped(&std::fs::read(files.join("owned.tar")).unwrap(), &["-"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let output = piped(b"FROM busybox\nRUN echo alone > /f\n", &["-t", "alone", "-"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(node.ok(&["run", "--rm", "alone", "cat", "/f"]), "alone\n");
+
     let output = piped(b"FROM busybox\nCOPY x/inner /\n", &["-f", "-", "ctx"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let output = piped(b"FROM busybox\nCOPY a /\n", &["-"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("no build context"));
+
     let progress = build(
         &node,
         &[
@@ -356,6 +382,7 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
         ],
     );
     assert_eq!(node.ok(&["run", "--rm", "named", "cat", "/inner"]), "inner", "{progress}");
+
     // Use an image from an OCI layout after all its content was pruned from the node.
     node.file("L", "FROM scratch\nCOPY x/inner /only\n");
     node.ok(&["build", "-q", "-t", "laid:1", "-o", "type=oci,dest=l.tar", "-f", "L", "ctx"]);
@@ -363,10 +390,12 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
     std::fs::create_dir(files.join("laid")).unwrap();
     tar(&["-C", "laid", "-xf", "l.tar"]);
     node.file("L", "FROM laid AS base\nFROM busybox\nCOPY --from=laid /only /first\nCOPY --from=base /only /second\n");
+
     let layout_context = |reference: &str| format!("laid=oci-layout://{reference}");
     build(&node, &["--build-context", &layout_context("laid:1"), "-f", "L", "-t", "laid", "ctx"]);
     assert_eq!(node.ok(&["run", "--rm", "laid", "cat", "/first", "/second"]), "innerinner");
     assert!(node.fails(1, &["build", "--build-context", &layout_context("laid:2"), "ctx"]).contains("not one of them"));
+
     let service = "{context: ctx, dockerfile_inline: \"FROM busybox\\nCOPY --from=laid /only /\\n\", additional_contexts: \
         {laid: 'oci-layout://laid:1'}}";
     node.file("laid.yml", &format!("name: laid\nservices:\n  app:\n    build: {service}\n"));
@@ -390,6 +419,7 @@ fn interrupted_build_leaves_nothing_behind() {
     node.wait_for("the build container is removed", || running(&node) == 0);
     assert_eq!(mounted(&node), 0);
     assert_eq!(std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count(), 0);
+
     // The build is cancelled when its client disconnects.
     let mut child = node.orca_command(&["build", "ctx"]).stderr(Stdio::null()).spawn().unwrap();
     node.wait_for("the build step is running", || running(&node) == 1);
@@ -414,19 +444,23 @@ fn compose_builds_missing_or_requested_images() {
     node.file("secret", "hush");
     node.file("compose.yml", PROJECT);
     assert!(node.fails(1, &["compose", "up", "-d", "--no-build"]).contains("built-web"));
+
     node.ok(&["compose", "up", "-d"]);
     let cat = |file: &str| node.ok(&["compose", "exec", "-T", "web", "cat", file]);
     assert_eq!((cat("/page").as_str(), cat("/shared").as_str(), cat("/v").as_str()), ("first\n", "shared\n", "one\n"));
     let image = inspect(&node, "extra:1");
     assert_eq!(image["Id"], inspect(&node, "built-web")["Id"]);
     assert_eq!(image["Config"]["Labels"]["l"], "m");
+
     let ids = |service: &str| node.ok(&["compose", "ps", "-q", service]);
     let web = ids("web");
     let other = ids("other");
+
     // An existing image is rebuilt only with `--build`, and then only the changed services are recreated.
     node.file("web/page", "second\n");
     node.ok(&["compose", "up", "-d"]);
     assert_eq!(ids("web"), web);
+
     node.ok(&["compose", "up", "-d", "--build"]);
     assert_ne!(ids("web"), web);
     assert_eq!((cat("/page").as_str(), ids("other")), ("second\n", other));
@@ -435,6 +469,7 @@ fn compose_builds_missing_or_requested_images() {
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(progress.contains("COPY page /page"), "{progress}");
     assert!(progress.lines().all(|line| line.starts_with('{')), "{progress}");
+
     node.ok(&["compose", "build", "-q", "--build-arg", "V=two", "--build-arg", "SOURCE_DATE_EPOCH=7", "web"]);
     assert!(inspect(&node, "built-web")["Created"].as_str().unwrap().starts_with("1970-01-01T00:00:07"));
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "web", "cat", "/page", "/v"]), "third\ntwo\n");
@@ -443,6 +478,7 @@ fn compose_builds_missing_or_requested_images() {
     assert!(progress.contains("service web"), "{progress}");
     assert!(progress.contains("Dockerfile:1"), "{progress}");
     assert!(progress.contains("target stage \"final\""), "{progress}");
+
     node.file("compose.yml", "services: {a: {build: {context: ., isolation: hyperv, sbom: true}}}\n");
     let progress = node.fails(1, &["compose", "build"]);
     assert!(progress.contains("isolation"), "{progress}");

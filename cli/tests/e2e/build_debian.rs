@@ -28,6 +28,7 @@ fn start_apt_proxy(network: &Path) -> SocketAddr {
     let upstream_proxy =
         output.split_once("http://").map(|(_, rest)| rest.trim_end_matches(['\'', '/', '\n']).to_owned());
     let address = listener.local_addr().unwrap();
+
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let upstream_proxy = upstream_proxy.clone();
@@ -44,6 +45,7 @@ fn relay(mut client: TcpStream, upstream_proxy: Option<String>) -> Option<()> {
     let host = first.split_once("://")?.1.split('/').next()?.to_owned();
     let host = if host.contains(':') { host } else { format!("{host}:80") };
     let mut upstream = TcpStream::connect(upstream_proxy.unwrap_or(host)).ok()?;
+
     // Origin servers also accept an absolute URL in the request line.
     upstream.write_all(first.as_bytes()).ok()?;
     let mut back = upstream.try_clone().ok()?;
@@ -63,6 +65,7 @@ fn debian_build_runs_on_single_node_and_cluster() {
     for (name, text) in [("Dockerfile", DOCKERFILE), ("hello.c", PROGRAM), ("compose.yml", PROJECT)] {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
+
     first.ok(&["import", crate::support::cached_rootfs("debian").to_str().unwrap(), "debian"]);
     let proxy = format!("http://{}", start_apt_proxy(&first.network()));
     let project = dir.path().join("compose.yml");
@@ -76,16 +79,19 @@ fn debian_build_runs_on_single_node_and_cluster() {
     };
     assert!(up(&cluster).contains("compiled, as 0"), "the build stage's output is shown");
     assert_eq!(cluster.host(1).ok(&["compose", "-f", project, "logs", "--no-log-prefix", "web"]), "compiled, as 1\n");
+
     cluster.form(1, 4);
     std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();
     let progress = up(&cluster);
     assert!(progress.contains("changed, as 0"), "the package layer is still cached: {progress}");
     assert!(!progress.contains("Setting up tcc"), "the package layer is still cached: {progress}");
+
     cluster.host(1).ok(&["compose", "-f", project, "down", "-t", "0"]);
     cluster.wait_for("the image resolves in the cluster", || {
         cluster.host(1).orca(&["stack", "deploy", "-c", project, "shop"]).status.success()
     });
     assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3", "host4", "host5"]);
+
     for host in &cluster.hosts {
         let id = host.ok(&["ps", "-q"]);
         assert_eq!(host.ok(&["exec", id.trim(), "hello"]), "changed, as 1\n");

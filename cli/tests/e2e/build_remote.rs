@@ -121,6 +121,7 @@ fn base_images_are_pulled_concurrently() {
         let image = content.image(&image::manifest::Platform::host().to_string(), &[tag.as_bytes()], Compression::Gzip);
         content.tag(tag, &image);
     }
+
     let both = Barrier::new(2);
     let server = Server::start(&node, move |request| {
         // Hold back each manifest until the other one has been requested too.
@@ -129,12 +130,14 @@ fn base_images_are_pulled_concurrently() {
         }
         content.respond(request)
     });
+
     let from = format!("FROM {0}/x:a AS a\nFROM {0}/x:b\nCOPY --from=a /file0 /file1\n", server.address);
     node.file("ctx/Dockerfile", &from);
     let output = node.orca(&["build", "--progress", "plain", "-o", "out", "ctx"]);
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}");
     assert!(progress.matches(" extracting sha256:").count() == 2, "{progress}");
+
     let read = |name: &str| std::fs::read_to_string(node.files().join("out").join(name)).unwrap();
     assert_eq!((read("file0").as_str(), read("file1").as_str()), ("b", "a"));
 }
@@ -151,11 +154,13 @@ fn ssh_mount_forwards_client_agent() {
         done
         ssh-keygen -q -t ed25519 -N '' -C of-the-caller -f key; cp key.pub ctx/"#;
     assert!(Command::new("sh").args(["-c", script]).current_dir(&files).status().unwrap().success());
+
     let dockerfile = "FROM busybox\nCOPY root /\nCOPY key.pub /key.pub\n\
         RUN --mount=type=ssh ssh-add -L && echo text > /t && ssh-keygen -q -Y sign -n file -f /key.pub /t && head -1 /t.sig\n\
         RUN --mount=type=ssh ssh-add -D && exit 1 || echo keys stay\nRUN test -z \"$SSH_AUTH_SOCK\" && test ! -e /run/buildkit/ssh_agent.0\n\
         RUN --mount=type=ssh,id=other,required=true true\n";
     node.file("ctx/Dockerfile", dockerfile);
+
     let mut agent = Command::new("ssh-agent").args(["-D", "-a", "agent"]).current_dir(&files).spawn().unwrap();
     let socket = files.join("agent");
     node.wait_for("the SSH agent is listening", || socket.exists());
@@ -165,6 +170,7 @@ fn ssh_mount_forwards_client_agent() {
         let output = node.orca_command(&args).env("SSH_AUTH_SOCK", &socket).output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
+
     let (_, progress) = build(&["--ssh", "default"]);
     let (succeeded, second) = build(&["--ssh", "default", "--ssh", &format!("other={}", socket.display())]);
     agent.kill().unwrap();
@@ -175,6 +181,7 @@ fn ssh_mount_forwards_client_agent() {
     assert!(progress.contains("keys stay"), "{progress}");
     assert!(progress.contains("no SSH agent \"other\" was given"), "{progress}");
     assert!(succeeded, "{second}");
+
     // Key files are loaded into a temporary agent that exits with the build.
     node.file("ctx/Dockerfile", "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -L\n");
     assert!(Command::new("install").args(["-m644", "key", "readable"]).current_dir(&files).status().unwrap().success());
@@ -184,6 +191,7 @@ fn ssh_mount_forwards_client_agent() {
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}");
     assert!(progress.contains("of-the-caller"), "{progress}");
+
     let find_agent = ["-c", "grep -qsz \"^$0$\" /proc/[0-9]*/environ", &mark];
     node.wait_for("the temporary SSH agent has exited", || {
         !Command::new("sh").args(find_agent).status().unwrap().success()

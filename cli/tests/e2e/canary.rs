@@ -96,6 +96,7 @@ fn blue_green_release_waits_for_a_user() {
         String::from_utf8_lossy(&host.orca(&["plan", "-f", &green, "--stack", "shop"]).stdout)
             .contains("manual promotion")
     );
+
     for (decision, version) in [("rollback", "v1"), ("promote", "v2")] {
         let output = run(&host, 0, &["stack", "deploy", "-c", &green, "shop"]);
         assert!(output.contains("orca service promote shop_web"), "{output}");
@@ -107,6 +108,7 @@ fn blue_green_release_waits_for_a_user() {
         host.ok(&["service", decision, "shop_web"]);
         wait_for_version(&host, version);
     }
+
     host.ok(&["service", "update", "--update-canary", "weight=5,min-requests=7", "shop_web"]);
     let format = "{{with .Canary.Config}}{{.Weight}} {{.MinRequests}} {{.Promote}}{{end}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", format, "shop_web"]), "5 7 manual\n");

@@ -18,6 +18,7 @@ fn node_with_cdi_specs() -> Node {
         library = library.display(),
         hook = hook.display(),
     );
+
     node.file("cdi/nvidia.yaml", &spec);
     let lower = node.file("cdi/below/vendor.json", &vendor_spec("/dev/null")).parent().unwrap().to_owned();
     let upper = node.file("cdi/above/vendor.json", &vendor_spec("/dev/zero")).parent().unwrap().to_owned();
@@ -25,6 +26,7 @@ fn node_with_cdi_specs() -> Node {
     for dir in [&directory, &lower, &upper] {
         node.add_args(&["--cdi-spec-dir", dir.to_str().unwrap()]);
     }
+
     node.start_daemon();
     node.with_busybox()
 }

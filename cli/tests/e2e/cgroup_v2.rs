@@ -89,6 +89,7 @@ fn check_clock_change(guest: &kernel::GuestOutput) {
     let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
     // With the clock ahead: a job succeeds, and a release that fails during monitoring is rolled back.
     assert_lines("clock-ahead", &["code 0", "code 123"]);
+
     // With the clock set back: a job fails, and a release succeeds.
     assert_lines("clock-back", &["code 7", "code 0"]);
     // One container has started once, and the other as often as its restart policy allows.
@@ -97,10 +98,12 @@ fn check_clock_change(guest: &kernel::GuestOutput) {
     assert!(same.len() == 6, "{guest}");
     assert!(same[4].starts_with("Up "), "{guest}");
     assert!(same[4].ends_with("(healthy)"), "{guest}");
+
     let apart = guest.lines("clock-apart").join(", ");
     let (apart, renewals) = apart.rsplit_once(", ").unwrap();
     assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{guest}");
     assert!(renewals.parse::<u32>().unwrap() < 6, "certificates are renewed too often: {guest}");
+
     // The writes accepted by both leaders are present, and each node still runs its original task.
     let labels = r#"{"before":"yes","follows":"yes","leads":"yes"}"#;
     assert_lines("clock-kept", &[labels, "Running", "Running", "same-process"]);

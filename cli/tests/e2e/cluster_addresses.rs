@@ -27,18 +27,21 @@ fn nodes_reconnect_after_address_change() {
     let [first, second, third] = [cluster.host(1), cluster.host(2), cluster.host(3)];
     let error = first.fails(&["swarm", "init", "--advertise-addr", "eth9"]);
     assert!(error.contains("or the name of a network interface"), "{error}");
+
     // Advertise an interface name, which stays valid when the address changes.
     first.ok(&["swarm", "init", "--advertise-addr", "eth0", "--listen-addr", "eth0:2377"]);
     // Use a long heartbeat period so that daemons restarting on a busy machine do not lose their tasks.
     first.ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     let token = first.ok(&["swarm", "join-token", "-q", "manager"]);
     second.ok(&["swarm", "join", "--advertise-addr", "eth0", "--token", token.trim(), "10.77.0.1"]);
+
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     third.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
     assert_eq!(recorded_address(first, "host2"), "10.77.0.2 10.77.0.2:2377");
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
     deploy(first, 3);
     cluster.wait_for("all tasks are running", || task_nodes(first).len() == 3);
+
     let before = third.ok(&["ps", "-q"]);
     // Change the address of one of the two managers. There is no quorum without that manager, so the new address cannot
     // be committed before it reconnects.
@@ -48,17 +51,20 @@ fn nodes_reconnect_after_address_change() {
     cluster.wait_for("the managers find each other", || {
         cluster.host(2).orca(&["node", "update", "--label-add", "moved=yes", "host1"]).status.success()
     });
+
     let second = cluster.host(2);
     cluster.wait_for("host1's new address is recorded", || {
         recorded_address(second, "host1") == "10.77.0.11 10.77.0.11:2377"
     });
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1) && all_are_ready(&cluster, 2));
+
     // Change a worker's address by restarting it with `--advertise-addr`.
     cluster.stop_daemon(3);
     cluster.host(3).run(&["ip", "addr", "add", "10.77.0.33/24", "dev", "eth0"]);
     cluster.hosts[2].args = vec!["--advertise-addr".into(), "10.77.0.33".into()];
     cluster.start_daemon(3);
     cluster.wait_for("host3's new address is recorded", || recorded_address(cluster.host(1), "host3") == "10.77.0.33");
+
     // Change the only manager's address while the workers are down. The user gives them the new address by running
     // `swarm join` again.
     cluster.host(1).ok(&["node", "demote", "host2"]);
@@ -72,6 +78,7 @@ fn nodes_reconnect_after_address_change() {
     for number in 1..=3 {
         cluster.start_daemon(number);
     }
+
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     for host in [cluster.host(3), cluster.host(2)] {
@@ -79,6 +86,7 @@ fn nodes_reconnect_after_address_change() {
             .wait_for("the worker reports that it cannot reach a manager", || host.ok(&["info"]).contains("  Error: "));
         host.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.21"]);
     }
+
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
     assert!(cluster.host(3).ok(&["ps", "-q"]).contains(before.trim()), "the worker's container was not restarted");
 }

@@ -67,10 +67,12 @@ fn manager_with_a_full_disk_is_reported_and_gets_no_tasks() {
     for command in [&["why", "host3"][..], &["node", "inspect", "host3"], &["node", "inspect", "--pretty", "host3"]] {
         assert!(first.ok(command).contains("RaftLogStalled"), "{command:?}");
     }
+
     assert!(String::from_utf8_lossy(&first.orca(&["node", "ls"]).stderr).contains("host3 has the condition Disk"));
     deploy(first, 4);
     assert_eq!(task_nodes(first), ["host1", "host1", "host2", "host2"]);
     assert!(!first.ok(&["stack", "ps", "shop"]).contains("host3"));
+
     cluster.host(3).free_disk();
     wait_for_conditions(&cluster, [""; 3]);
 }
@@ -166,12 +168,14 @@ fn outage_of_a_manager_is_logged_briefly_and_keeps_the_logs_of_its_tasks() {
     let create = "service create -q --name web --replicas 3 --network none --stop-grace-period 0s busybox sh -c";
     cluster.host(1).ok(&Vec::from_iter(create.split(' ').chain(["echo started; exec sleep 600"])));
     cluster.kill_daemon(3);
+
     let running = |cluster: &Cluster, number: usize| cluster.host(number).ok(&["ps", "-q"]).lines().count();
     cluster.wait_for("the task is replaced", || running(&cluster, 1) + running(&cluster, 2) == 3);
     let log = cluster.host(1).daemon_log() + &cluster.host(2).daemon_log();
     assert!(log.contains("another manager is unreachable"), "{log}");
     assert!(!log.contains("replication"), "{log}");
     assert!(!log.contains("openraft::core::heartbeat"), "{log}");
+
     cluster.start_daemon(3);
     cluster.wait_for("the lost task has stopped", || running(&cluster, 3) == 0);
     cluster.wait_for("the logs of all four tasks are readable", || {

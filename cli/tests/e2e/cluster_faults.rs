@@ -66,6 +66,7 @@ fn fill_leader_disk(cluster: &Cluster) {
         cluster.host(via).orca(&["node", "update", "--label-add", label, "host1"]).status.success()
     };
     cluster.wait_for("a write is accepted", || is_accepted(other_hosts(first)[0], "full=yes"));
+
     cluster.wait_for("the former leader's agent reports to the new leader", || {
         let listed = cluster.host(other_hosts(first)[0]).orca(&["node", "ls", "--format", "{{.Conditions}}"]);
         String::from_utf8_lossy(&listed.stdout).contains("RaftLogStalled")
@@ -83,10 +84,12 @@ fn hung_leader_loses_no_writes_and_restarts_no_containers() {
     let first = leader(&cluster, 1).unwrap();
     let [second, third] = other_hosts(first)[..] else { panic!() };
     write_label(&cluster, first, "before");
+
     // No container may be restarted: neither tasks, including those on the leader, nor standalone containers.
     for number in 1..=3 {
         cluster.host(number).ok(&["run", "-d", "--name", "own", "--network", "none", "busybox", "sleep", "600"]);
     }
+
     let pids = || -> Vec<String> {
         let host_pids = |host: &Host| {
             let running = host.ok(&["ps", "-q"]);
@@ -94,16 +97,19 @@ fn hung_leader_loses_no_writes_and_restarts_no_containers() {
         };
         cluster.hosts.iter().map(host_pids).collect()
     };
+
     // The scheduler would avoid the node that may still report disk pressure.
     let service = ["--name", "web", "--replicas", "3", "--replicas-max-per-node", "1", "busybox", "sleep", "600"];
     cluster.host(first).ok(&[&["service", "create", "-q"], &service[..]].concat());
     let tasks = || cluster.host(second).ok(&["service", "ps", "-q", "--no-trunc", "web"]);
     let before = (pids(), tasks());
     assert!(before.0.iter().all(|pids| pids.lines().count() == 2), "each node runs one task: {before:?}");
+
     cluster.suspend_daemon(first);
     let started = Instant::now();
     write_label(&cluster, second, "meanwhile");
     write_label(&cluster, third, "later");
+
     // A slow link between the two remaining managers only adds latency.
     cluster.slow(second, Some(256));
     write_label(&cluster, second, "slow");
@@ -114,6 +120,7 @@ fn hung_leader_loses_no_writes_and_restarts_no_containers() {
     });
     std::thread::sleep(HANG_DURATION.saturating_sub(started.elapsed()));
     cluster.resume_daemon(first);
+
     // The old leader steps down as soon as it learns of the new one.
     write_label(&cluster, first, "after");
     wait_for_agreement(&cluster, &["before", "meanwhile", "later", "slow", "after"]);
@@ -134,6 +141,7 @@ fn leader_that_cannot_receive_messages_is_replaced() {
     cluster.heal();
     write_label(&cluster, first, "after");
     wait_for_agreement(&cluster, &["before", "meanwhile", "after"]);
+
     // One broken link does no harm, because the leader still reaches both followers.
     let now = leader(&cluster, 1).unwrap();
     let [one, other] = other_hosts(now)[..] else { panic!() };
@@ -142,6 +150,7 @@ fn leader_that_cannot_receive_messages_is_replaced() {
     cluster.heal();
     wait_for_agreement(&cluster, &["triangle"]);
     assert_eq!(leader(&cluster, 1), Some(now), "no election took place");
+
     // An isolated manager accepts no writes, serves no stale reads, and reports why.
     cluster.partition(&[now], &other_hosts(now));
     cluster.wait_for("another manager becomes leader", || leader(&cluster, one).is_some_and(|number| number != now));
@@ -154,6 +163,7 @@ fn leader_that_cannot_receive_messages_is_replaced() {
             });
         }
     });
+
     write_label(&cluster, one, "majority");
     cluster.heal();
     wait_for_agreement(&cluster, &["majority"]);

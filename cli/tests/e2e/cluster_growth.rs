@@ -30,6 +30,7 @@ async fn join(manager: SocketAddr, token: &JoinToken) -> (DispatcherClient<Chann
         availability: api::types::Availability::from(Availability::Drain).into(),
         ..IssueNodeCertificateRequest::default()
     };
+
     let mut client = MembershipClient::new(api::remote::connect_manager(manager, tls, TIMEOUT).await.unwrap());
     let issued = client.issue_node_certificate(request).await.unwrap().into_inner();
     let node = api::identity::peer(&api::identity::certificate(&issued.certificate).unwrap()).unwrap().node;

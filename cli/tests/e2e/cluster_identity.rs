@@ -83,9 +83,11 @@ impl CfsslServer {
         cluster.outside("10.77.0.200/24", "fd77::200/64");
         let created = cluster.outside_command("sh").args(["-ec", CREATE_CA_SCRIPT]).arg(dir.path()).output().unwrap();
         assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+
         let mut server = cluster.outside_command("sh");
         let server = server.args(["-c", SERVE_SCRIPT]).arg(dir.path()).stdin(Stdio::piped()).stderr(Stdio::null());
         let server = server.spawn().unwrap();
+
         // The server requires a client certificate, so any curl exit code except 7 (cannot connect) means that it is
         // listening.
         let listens =
@@ -125,11 +127,13 @@ fn ca_rotation_does_not_interrupt_cluster() {
     cluster.wait_for("three nodes are ready", || all_are_ready(&cluster, 3));
     deploy(cluster.host(1), 3);
     cluster.wait_for("all tasks are running", || task_nodes(cluster.host(1)).len() == 3);
+
     let current = |cluster: &Cluster| {
         let id = cluster.host(2).ok(&["ps", "-q", "--filter", "name=shop_web", "--last", "9"]);
         id.lines().map(str::to_owned).collect::<BTreeSet<String>>()
     };
     let containers = current(&cluster);
+
     // Connections outlive the certificates that they were opened with.
     let cat = ["exec", "-i", containers.first().unwrap(), "cat"];
     let mut echo = cluster.host(1).orca_command(&cat);
@@ -140,26 +144,31 @@ fn ca_rotation_does_not_interrupt_cluster() {
         assert_eq!(stdout.next().unwrap().unwrap(), line);
     };
     assert_echoes("before");
+
     let before = cluster.host(2).ok(&["swarm", "ca"]);
     assert!(before.starts_with("-----BEGIN CERTIFICATE-----"));
     let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
     let certificates: Vec<String> = (1..=3).map(|number| certificate(cluster.host(number))).collect();
+
     // Stop one node. The rotation waits for it, and the cluster trusts both CAs in the meantime.
     cluster.stop_daemon(3);
     let first = cluster.host(1);
     let trusted = |host: &Host| read_membership(host)["ca"].as_str().unwrap().to_owned();
     let managers = [first, cluster.host(2)];
+
     // Start a rotation to an external CA that disappears before the rotation completes. A second rotation then replaces
     // it.
     let cfssl = CfsslServer::start(&cluster, &before);
     let external = format!("protocol=cfssl,url={SIGN_URL}");
     assert!(first.fails(&["swarm", "ca", "--rotate", "--external-ca", &external]).contains("cacert=FILE"));
+
     first.ok(&["swarm", "ca", "--rotate", "--detach", "--external-ca", &cfssl.flag()]);
     let abandoned = cfssl.certificate();
     cluster.wait_for("the managers also trust the external CA", || {
         managers.iter().all(|host| trusted(host) == before.clone() + &abandoned)
     });
     drop(cfssl);
+
     // If the external CA is unreachable, `swarm init` falls back to the built-in CA and still applies the other flags.
     let fourth = cluster.host(4);
     let ca = tempfile::NamedTempFile::new().unwrap();
@@ -173,20 +182,24 @@ fn ca_rotation_does_not_interrupt_cluster() {
     assert!(error.contains("still uses its internal CA"), "{init_output:?}");
     assert!(stdout.contains("swarm join --token"), "{stdout}");
     assert!(stdout.contains("ORCAKEY-1-"), "{stdout}");
+
     fourth.ok(&["swarm", "leave", "--force"]);
     let join = ["swarm", "join", "--token", token.trim(), &first.address()];
     let error = cluster.host(4).fails(&join);
     assert!(error.contains(&format!("external CA at {SIGN_URL}")), "{error}");
+
     first.ok(&["swarm", "ca", "--rotate", "--detach"]);
     let is_replaced = |host: &&Host| trusted(host).starts_with(&before) && !trusted(host).contains(&abandoned);
     cluster.wait_for("the managers trust the replacement CA instead", || managers.iter().all(is_replaced));
     assert_eq!(cluster.host(2).ok(&["swarm", "ca"]), before, "the rotation is not complete yet");
+
     cluster.host(2).ok(&["swarm", "join-token", "--rotate", "-q", "manager"]);
     // A token from before the rotation still works while the rotation is in progress.
     cluster.host(4).ok(&join);
     let mut follower = cluster.host(2).orca_command(&["swarm", "ca", "--rotate"]);
     let follower = follower.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     cluster.start_daemon(3);
+
     let output = follower.wait_with_output().unwrap();
     let after = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
@@ -194,19 +207,23 @@ fn ca_rotation_does_not_interrupt_cluster() {
     assert!(after.starts_with("-----BEGIN"), "{stderr}");
     assert!(stderr.is_empty() || stderr.contains("host3"), "{stderr}");
     assert_ne!(after, before);
+
     // Every node has a certificate from the new CA and trusts only that CA.
     cluster.wait_for("every node trusts only the new CA", || {
         (1..=4).all(|number| read_membership(cluster.host(number))["ca"].as_str() == Some(&*after))
     });
     cluster.wait_for("four nodes are ready", || all_are_ready(&cluster, 4));
+
     let now: BTreeSet<String> = (1..=3).map(|number| certificate(cluster.host(number))).collect();
     assert!(certificates.iter().all(|before| !now.contains(before)));
     assert!(current(&cluster).is_superset(&containers), "no container on a running node was restarted");
     assert_echoes("after");
+
     // The worker opens a new tunnel, although its session is older than its certificate.
     cluster.host(1).ok(&["volume", "snapshot", "ls", "--node", "host3"]);
     drop(echo.stdin.take());
     assert!(echo.wait().unwrap().success());
+
     // Simulate downtime during which all certificates expire, except one that has half its validity left.
     let state = read_cluster_state(cluster.host(1));
     let day = Duration::from_secs(86_400);
@@ -214,6 +231,7 @@ fn ca_rotation_does_not_interrupt_cluster() {
     for (number, validity) in [(1, day), (2, day), (3, 20 * day), (4, day)] {
         backdate_certificate(cluster.host(number), &state, 10 * day, validity);
     }
+
     let half = certificate(cluster.host(3));
     (1..=3).for_each(|number| cluster.start_daemon(number));
     let first = cluster.host(1);
@@ -223,6 +241,7 @@ fn ca_rotation_does_not_interrupt_cluster() {
         all_are_ready(&cluster, 3) && certificate(cluster.host(3)) != half
     });
     assert_eq!(first.ok(&["swarm", "ca"]), *after);
+
     // A node that was removed in the meantime cannot rejoin, and tokens from before the rotation are invalid.
     cluster.start_daemon(4);
     let first = cluster.host(1);
@@ -230,6 +249,7 @@ fn ca_rotation_does_not_interrupt_cluster() {
     cluster
         .wait_for("host4 reports its expired certificate", || fourth.ok(&["info"]).contains("certificate has expired"));
     fourth.ok(&["swarm", "leave", "--force"]);
+
     let error = fourth.fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
     assert!(error.contains("not a manager of the cluster that issued the join token"), "{error}");
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);

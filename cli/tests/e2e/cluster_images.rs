@@ -35,6 +35,7 @@ pub fn peer_request(from: &Host, to: &Host, path: &str, extra_args: &[&str]) -> 
     let dir = tempfile::tempdir().unwrap();
     let chain = dir.path().join("cert.pem");
     std::fs::write(&chain, membership["certificate"].as_str().unwrap()).unwrap();
+
     let key = from.data_dir().join("swarm/key.pem");
     let url = format!("https://{}:2377/v2/{path}", to.address());
     let format = "%{http_code} %{size_download}";
@@ -50,6 +51,7 @@ fn local_image_is_distributed_to_all_nodes() {
     cluster.form(1, 2);
     // Only the manager has the image, and there is no registry.
     with_busybox(cluster.host(1));
+
     // `orca plan` reports which nodes would download how many bytes.
     let file = stack_file(3);
     let plan = ["plan", "--stack", "shop", "-f", file.path().to_str().unwrap(), "--format", "json"];
@@ -62,6 +64,7 @@ fn local_image_is_distributed_to_all_nodes() {
         nodes.sort_unstable();
         nodes == ["host2", "host3"]
     });
+
     deploy(&cluster, 3);
     assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3"]);
     let digest = |host: &Host| host.ok(&["ps", "--no-trunc", "--format", "{{.Image}}"]).trim().to_owned();
@@ -69,6 +72,7 @@ fn local_image_is_distributed_to_all_nodes() {
     assert!(image.starts_with("busybox:latest@sha256:"), "{image}");
     assert!(cluster.hosts.iter().all(|host| digest(host) == image), "all nodes run the same digest");
     assert_eq!(cluster.host(3).ok(&["ps", "--format", "{{.Image}}"]), "busybox:latest\n");
+
     // A node serves content by digest, including byte ranges, to any other node. Only managers may request content by
     // tag.
     let first = cluster.host(1);
@@ -79,14 +83,17 @@ fn local_image_is_distributed_to_all_nodes() {
     assert!(peer_request(third, second, &format!("library/busybox/manifests/{manifest}"), &[]).starts_with("200 "));
     assert_eq!(peer_request(third, second, name, &[]).split(' ').next(), Some("403"));
     assert!(peer_request(first, second, name, &[]).starts_with("404 "), "a download by digest creates no tag");
+
     let blob = format!("x/blobs/{manifest}");
     assert_eq!(peer_request(third, second, &blob, &["-r", "3-9"]), "206 7");
     assert!(peer_request(third, second, &blob, &["-r", "99999999-"]).starts_with("416 "));
     assert!(peer_request(third, second, &format!("x/blobs/sha256:{}", "0".repeat(64)), &[]).starts_with("404 "));
     assert!(peer_request(third, second, "x/blobs/uploads/", &["-X", "POST"]).starts_with("405 "));
+
     let anonymous_status =
         third.run(&["curl", "-sk", "--no-alpn", "-o", "/dev/null", "-w", "%{http_code}", "https://10.77.0.2:2377/v2/"]);
     assert_eq!(anonymous_status, "403");
+
     // An unknown image is reported before anything is deployed.
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "services:\n  a:\n    image: 10.77.0.1:9/nobody/has:this\n").unwrap();
@@ -97,16 +104,19 @@ fn local_image_is_distributed_to_all_nodes() {
     let argv = args(&[]);
     let error = first.fails(&argv.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(error.contains("image 10.77.0.1:9/nobody/has:this was not found on any manager"), "{error}");
+
     // A rebuilt image has a new digest, so the tasks are updated to it. With `--resolve-image changed` they would not
     // be.
     first.ok(&["run", "--name", "next", "--network", "none", "busybox", "touch", "/next"]);
     first.ok(&["commit", "next", "busybox"]);
     first.ok(&["rm", "next"]);
     deploy(&cluster, 3);
+
     let next = digest(first);
     assert_ne!(next, image);
     let all: Vec<String> = cluster.hosts.iter().map(digest).collect();
     assert!(all.iter().all(|found| *found == next), "{all:?}");
+
     // A node that was removed from the cluster is denied access.
     first.ok(&["node", "rm", "--force", "host3"]);
     cluster
@@ -147,18 +157,21 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     let second = cluster.host(2);
     let worker = cluster.host(4);
     second.ok(&["tag", "busybox", name]);
+
     // Nodes discover each other shortly after joining, so retry the push.
     cluster.wait_for("all managers have the image", || {
         let output = second.orca(&["push", name]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).contains("3 of 3 managers have the image")
     });
+
     let late = "registry.orca/team/late:1";
     second.ok(&["image", "copy", "docker-daemon:busybox", late]);
     let both = "registry.orca/team/both:1";
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("Dockerfile"), "FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /$TARGETARCH\n")
         .unwrap();
+
     let build = ["buildx", "build", "--platform", "linux/amd64,linux/arm64", "--push", "-t", both];
     second.ok(&[&build[..], &[dir.path().to_str().unwrap()]].concat());
     worker.ok(&["pull", both]);
@@ -166,27 +179,32 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), native);
     assert!(!has_both_platforms(worker, both), "a worker has only its native platform");
     assert!(has_both_platforms(cluster.host(1), both), "a worker has only its native platform");
+
     // Builds and remote inspection can still find the other platform.
     let other = if native == "arm64" { "amd64" } else { "arm64" };
     let platform = format!("linux/{other}");
     let file = format!("FROM {both}\n");
     std::fs::write(dir.path().join("Dockerfile"), file).unwrap();
+
     let built = worker.ok(&["build", "-q", "--platform", &platform, dir.path().to_str().unwrap()]);
     let inspect = ["image", "inspect", "-f", "{{.Architecture}}"];
     assert_eq!(worker.ok(&[&inspect[..], &[built.trim()]].concat()).trim(), other);
     let remote = [&inspect[..], &["--remote", "--platform", &platform, both]].concat();
     assert_eq!(cluster.host(1).ok(&remote).trim(), other);
     assert!(cluster.host(1).ok(&["manifest", "inspect", both]).contains(other));
+
     let list = "registry.orca/team/list:1";
     cluster.host(1).ok(&["manifest", "create", "--amend", list, name]);
     cluster.host(1).ok(&["manifest", "push", "--purge", list]);
     worker.ok(&["pull", list]);
     assert!(worker.fails(&["pull", "registry.orca/team/other"]).contains("no manager has this image"));
     assert!(cluster.host(1).ok(&["image", "prune", "-af"]).contains("Total reclaimed"));
+
     cluster.cut_power(2);
     let worker = cluster.host(4);
     worker.ok(&["pull", name]);
     assert_eq!(worker.ok(&["run", "--rm", "--network", "none", name, "echo", "here"]), "here\n");
+
     worker.ok(&["tag", name, "registry.orca/team/mine"]);
     assert!(worker.fails(&["push", "registry.orca/team/mine"]).contains("push from a manager"));
     // A newly promoted manager receives all images. An image removed on one manager is removed on all.
@@ -268,6 +286,7 @@ fn peer_with_corrupt_blob_is_skipped() {
     let archive = dir.path().join("image.tar");
     cluster.host(1).ok(&["save", "-o", archive.to_str().unwrap(), "busybox"]);
     cluster.host(2).ok(&["load", "-i", archive.to_str().unwrap()]);
+
     let blobs = std::fs::read_dir(cluster.host(2).data_dir().join("image/blobs/sha256")).unwrap();
     let largest = blobs.map(|blob| blob.unwrap()).max_by_key(|blob| blob.metadata().unwrap().len()).unwrap().path();
     let mut bytes = std::fs::read(&largest).unwrap();
@@ -277,6 +296,7 @@ fn peer_with_corrupt_blob_is_skipped() {
     for host in ["host1", "host2"] {
         cluster.host(1).ok(&["node", "update", "--availability", "drain", host]);
     }
+
     // Make sure that the node with the intact copy is reachable before the task is created.
     cluster.wait_for("the node with the intact copy responds", || {
         peer_request(cluster.host(3), cluster.host(1), "", &[]).starts_with("200 ")

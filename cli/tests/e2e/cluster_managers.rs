@@ -59,15 +59,18 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     cluster.host(1).ok(&["swarm", "init", "--advertise-addr", &first]);
     write_label(cluster.host(1), "early");
     fill_raft_log(cluster.host(1), ENTRY_COUNT);
+
     for number in [2, 3] {
         let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "manager"]);
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), &first]);
     }
+
     cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
     // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
     assert!(snapshot.exists());
     assert!(has_label(cluster.host(2), "early"));
+
     // The leader demotes itself and is then promoted again.
     let old_leader = leader(&cluster, 1).unwrap();
     let name = cluster.host(old_leader).name();
@@ -81,16 +84,19 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     cluster.host(other).ok(&["node", "promote", &name]);
     cluster.wait_for("three managers are reachable again", || reachable_managers(&cluster, other) == 3);
     cluster.wait_for("the promoted manager has caught up", || has_label(cluster.host(old_leader), "without"));
+
     // A manager returns without its Raft data. It catches up while the others stay available.
     cluster.cut_power(old_leader);
     std::fs::remove_dir_all(cluster.host(old_leader).data_dir().join("raft")).unwrap();
     write_label(cluster.host(other), "meanwhile");
     cluster.boot(old_leader);
+
     cluster.wait_for("the wiped manager has rejoined and caught up", || {
         reachable_managers(&cluster, other) == 3
             && node_ls(cluster.host(other)).len() == 3
             && has_label(cluster.host(old_leader), "meanwhile")
     });
+
     write_label(cluster.host(old_leader), "after");
     cluster.wait_for("all managers have the label", || (1..=3).all(|number| has_label(cluster.host(number), "after")));
     // A manager returns with an old copy of its disk, which lacks entries that it has acknowledged.
@@ -99,6 +105,7 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     let before = data.join("yesterday");
     cluster.stop_daemon(old_leader);
     assert!(std::process::Command::new("cp").args(["-a"]).args([&now, &before]).status().unwrap().success());
+
     cluster.start_daemon(old_leader);
     (0..20).for_each(|number| write_label(cluster.host(old_leader), &format!("day{number}")));
     cluster.kill_daemon(old_leader);
@@ -106,6 +113,7 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     sys::fs::rename(&before, &now).unwrap();
     cluster.start_daemon(old_leader);
     write_label(cluster.host(other), "today");
+
     cluster.wait_for("the stale manager has caught up", || {
         let output = cluster.host(other).orca(&["swarm", "verify"]);
         output.status.success() && String::from_utf8_lossy(&output.stdout).lines().count() == 4
@@ -155,6 +163,7 @@ fn overload_refusal_passes_through_a_follower_and_loses_no_write() {
     cluster
         .wait_for("all managers have the same state", || cluster.host(2).orca(&["swarm", "verify"]).status.success());
     cluster.kill_daemon(1);
+
     let list = ["config", "ls", "--format", "{{.Name}}"];
     cluster.wait_for("a new leader is elected", || cluster.host(2).orca(&list).status.success());
     let stored = cluster.host(2).ok(&list);
@@ -172,17 +181,20 @@ fn returning_manager_follows_leader_promoted_in_its_absence() {
         cluster.host(3).orca(&["swarm", "verify"]).status.success()
     });
     cluster.stop_daemon(3);
+
     let first = cluster.host(1);
     first.ok(&["node", "promote", "host4"]);
     cluster.wait_for("host4 is a manager", || node_ls(first).contains(&"host4 Ready Active Reachable".to_owned()));
     first.ok(&["node", "demote", "host1"]);
     cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 4) == 2);
+
     // Restart host2, which transfers leadership on shutdown, until host4 is the leader.
     while leader(&cluster, 4) != Some(4) {
         cluster.stop_daemon(2);
         cluster.start_daemon(2);
         cluster.wait_for("both managers are reachable", || reachable_managers(&cluster, 4) == 2);
     }
+
     write_label(cluster.host(4), "meanwhile");
     cluster.start_daemon(3);
     cluster.wait_for("host3 is reachable again", || reachable_managers(&cluster, 4) == 3);
@@ -201,13 +213,16 @@ fn leader_leaving_swarm_waits_for_its_removal_from_raft() {
     cluster.wait_for("both managers list both addresses", || {
         [first, second].iter().all(|host| host.ok(&["info"]).matches(":2377").count() >= 2)
     });
+
     let old_leader = leader(&cluster, 1).unwrap();
     let left = cluster.host(old_leader).orca(&["swarm", "leave", "--force"]);
     assert!(left.status.success(), "{left:?}");
     assert!(left.stderr.is_empty(), "{left:?}");
+
     let other = cluster.host(3 - old_leader);
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
     write_label(other, "alone");
+
     // The agent of the node that left may have sent one last heartbeat, so the node's status can lag.
     cluster
         .wait_for("the node that left is down", || node_ls(other).contains(&format!("host{old_leader} Down Active")));
@@ -230,6 +245,7 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     use api::swarm::membership_client::MembershipClient;
     use api::swarm::raft_client::RaftClient;
     use api::swarm::{IssueNodeCertificateRequest, JoinRaftRequest, RaftMessage};
+
     let own_public_key = api::identity::NodeKey::from_pem(&worker.key).unwrap().public;
     let config = std::sync::Arc::new(worker.client().unwrap());
     let address = format!("{manager}:2377").parse().unwrap();
@@ -240,6 +256,7 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     };
     let mut control = ControlClient::new(channel.clone());
     denied(control.get_cluster(GetClusterRequest::default()).await.unwrap_err(), "cannot be called by a worker");
+
     // Pretend to forward the request on behalf of a manager.
     let mut request = tonic::Request::new(GetClusterRequest::default());
     request.metadata_mut().insert("orca-on-behalf-of", manager_cert.parse().unwrap());
@@ -247,15 +264,18 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     let mut membership = MembershipClient::new(channel.clone());
     let enlist = JoinRaftRequest { raft: 7, address: "10.77.0.2:2377".into() };
     denied(membership.join_raft(enlist).await.unwrap_err(), "cannot be called by a worker");
+
     let other = model::NodeId::from_random(7).to_string();
     let issue = IssueNodeCertificateRequest {
         node: other,
         public_key: own_public_key,
         ..IssueNodeCertificateRequest::default()
     };
+
     denied(membership.issue_node_certificate(issue).await.unwrap_err(), "only request certificates for itself");
     let vote = RaftClient::new(channel.clone()).vote(RaftMessage { format: 1, ..RaftMessage::default() }).await;
     denied(vote.unwrap_err(), "cannot be called by a worker");
+
     // A session opened under another node's ID must be denied, because it would receive that node's secrets.
     let node = model::NodeId::from_random(7).to_string();
     let description = Some(api::types::NodeDescription::default());
@@ -278,6 +298,7 @@ async fn assert_cannot_impersonate_node(token: &str, manager: &str, victim: api:
         address: "10.77.0.99".into(),
         ..Default::default()
     };
+
     let status = api::swarm::membership_client::MembershipClient::new(channel)
         .issue_node_certificate(request)
         .await
@@ -293,6 +314,7 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
     let first = cluster.host(1);
     deploy(first, 2);
     cluster.wait_for("each node runs one task", || task_nodes(first) == ["host1", "host2"]);
+
     let address = first.address();
     let script = format!(
         "trap '' PIPE; for i in 1 2 3 4 5 6 7 8; do head -c 60000 /dev/urandom > /dev/tcp/{address}/2377; \
@@ -301,6 +323,7 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
          printf 'PRI * HTTP/2.0\\r\\n\\r\\nSM\\r\\n\\r\\n' > /dev/tcp/{address}/2377; \
          for j in 1 2 3 4; do head -c 1400 /dev/urandom > /dev/udp/{address}/2378; done; done 2>/dev/null; true"
     );
+
     cluster.host(2).run(&["bash", "-c", &script]);
     let socket = first.socket();
     let noise: Vec<u8> = (0..100_000_u32).map(|number| (number.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -309,9 +332,11 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
         // The daemon may already have closed the connection.
         let _ = stream.write_all(prefix).and_then(|()| stream.write_all(&noise));
     }
+
     assert_eq!(node_ls(first), ["host1 Ready Active Leader", "host2 Ready Active"]);
     assert_eq!(task_nodes(first), ["host1", "host2"], "no task was restarted");
     let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
+
     // A worker's certificate authorizes only worker calls.
     let worker = identity(cluster.host(2));
     let manager_identity = identity(first);
@@ -321,11 +346,13 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
         runtime.block_on(assert_worker_calls_are_denied(worker, address.clone(), certificate));
         runtime.block_on(assert_cannot_impersonate_node(&token, &address, manager_identity));
     });
+
     let other = cluster.host(2).ok(&["ps", "-q", "--no-trunc"]);
     assert_eq!(first.ok(&["exec", other.trim(), "echo", "there"]), "there\n");
     // A manager's certificate loses its rights on demotion, even on a stream that was opened earlier.
     first.ok(&["node", "promote", "host2"]);
     cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 1) == 2);
+
     let manager = identity(cluster.host(2));
     let demote = || {
         first.ok(&["node", "demote", "host2"]);
@@ -333,6 +360,7 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
             node_ls(first) == ["host1 Ready Active Leader", "host2 Ready Active"]
         });
     };
+
     cluster.host(2).in_netns(|| {
         tokio::runtime::Runtime::new().unwrap().block_on(assert_stream_denied_after_demotion(manager, &address, demote))
     });

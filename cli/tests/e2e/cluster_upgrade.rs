@@ -37,29 +37,35 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     let dir = tempfile::tempdir().unwrap();
     let program = copy_of_orca(dir.path());
     let mut cluster = Cluster::start(&program, 2);
+
     // Upgrading host1 replaces its executable, so host2 must use a different file.
     restart_with_current_version(&mut cluster, 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let host = cluster.host(1);
     let second = cluster.host(2);
+
     // Send requests to a container continuously, both by DNS name and from outside the cluster. The container's DNS
     // name, addresses and process must survive the upgrade.
     host.ok(&["network", "create", "n"]);
     let web = "mkdir /w; printf ok > /w/index.html; exec httpd -f -h /w";
     host.ok(&["run", "-d", "--name", "web", "--network", "n", "-p", "8080:80", "busybox", "sh", "-c", web]);
+
     let client_script = "while :; do at=$(nslookup -type=a web | sed -n 's/^Address: //p' | head -n 1); \
                printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 $at 80 | grep ok || echo lost; usleep 20000; done";
     host.ok(&["run", "-d", "--name", "client", "--network", "n", "busybox", "sh", "-c", client_script]);
     let responses = |host: &Host| host.ok(&["logs", "client"]).matches("ok").count();
+
     // Also query a task on the same node across the overlay network.
     host.ok(&["network", "create", "-d", "overlay", "--attachable", "across"]);
     let create_service = "service create -q --name far --network across --constraint node.hostname==host1 --update-monitor 0s \
                --stop-grace-period 0s busybox sh -c";
     host.ok(&create_service.split_whitespace().chain([web]).collect::<Vec<_>>());
+
     let client_script = client_script.replace("web", "far");
     second.ok(&["run", "-d", "--name", "client", "--network", "across", "busybox", "sh", "-c", &client_script]);
     cluster.wait_for("both servers respond", || responses(host) > 5 && responses(second) > 5);
+
     // The first requests may have been sent before the client's node had a route.
     let lost_across = || second.ok(&["logs", "client"]).matches("lost").count();
     let lost_at_first = lost_across();
@@ -74,25 +80,30 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
+
     // A file that is not executable, or that cannot read the on-disk formats, is rejected before anything stops.
     let next = dir.path().join("next");
     write_executable(&next, b"hello");
     let error = refused(&next);
     assert!(error.contains("nothing has changed"), "{error}");
+
     write_executable(&next, b"#!/bin/sh\necho orca 0.0.1; echo '1 encrypted-records'\n");
     let error = refused(&next);
     assert!(error.contains("orca 0.0.1 reads node-identity up to version 0"), "{error}");
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
+
     // If the new binary fails to start, the previous one takes over again.
     let real = env!("CARGO_BIN_EXE_orca");
     let script =
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
     write_executable(&next, script.as_bytes());
+
     let error = refused(&next);
     assert!(error.contains("failed to start"), "{error}");
     assert!(error.contains("no such luck"), "{error}");
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers.clone(), daemon.clone()));
     assert_eq!(std::fs::read(&program).unwrap().len(), std::fs::read(real).unwrap().len());
+
     // Appending bytes to the binary makes it count as a new version.
     let mut bytes = std::fs::read(real).unwrap();
     bytes.extend(b"next");
@@ -103,21 +114,25 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("Upgraded from orca "));
     assert!(std::fs::read(&program).unwrap() == bytes);
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers, daemon.clone()));
+
     cluster.wait_for("netd runs the new binary", || {
         let now = pid(host, "[n]etd --run-dir");
         let same = format!("test /proc/{now}/exe -ef /proc/{daemon}/exe && echo same");
         now != netd && host.command("sh").args(["-c", &same]).output().unwrap().stdout == b"same\n"
     });
+
     let before = (responses(host), responses(second));
     cluster.wait_for("both servers keep responding", || {
         responses(host) > before.0 + 5 && responses(second) > before.1 + 5
     });
     assert_eq!(lost_across(), lost_at_first, "no request across the overlay network was lost");
+
     second.ok(&["rm", "-f", "client"]);
     assert!(!host.ok(&["logs", "client"]).contains("lost"), "no local request was lost");
     let stats = clients.finish();
     assert!(stats.succeeded > 100, "{:?}", stats.lost);
     assert!(stats.lost.is_empty(), "{:?}", stats.lost);
+
     host.ok(&["rm", "-f", "web", "client"]);
     let zombies = format!("ps -o stat= --ppid {daemon} | grep -c Z || true");
     cluster.wait_for("the daemon has reaped its shims", || host.run(&["sh", "-c", &zombies]).trim() == "0");
@@ -156,11 +171,13 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     with_busybox(&cluster);
     cluster.form(3, 0);
     cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 1) == 3);
+
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "services:\n  a:\n    image: busybox\n    command: sleep 600\n    stop_grace_period: 0s\n";
     std::fs::write(file.path(), text).unwrap();
     fourth.ok(&["compose", "-p", "mine", "-f", file.path().to_str().unwrap(), "up", "-d"]);
+
     let container = fourth.ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]);
     assert_eq!(feature_level(cluster.host(2)), "0");
     let mut labels = Vec::new();
@@ -169,11 +186,13 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
             labels.push(format!("turn{turn}by{via}"));
             write_label(cluster.host(via), labels.last().unwrap());
         }
+
         assert_eq!(feature_level(cluster.host(number)), "0");
         // Keep writing through another manager during the restart.
         let other = cluster.host(number % 3 + 1);
         let mut writer = Command::new("sh");
         writer.args(["-c", WRITE_LABELS_SCRIPT, other.program().to_str().unwrap(), &format!("during{turn}n")]);
+
         let writer =
             writer.env("ORCA_HOST", other.socket()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         restart_with_current_version(&mut cluster, number);
@@ -182,6 +201,7 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
         assert!(written.status.success(), "{written:?}");
         labels.extend(String::from_utf8_lossy(&written.stdout).lines().map(str::to_owned));
     }
+
     // The last upgrade raises the level. A new node joins without restarting its container.
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
@@ -191,6 +211,7 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     write_label(first, "last");
     assert_eq!(feature_level(first), api::feature_level::LEVEL.to_string());
     assert_eq!(cluster.host(4).ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]), container);
+
     // All managers have the same state, including every acknowledged write.
     assert_three_managers_agree(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);

@@ -103,11 +103,13 @@ fn stop_start_and_restart_keep_containers() {
     assert_eq!(compose(&["ps", "-q"]), "");
     assert_eq!(compose(&["ps", "-aq"]), before);
     assert!(node.get("http://127.0.0.1:8080/").is_none());
+
     compose(&["start"]);
     assert_eq!(compose(&["ps", "-q"]), before);
     node.wait_for("the page is served after start", || node.get("http://127.0.0.1:8080/").is_some());
     compose(&["restart", "web"]);
     assert_eq!(compose(&["ps", "-q"]), before);
+
     node.wait_for("the page is served after restart", || node.get("http://127.0.0.1:8080/").is_some());
     assert!(compose(&["logs", "--tail", "1", "web"]).contains("web-1  | listening on"));
     compose(&["down", "-v"]);
@@ -130,24 +132,29 @@ services:
   quiet: { image: busybox, attach: false, command: [sh, -c, "echo hidden"] }
 "#,
     );
+
     let output = node.orca(&["up", "-f", file.to_str().unwrap(), "--exit-code-from", "job"]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(7), "{text}{}", String::from_utf8_lossy(&output.stderr));
     for line in ["first-1   | one", "helper-1  | helping", "job-1     | working", "job-1 exited with code 7"] {
         assert!(text.contains(line), "{line:?} is not in:\n{text}");
     }
+
     assert!(!text.contains("hidden"), "{text}");
     assert!(!text.contains("quiet-1"), "{text}");
     assert!(!text.contains("aside"), "{text}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("helper-1  | aside\n"), "{output:?}");
     assert_eq!(text.matches("| one\n").count(), 2, "each run's output is printed once:\n{text}");
+
     let output = node.orca(&["up", "-f", file.to_str().unwrap(), "job"]);
     assert!(output.status.success(), "{output:?}");
     assert!(output.stdout.starts_with(b"Attaching to job-1\njob-1  | working\n"), "{output:?}");
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "dependencies keep running");
+
     let logs = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap(), "logs"], args].concat());
     assert!(!logs(&[]).contains("hidden"));
     assert!(logs(&["quiet"]).contains("hidden"));
+
     // A Compose file on standard input can be read only once.
     let input = std::fs::File::open(&file).unwrap();
     assert!(node.orca_command(&["down", "-f", "-"]).stdin(input).status().unwrap().success());
@@ -169,6 +176,7 @@ services:
   db: { image: busybox, command: sleep 1000, stop_signal: SIGKILL }
 "#,
     );
+
     let start_up = |args: &[&str]| {
         let mut up = node.orca_command(&[&["up", "-f", file.to_str().unwrap()], args].concat());
         let mut child = up.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -176,6 +184,7 @@ services:
         assert!(lines.any(|line| line.unwrap() == "web-1  | up"));
         (child, lines)
     };
+
     // Dependencies of the named service keep running, as in Docker Compose.
     for (args, left) in [(&["web"][..], "fg-db-1\n"), (&[][..], "")] {
         let (mut child, mut lines) = start_up(args);
@@ -185,6 +194,7 @@ services:
         assert_eq!(child.wait().unwrap().code(), Some(130));
         assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), left);
     }
+
     // `down` also stops the application, and the attached `up` then exits.
     let (mut child, _lines) = start_up(&[]);
     node.ok(&["down", "-f", file.to_str().unwrap()]);
@@ -203,6 +213,7 @@ services:
   web: { image: busybox, command: sleep 1000, depends_on: { db: { condition: service_healthy } } }
 "#,
     );
+
     let stderr_file = node.files().join("said");
     let stdout_file = node.files().join("shown");
     let interrupted = |args: &[&str], output: &str| {
@@ -216,10 +227,12 @@ services:
         assert_eq!(child.wait().unwrap().code(), Some(130), "{}", text());
         text()
     };
+
     let running = || node.ok(&["ps", "--format", "{{.Names}}"]);
     let text = interrupted(&["up"], "db-1   | begins\n");
     assert!(text.contains("Gracefully Stopping"), "{text}{}", running());
     assert!(running().is_empty(), "{text}{}", running());
+
     let text = interrupted(&["up", "-d"], "");
     assert!(text.contains("continuing in background"), "{text}");
     assert!(text.contains("`orca up -d` to start any containers"), "{text}");
@@ -239,6 +252,7 @@ services:
   second: { image: busybox, command: ["true"], depends_on: { first: { condition: service_completed_successfully } } }
 "#,
     );
+
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
     assert!(error.contains("didn't complete successfully: exit 1\nbroken-first-1 | no such table"), "{error}");
     node.ok(&["down", "-f", file.to_str().unwrap()]);
@@ -251,6 +265,7 @@ services:
   second: { image: busybox, command: ["true"], depends_on: { first: { condition: service_healthy } } }
 "#,
     );
+
     let error = node.fails(1, &["up", "-d"]);
     assert!(error.contains("broken-first-1 is unhealthy\nbroken-first-1 | no answer"), "{error}");
     node.ok(&["down"]);
@@ -274,11 +289,13 @@ secrets: { token: { environment: TOKEN } }
 configs: { app: { content: "-conf\n" } }
 "#,
     );
+
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
     let file = file.to_str().unwrap();
     node.wait_for("the container prints the secret and the config", || {
         node.ok(&["compose", "-f", file, "logs", "--no-log-prefix"]) == "s3cret-conf\n400,1000\n"
     });
+
     let found = std::process::Command::new("grep").args(["-rl", "s3cret"]).arg(node.data_dir()).output().unwrap();
     let found = String::from_utf8_lossy(&found.stdout);
     let outside: Vec<&str> =

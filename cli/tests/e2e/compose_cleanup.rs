@@ -45,11 +45,13 @@ services:
     init: true
     healthcheck: {test: 'false', interval: 100ms, start_period: 1h}
 ";
+
     node.file("compose.yml", file);
     node.ok(&["compose", "create"]);
     let health = |name: &str| node.ok(&["inspect", "-f", "{{.State.Health.Status}}", name]);
     node.ok(&["compose", "start", "--wait", "slow"]);
     assert_eq!(health("shop-slow-1"), "healthy\n");
+
     let error = node.fails(1, &["compose", "start", "--wait", "--wait-timeout", "1", "never"]);
     assert!(error.contains("application not healthy after 1s"), "{error}");
     assert_eq!(health("shop-never-1"), "starting\n");
@@ -66,6 +68,7 @@ fn all_resources_flag_creates_unused_resources() {
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
     assert!(!node.ok(&["compose", "config"]).contains("used-by-nobody"));
     assert!(node.ok(&["compose", "--all-resources", "config"]).contains("used-by-nobody"));
+
     node.ok(&["compose", "--all-resources", "up", "-d", "web"]);
     assert_eq!(node.ok(&["volume", "ls", "-q", "--filter", "label=mine=1"]), "shop_used-by-nobody\n");
     node.file("compose.yml", &format!("{FILE}networks: {{lonely: {{}}}}\n"));
@@ -140,6 +143,7 @@ services:
   web: {image: busybox, command: sleep 1000, init: true, deploy: {resources: {limits: {memory: 64M}}}}
   made: {build: ., command: sleep 1000, init: true, pid: 'service:web'}
 ";
+
     node.file("compose.yml", file);
     node.ok(&["compose", "--compatibility", "up", "-d", "--scale", "web=2"]);
     let names = || node.ok(&["ps", "--format", "{{.Names}} {{.Image}}"]);
@@ -147,17 +151,20 @@ services:
     lines.sort();
     assert_eq!(lines, ["shop_made_1 shop_made", "shop_web_1 busybox", "shop_web_2 busybox"]);
     assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.Memory}}", "shop_web_1"]), "67108864\n");
+
     // Switching the naming style does not recreate the containers.
     let id = node.ok(&["inspect", "-f", "{{.Id}}", "shop_web_1"]);
     node.ok(&["up", "-d", "web"]);
     assert!(node.ok(&["compose", "ps", "-q", "--no-trunc", "web"]).contains(&id));
     assert_eq!(node.ok(&["compose", "config", "--images"]), "busybox\nshop-made\n");
+
     let mut by_variable = node.orca_command(&["compose", "config", "--images"]);
     let output = by_variable.env("COMPOSE_COMPATIBILITY", "1").output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "busybox\nshop_made\n");
     let id = node.ok(&["compose", "--compatibility", "run", "-d", "web", "true"]);
     let name = node.ok(&["inspect", "-f", "{{.Name}}", id.trim()]);
     assert!(name.starts_with("/shop_web_run_"), "{name}");
+
     node.ok(&["compose", "down", "-t", "0", "--remove-orphans"]);
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
@@ -176,16 +183,19 @@ volumes: {{data: {{{options}}}}}
 "
         )
     };
+
     node.file("compose.yml", &file(""));
     node.ok(&["up", "-d"]);
     node.ok(&["exec", "shop-web-1", "touch", "/data/old"]);
     let db = node.ok(&["inspect", "-f", "{{.Id}}", "shop-db-1"]);
     node.file("compose.yml", &file("driver_opts: {type: tmpfs, device: tmpfs, o: size=1m}"));
+
     let stderr = String::from_utf8(node.orca(&["up", "-d"]).stderr).unwrap();
     assert!(stderr.contains("volume shop_data does not match the Compose file"), "{stderr}");
     node.ok(&["exec", "shop-web-1", "test", "-e", "/data/old"]);
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "up", "-d", "--yes"]).stderr).unwrap();
     assert!(stderr.contains("Volume shop_data Recreated"), "{stderr}");
+
     node.ok(&["up", "-d", "-y"]);
     node.fails(1, &["exec", "shop-web-1", "test", "-e", "/data/old"]);
     assert!(node.ok(&["exec", "shop-web-1", "grep", " /data ", "/proc/mounts"]).starts_with("tmpfs "));
@@ -211,10 +221,12 @@ fn up_recreates_service_when_tag_points_to_new_image() {
     node.ok(&["commit", "shop-web-1", "named"]);
     node.ok(&["up", "-d", "--no-recreate"]);
     assert_eq!(id("web"), web);
+
     node.ok(&["up", "-d"]);
     let recreated = id("web");
     assert!(recreated != web, "only the service whose image changed is recreated");
     assert!(id("db") == db, "only the service whose image changed is recreated");
+
     node.ok(&["up", "-d"]);
     assert_eq!(id("web"), recreated, "a one-off container with the old image does not cause a recreate");
     node.ok(&["compose", "down", "-t", "0", "--remove-orphans"]);
@@ -228,6 +240,7 @@ fn same_project_name_from_another_directory_causes_a_warning() {
     let one = one.to_str().unwrap();
     let two = two.to_str().unwrap();
     node.ok(&["up", "-d", "-f", one]);
+
     let running = || node.ok(&["ps", "-q", "--no-trunc"]);
     let before = running();
     for args in [&["up", "-d", "-f", two][..], &["compose", "--dry-run", "-f", two, "down"]] {
@@ -236,6 +249,7 @@ fn same_project_name_from_another_directory_causes_a_warning() {
         assert!(error.contains("/one/app"), "{error}");
         assert!(error.contains("-p NAME"), "{error}");
     }
+
     assert_eq!(running(), before);
     node.ok(&["up", "-d", "-f", two, "-p", "other"]);
     assert_eq!(running().lines().count(), 4);
@@ -253,6 +267,7 @@ fn rejected_input_names_its_place_and_changes_nothing() {
     node.ok(&["compose", "create"]);
     node.ok(&["create", "--name", "taken", "busybox", "true"]);
     node.ok(&["network", "create", "--subnet", "10.77.0.0/24", "outer"]);
+
     let objects = || [&["ps", "-aq"][..], &["network", "ls", "-q"], &["volume", "ls", "-q"]].map(|args| node.ok(args));
     let before = objects();
     for (setting, resource, key) in [

@@ -31,6 +31,7 @@ fn container_commands_work_on_services() {
     compose(&["up", "-d"]);
     compose(&["pause", "db"]);
     assert!(compose(&["ps", "db"]).contains("(Paused)"));
+
     compose(&["unpause", "db"]);
     assert!(!compose(&["ps", "db"]).contains("(Paused)"));
     assert!(compose(&["top"]).starts_with("SERVICE"));
@@ -39,15 +40,18 @@ fn container_commands_work_on_services() {
     assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n");
     assert!(compose(&["volumes", "-q"]).contains("shop_data"));
     assert!(compose(&["events", "--since", "1", "--until", "0s", "--json", "db"]).contains("\"action\":\"pause\""));
+
     let started_at =
         || ["shop-db-1", "shop-web-1"].map(|name| node.ok(&["inspect", "-f", "{{.State.StartedAt}}", name]));
     let before = started_at();
     compose(&["restart", "-t", "60"]);
     assert!(before.iter().zip(&started_at()).all(|(before, after)| before < after), "both services restart");
+
     compose(&["scale", "db=2"]);
     assert!(compose(&["ps"]).contains("shop-db-2"));
     compose(&["kill", "db"]);
     assert!(!compose(&["ps"]).contains("shop-db"));
+
     compose(&["start", "db"]);
     assert!(compose(&["ps"]).contains("shop-db-2"));
     assert_eq!(compose(&["rm", "-sf", "db"]), "Going to remove shop-db-1, shop-db-2\n");
@@ -78,6 +82,7 @@ fn run_creates_one_off_container() {
     assert_eq!(text, "front more\n1\n");
     assert!(!node.ok(&["ps", "-a"]).contains("shop"), "no dependency was started");
     assert_eq!(compose(&["run", "--rm", "-T", "-e", "EXTRA=1", "web", "sh", "-c", script]), "front 1\nknows\n0\n");
+
     let rows = node.ok(&["ps", "-a"]);
     assert!(rows.contains("shop-db-1"), "{rows}");
     assert!(!rows.contains("shop-web"), "{rows}");
@@ -85,6 +90,7 @@ fn run_creates_one_off_container() {
     assert_eq!(id, node.ok(&["inspect", "-f", "{{.Id}}", "mine"]));
     assert_eq!(node.ok(&["port", "mine", "80"]), "0.0.0.0:8080\n[::]:8080\n");
     assert_eq!(node.ok(&["exec", "mine", "cat", "/data/x"]), "x\n");
+
     node.ok(&["rm", "-f", "mine"]);
     compose(&["up", "-d"]);
     assert!(node.ok(&["ps"]).contains("shop-web-1"), "up starts the service's own container");
@@ -113,12 +119,14 @@ services:
   seed: {image: busybox, command: sh -c 'sleep 1; touch /data/seed', volumes: ['data:/data']}
 volumes: {data: {}}
 ";
+
     node.file("compose.yml", file);
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "web"]), "db\nseed\n");
     // Stopped services also wait for their dependencies when they start again.
     for args in [&["up", "-d"][..], &["stop"], &["start"], &["stop"], &["up", "-d"]] {
         node.ok(&[&["compose"], args].concat());
     }
+
     let logs = || node.ok(&["compose", "logs", "--no-log-prefix", "web"]);
     node.wait_for("web saw both dependencies ready on every start", || logs() == "db\nseed\n".repeat(3));
     node.ok(&["compose", "down", "-v"]);
@@ -134,6 +142,7 @@ fn created_containers_do_not_run_until_started() {
     ] {
         node.in_host(&["nft", line]);
     }
+
     node.start_daemon();
     let node = node.with_busybox();
     let file = node.file("compose.yml", FILE);
@@ -146,25 +155,30 @@ fn created_containers_do_not_run_until_started() {
     assert!(stderr.contains("strict gate"), "{stderr}");
     assert_eq!(states(), "shop-db-1 created\nshop-web-1 created\n");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "shop_data\n");
+
     // A container that has been created but not started does not hold its published port.
     node.ok(&["run", "--rm", "-p", "8080:80", "busybox", "true"]);
     compose(&["start", "db"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 created\n");
+
     compose(&["up", "-d"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n");
     assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n");
     compose(&["create"]);
     assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n", "create leaves running containers alone");
+
     compose(&["up", "--no-start", "--no-deps", "--force-recreate", "web"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 created\n");
     compose(&["start"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n");
+
     compose(&["stop"]);
     compose(&["start", "web"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "start also starts dependencies");
     compose(&["stop"]);
     compose(&["up", "-d"]);
     assert_eq!(states(), "shop-db-1 running\nshop-web-1 running\n", "both are running when up returns");
+
     // A service scaled to zero releases its port.
     compose(&["scale", "web=0"]);
     node.wait_for("the port is released", || {
@@ -189,6 +203,7 @@ services:
 secrets: {token: {environment: TOKEN}}
 configs: {conf: {content: 'hello '}}
 ";
+
     let path = node.file("compose.yml", file);
     let path = path.to_str().unwrap();
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", path], args].concat());
@@ -199,14 +214,17 @@ configs: {conf: {content: 'hello '}}
         "s3cret"
     );
     assert!(!node.ok(&["inspect", "twice"]).contains("s3cret"));
+
     node.ok(&["start", "-a", "twice"]);
     node.ok(&["rm", "twice"]);
     assert_eq!(std::fs::read_dir(node.run_dir().join("secrets")).unwrap().count(), 0);
+
     // `--remove-orphans` removes orphans but keeps other services that are in the file.
     compose(&["up", "-d", "old"]);
     node.file("compose.yml", &file.replace("  old:", "  new:"));
     compose(&["run", "--rm", "-T", "--remove-orphans", "once", "true"]);
     assert!(!node.ok(&["ps", "-a"]).contains("job-old"));
+
     compose(&["up", "-d", "new"]);
     compose(&["up", "-d", "--remove-orphans", "once"]);
     assert!(node.ok(&["ps"]).contains("job-new-1"), "a service in the file is not an orphan");

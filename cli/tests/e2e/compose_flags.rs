@@ -36,22 +36,26 @@ fn up_honors_attach_abort_and_recreate_flags() {
         assert_eq!(output.status.code(), Some(7), "{:?}", stdout_and_stderr(&output));
         stdout_and_stderr(&output).0
     };
+
     let stdout = up(&[]);
     assert!(stdout.contains("web speaks"), "{stdout}");
     assert!(stdout.contains("db speaks"), "{stdout}");
     assert!(!stdout.contains("job speaks"), "{stdout}");
+
     let stdout = up(&["--force-recreate", "--attach", "job", "--attach", "bad"]);
     assert!(stdout.contains("job speaks"), "{stdout}");
     assert!(!stdout.contains("web speaks"), "{stdout}");
     let stdout = up(&["--force-recreate", "--no-attach", "web"]);
     assert!(stdout.contains("db speaks"), "{stdout}");
     assert!(!stdout.contains("web speaks"), "{stdout}");
+
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
     assert!(stdout.contains("web speaks"), "dependencies are not attached: {stdout}");
     assert!(!stdout.contains("db speaks"), "dependencies are not attached: {stdout}");
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
     assert!(stdout.contains("web speaks"), "{stdout}");
     assert!(stdout.contains("db speaks"), "{stdout}");
+
     for wrong in [
         &["--attach", "nobody"][..],
         &["-d", "--attach", "db"],
@@ -60,6 +64,7 @@ fn up_honors_attach_abort_and_recreate_flags() {
     ] {
         assert!(!node.orca(&[&["up"], wrong].concat()).status.success(), "{wrong:?}");
     }
+
     // Dependencies are recreated only on request.
     node.ok(&["up", "-d"]);
     let id = |name: &str| node.ok(&["inspect", "-f", "{{.Id}}", name]);
@@ -68,6 +73,7 @@ fn up_honors_attach_abort_and_recreate_flags() {
     node.ok(&["up", "-d", "--force-recreate", "web"]);
     assert!(id("shop-web-1") != web);
     assert!(id("shop-db-1") == db);
+
     let web = id("shop-web-1");
     node.ok(&["up", "-d", "--always-recreate-deps", "web"]);
     assert!(id("shop-web-1") == web);
@@ -83,30 +89,36 @@ services:
   web: {image: busybox, stop_grace_period: 10m, command: sh -c \"trap '' TERM; while :; do sleep 0.05; done\"}
   db: {image: busybox, command: sleep 1000}
 ";
+
     node.file("compose.yml", file);
     node.file(".env", "COLOUR=red\n");
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     compose(&["up", "-d", "web"]);
+
     // Naming a service that has no containers is not an error. Naming a service that is not in the file is an error.
     assert_eq!((compose(&["ps", "-q", "db"]), compose(&["stop", "db"])), (String::new(), String::new()));
     compose(&["down", "db"]);
     assert!(node.fails(1, &["compose", "ps", "-q", "dp"]).contains("no such service: dp"));
     assert!(node.fails(1, &["compose", "-p", "other", "start"]).contains("no container found for project"));
+
     node.file("jobs.yml", "services: {job: {image: busybox, profiles: [jobs]}}");
     assert!(node.fails(1, &["up", "-d", "-f", "jobs.yml"]).contains("no service selected"));
     // `exec` and `run` take variables from `.env`, and `--entrypoint` accepts several words.
     assert_eq!(compose(&["exec", "-T", "-e", "COLOUR", "web", "sh", "-c", "echo $COLOUR"]), "red\n");
+
     let args = ["run", "--rm", "-T", "-e", "COLOUR", "--entrypoint", "sh -c 'echo $COLOUR $0'", "web", "more"];
     assert_eq!(compose(&args), "red more\n");
     // A one-off container is not a replica. `exec` picks it last, and `ps` lists it only with `--all`.
     compose(&["run", "-d", "--name", "by-hand", "web"]);
     assert_eq!(compose(&["exec", "-T", "web", "hostname"]), node.ok(&["exec", "habits-web-1", "hostname"]));
+
     let names = |flag: &str| compose(&["ps", flag, "--format", "{{.Name}}"]);
     assert_eq!((names("--orphans"), names("-a")), ("habits-web-1\n".into(), "by-hand\nhabits-web-1\n".into()));
     // `-t 0` overrides the ten-minute grace period of the container being replaced.
     node.file("compose.yml", &file.replace("0.05", "0.06"));
     compose(&["up", "-d", "-t", "0", "web"]);
     assert!(compose(&["top", "web"]).starts_with("SERVICE  #"));
+
     let images: serde_json::Value = serde_json::from_str(&compose(&["images", "--format", "json"])).unwrap();
     assert_eq!(images[0]["Repository"], "busybox");
     compose(&["down", "-t", "0", "--remove-orphans"]);
@@ -118,6 +130,7 @@ fn output_flags_and_orphans_are_handled_like_compose() {
     node.file("compose.yml", FILE);
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     let stderr = |args: &[&str]| stdout_and_stderr(&node.orca(&[&["compose"], args].concat())).1;
+
     // Progress is plain text, JSON or suppressed. Conflicting flags and unknown values are rejected.
     assert!(stderr(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1 Started\n"));
     assert_eq!(stderr(&["--progress", "quiet", "restart", "-t", "0"]), "");
@@ -127,22 +140,26 @@ fn output_flags_and_orphans_are_handled_like_compose() {
         objects.iter().any(|o| o["id"] == "Container shop-db-1" && o["status"] == "Done" && o["text"] == "Started"),
         "{lines}"
     );
+
     let error: serde_json::Value = serde_json::from_str(&stderr(&["--progress=json", "start", "nobody"])).unwrap();
     assert!(error["error"] == true);
     assert!(error["message"].as_str().unwrap().contains("nobody"));
     assert!(stderr(&["--progress", "tty", "up", "-d", "--force-recreate"]).contains("\x1b["));
     assert!(stderr(&["--progress", "tty", "--ansi", "never", "ps"]).contains("--progress"));
+
     node.fails(1, &["compose", "--ansi", "perhaps", "ps"]);
     let mut coloured = node.orca_command(&["compose", "--ansi", "always", "logs"]);
     let coloured = stdout_and_stderr(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
     assert!(coloured.contains("\x1b["));
     assert!(!compose(&["--parallel", "-1", "logs"]).contains("\x1b["));
+
     // Orphans: services that are no longer in the file.
     node.ok(&["compose", "-p", "other", "up", "-d", "db"]);
     assert_eq!(compose(&["ls", "-q", "--filter", "name=^sh"]), "shop\n");
     node.file("compose.yml", &FILE.replace("  web:", "  app:"));
     assert!(compose(&["ps", "--services"]).contains("web"));
     assert!(!compose(&["ps", "--services", "--orphans=false"]).contains("web"));
+
     compose(&["kill"]);
     node.wait_for("only the services in the file are killed", || compose(&["ps", "--services"]) == "web\n");
     assert_eq!(compose(&["convert", "--services"]), compose(&["config", "--services"]));

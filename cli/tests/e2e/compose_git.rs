@@ -42,6 +42,7 @@ impl GitServer {
         std::fs::create_dir(node.files().join("served")).unwrap();
         git(&node, &["clone", "-q", "--bare", ".", "../served/shop.git"]);
         use std::os::unix::process::CommandExt;
+
         let base = format!("--base-path={}", node.files().join("served").display());
         let mut server = node.host_command("git");
         server.args(["daemon", "--reuseaddr", "--export-all", "--listen=127.0.0.1", &base]).process_group(0);
@@ -101,20 +102,24 @@ fn compose_file_loads_from_git_repository() {
     let config = git_server.ok(&["compose", "-f", url, "config"]);
     assert!(config.contains("name: deploy"), "{config}");
     assert!(config.contains("GREETING: one"), "{config}");
+
     git_server.ok(&["compose", "-p", "shop", "-f", url, "up", "-d", "--yes"]);
     assert_eq!(git_server.node.ok(&["exec", "shop-web-1", "cat", "/pages/index.html"]), "hello\n");
     git_server.ok(&["compose", "-p", "shop", "-f", url, "down"]);
+
     // A branch is fetched every time. A commit is cached and works even without the server.
     let before = git(&git_server.node, &["rev-parse", "HEAD"]);
     git_server.node.file("work/deploy/web.env", "GREETING=two\n");
     git_server.commit_and_push();
     assert!(git_server.ok(&["compose", "-f", url, "config"]).contains("GREETING: two"));
+
     // Git URLs also work in `include` and `extends`, alongside local services.
     git_server.node.file(
         "compose.yaml",
         "name: mine\ninclude: ['git://127.0.0.1/shop.git#main:part.yaml']\nservices: {own: {image: x}}\n",
     );
     assert_eq!(git_server.ok(&["compose", "config", "--services"]), "own\npart\n");
+
     let extended = "services: {own: {extends: {file: 'git://127.0.0.1/shop.git#main:part.yaml', service: part}}}\n";
     git_server.node.file("extending.yaml", extended);
     assert!(git_server.ok(&["compose", "-f", "extending.yaml", "config"]).contains("image: busybox"));
@@ -131,12 +136,14 @@ fn compose_file_loads_from_git_repository() {
         let error = git_server.fails(file);
         assert!(error.contains(expected), "{file}: {error}");
     }
+
     let group = rustix::process::Pid::from_child(&git_server.server);
     rustix::process::kill_process_group(group, rustix::process::Signal::KILL).unwrap();
     git_server.server.wait().unwrap();
     let pinned = format!("git://127.0.0.1/shop.git#{before}:deploy");
     assert!(git_server.ok(&["compose", "-f", &pinned, "config"]).contains("GREETING: one"));
     assert!(git_server.fails(url).contains("cannot fetch"));
+
     let left = std::fs::read_dir(git_server.node.files().join("cache/orca/compose-git")).unwrap();
     assert_eq!(left.count(), 2, "one cache directory per commit, and no partial checkouts");
 }

@@ -63,16 +63,19 @@ fn prune_keeps_volumes_being_inherited_or_mounted() {
         node.ok(&["up", "-d"]);
         assert_eq!(read(&node), "kept\nkept\n");
     }
+
     pruning.stop();
     // Prune removes the volumes of a scaled-down replica, and then those of a removed service.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     node.ok(&["up", "-d"]);
     node.wait_for("the second replica is removed", || !node.ok(&["ps", "-a"]).contains("shop-db-2"));
     assert_eq!(volume_count(&node), 4);
+
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volume_count(&node), 2);
     node.ok(&["down"]);
     assert_eq!(volume_count(&node), 2);
+
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volume_count(&node), 0);
     let pruning = PruneLoop::start(&node, "-af");
@@ -81,6 +84,7 @@ fn prune_keeps_volumes_being_inherited_or_mounted() {
         let script = "echo x > /data/x && echo x > /named/x && sync";
         node.ok(&["run", "--rm", "-v", "/data", "-v", &named, "stateful", "sh", "-c", script]);
     }
+
     pruning.stop();
     node.ok(&["volume", "prune", "-af"]);
     assert_eq!(volume_count(&node), 0);
@@ -100,17 +104,20 @@ fn recreated_container_inherits_anonymous_volumes() {
     node.ok(&["up", "-d"]);
     assert_eq!(node.ok(&["exec", "shop-db-1", "sh", "-c", "echo $ROUND"]), "2\n");
     assert_eq!((read(&node).as_str(), volume_count(&node)), ("kept\nkept\n", 2));
+
     // The volumes survive an update with a missing image, and a daemon crash in the middle of an update.
     node.file(
         "compose.yml",
         &FILE.replace("stateful", "absent").replace("    volumes", "    pull_policy: never\n    volumes"),
     );
     assert!(!node.orca(&["up", "-d"]).status.success());
+
     change_project(&node, 3);
     let file = std::fs::read_to_string(node.files().join("compose.yml")).unwrap();
     node.file("compose.yml", &file.replace("stop_grace_period: 0s", "stop_grace_period: 3s").replace("init: true", ""));
     node.ok(&["up", "-d"]);
     change_project(&node, 4);
+
     let stderr_file = node.files().join("said");
     let mut up = node.orca_command(&["up", "-d"]).stderr(std::fs::File::create(&stderr_file).unwrap()).spawn().unwrap();
     node.wait_for("the old container is being replaced", || {
@@ -121,6 +128,7 @@ fn recreated_container_inherits_anonymous_volumes() {
     assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
     assert_eq!(node.ok(&["exec", "shop-db-1", "sh", "-c", "echo $ROUND"]), "4\n");
     assert_eq!((read(&node).as_str(), volume_count(&node)), ("kept\nkept\n", 2));
+
     // Prune removes only unused volumes, so the inherited ones stay.
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(read(&node), "kept\nkept\n");
@@ -138,6 +146,7 @@ fn anonymous_volumes_are_renewed_and_removed_on_request() {
     node.ok(&["up", "-d", "-V"]);
     assert_ne!(id(), before, "renewing the volumes recreates the container");
     assert_eq!((read(&node).as_str(), volume_count(&node)), ("", 4), "the old volumes are kept");
+
     write(&node, "second");
     node.ok(&["up", "-d", "--force-recreate"]);
     assert_eq!(
@@ -145,9 +154,11 @@ fn anonymous_volumes_are_renewed_and_removed_on_request() {
         ("second\nsecond\n", 4),
         "the renewed volumes are inherited"
     );
+
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volume_count(&node), 2);
     node.fails(1, &["up", "-d", "-V", "--no-recreate"]);
+
     // A replica that is scaled up again gets new volumes.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     assert_eq!(volume_count(&node), 4);
@@ -157,15 +168,18 @@ fn anonymous_volumes_are_renewed_and_removed_on_request() {
     node.ok(&["up", "-d", "--scale", "db=2"]);
     assert_eq!(node.ok(&["exec", "shop-db-2", "ls", "/data"]), "");
     assert_eq!((read(&node).as_str(), volume_count(&node)), ("second\nsecond\n", 4));
+
     // A one-off container's volumes are removed with `--rm` and kept without it.
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "db", "echo", "once"]), "once\n");
     assert_eq!(volume_count(&node), 4);
     node.ok(&["compose", "run", "-T", "--name", "once", "db", "true"]);
     assert_eq!(volume_count(&node), 6);
+
     node.ok(&["compose", "rm", "-sf"]);
     assert_eq!((volume_count(&node), node.ok(&["ps", "-aq"]).lines().count()), (6, 1));
     node.ok(&["up", "-d"]);
     assert_eq!(read(&node), "", "volumes are not inherited after rm");
+
     node.ok(&["compose", "rm", "-sfv"]);
     assert_eq!(volume_count(&node), 6);
     node.ok(&["up", "-d"]);

@@ -88,10 +88,12 @@ fn watch_syncs_restarts_and_execs_on_change() {
     let session = start_watch(&["watch"]);
     let node = &session.node;
     let src = |name: &str| -> PathBuf { node.files().join("src").join(name) };
+
     // The initial sync copies existing files, except ignored ones.
     for container in ["live-web-1", "live-web-2"] {
         session.wait_for_output(container, "cat /app/first; ls /app", "1first\n");
     }
+
     // An editor-style save by rename, a new directory, and a name with a space.
     node.file("src/.first.tmp", "2");
     sys::fs::rename(src(".first.tmp"), src("first")).unwrap();
@@ -100,22 +102,26 @@ fn watch_syncs_restarts_and_execs_on_change() {
     node.file("src/.git/HEAD", "x");
     session.wait_for_output("live-web-2", "cat /app/first '/app/new/deep/a b'", "23");
     session.wait_for_output("live-web-1", "cat /app/first '/app/new/deep/a b'; ls -A /app", "23first\nnew\n");
+
     // Deletions are synced. Files created in the container are kept.
     session.sh("live-web-1", "echo own > /app/own");
     std::fs::remove_dir_all(src("new")).unwrap();
     session.wait_for_output("live-web-1", "ls -A /app", "first\nown\n");
+
     // Only the service with the matching rule restarts, after its files are synced.
     session.wait_for_output("live-web-1", "wc -l < /starts", "1\n");
     let before = node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]);
     node.file("web.conf", "2");
     session.wait_for_output("live-web-1", "cat /etc/web.conf; wc -l < /starts", "22\n");
     assert_eq!(node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]), before);
+
     node.file("db.conf", "2");
     node.wait_for("db is restarted", || node.ok(&["inspect", "-f", "{{.State.StartedAt}}", "live-db-1"]) != before);
     // `sync+exec` runs only for included files.
     node.file("pages/style.css", "");
     node.file("pages/index.html", "");
     session.wait_for_output("live-web-2", "ls /pages; cat /execs", "index.html\nrendered\n");
+
     let (node, code, output) = session.interrupt();
     assert_eq!(code, Some(130), "{output}");
     assert!(output.contains("Syncing service \"web\" after 1 changes were detected"), "{output}");
@@ -134,6 +140,7 @@ fn watch_dry_run_reports_changes_without_applying_them() {
     wait_for_line("DRY-RUN MODE -  Service db Restarted");
     session.node.file("pages/index.html", "");
     wait_for_line(" Executed");
+
     let (node, code, output) = session.interrupt();
     assert_eq!(code, Some(130), "{output}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
@@ -151,11 +158,13 @@ services:
   web:
     {build: ., command: sleep 1000, init: true, develop: {watch: [{action: rebuild, path: ./src}]}}
 ";
+
         node.file("compose.yml", file);
         let session = start_watch_on(node, args);
         session.wait_for_output("live-web-1", "cat /src/page", "1");
         session.node.file("src/page", "2");
         session.wait_for_output("live-web-1", "cat /src/page", "2");
+
         let dangling = || session.node.ok(&["images", "-q", "--filter", "dangling=true"]).lines().count();
         session.node.wait_for("the replaced image is pruned unless --prune=false", || dangling() == left);
         assert_eq!(session.output().contains("COPY src /src"), !args.contains(&"--quiet"), "{}", session.output());
@@ -181,16 +190,19 @@ fn invalid_watch_config_is_rejected() {
         node.file("compose.yml", &text);
     };
     node.file("compose.yml", "services: {a: {image: busybox}}");
+
     let error = node.fails(1, &["compose", "watch"]);
     assert!(error.contains("none of the services is configured for watch"), "{error}");
     file("{action: rebuild, path: .}");
     let error = node.fails(1, &["compose", "watch"]);
     assert!(error.contains("rebuild"), "{error}");
     assert!(error.contains("no build section"), "{error}");
+
     file("{action: sync+exec, path: ., target: /x}");
     let error = node.fails(1, &["compose", "up", "-w"]);
     assert!(error.contains("compose.yml:1:"), "{error}");
     assert!(error.contains("exec is required"), "{error}");
+
     file("{action: sync, path: ., target: /x, ignore: '['}");
     let error = node.fails(1, &["compose", "watch"]);
     assert!(error.contains("invalid ignore pattern"), "{error}");

@@ -54,6 +54,7 @@ fn rename_updates_dns_shell_completion_and_stored_state() {
     node.ok(&["run", "-d", "--name", "old", "--network", "named", "busybox", "sleep", "1000"]);
     node.ok(&["run", "-d", "--name", "peer", "--network", "named", "busybox", "sleep", "1000"]);
     assert_eq!(node.ok(&["rename", "old", "new"]), "");
+
     node.ok(&["exec", "peer", "nslookup", "new"]);
     node.fails(1, &["exec", "peer", "nslookup", "old"]);
     // Shell completion offers the new name too.
@@ -65,14 +66,17 @@ fn rename_updates_dns_shell_completion_and_stored_state() {
     let mut shell = std::process::Command::new("bash");
     let completions = shell.args(["-c", script]).env("PATH", path).env("ORCA_HOST", node.address()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&completions.stdout), "new\npeer\nlatest\n", "{completions:?}");
+
     let error = node.fails(1, &["rename", "new", "peer"]);
     assert!(error.contains("already in use"), "{error}");
     let error = node.fails(1, &["rename", "new", "new"]);
     assert!(error.contains("same as its current name"), "{error}");
+
     node.fails(1, &["rename", "new", "not a name"]);
     node.kill_daemon();
     node.start_daemon();
     assert_eq!(state(&node, "new"), "running");
+
     node.fails(1, &["inspect", "old"]);
     node.ok(&["run", "-d", "--name", "old", "busybox", "sleep", "1000"]);
 }
@@ -87,12 +91,14 @@ fn top_lists_processes_without_ps_binary() {
     assert_eq!(header, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
     assert!(table.contains("sleep 987"), "{table}");
     assert!(table.contains("sleep 654"), "{table}");
+
     let pid = inspect(&node, "cu")["State"]["Pid"].to_string();
     let chosen = node.ok(&["top", "cu", "-o", "pid,uid,stat,comm=NAME"]);
     let first: Vec<&str> = chosen.lines().nth(1).unwrap().split_whitespace().collect();
     assert_eq!(first[..2], [pid.as_str(), "1000"], "{chosen}");
     assert!(chosen.lines().next().unwrap().ends_with("NAME"));
     assert!(node.ok(&["top", "cu", "aux"]).contains("%CPU"));
+
     let error = node.fails(1, &["top", "cu", "-o", "pid,colour"]);
     assert!(error.contains("colour"), "{error}");
     node.ok(&["stop", "-t", "0", "cu"]);
@@ -113,26 +119,31 @@ fn stop_kill_and_restart_honor_signals_and_timeouts() {
             node.ok(&["top", name, "-o", "pid,args"]).contains("sleep 0.05")
         });
     };
+
     for (name, signal) in [("an", "SIGUSR1"), ("by", "1"), ("cu", "usr2")] {
         run(name, &[]);
         // Use a long timeout, so that a ten-second stall of the machine is not mistaken for a container that ignores
         // the signal.
         node.ok(&["stop", "-t", "100", "-s", signal, name]);
     }
+
     assert_eq!(node.ok(&["wait", "an", "by", "cu"]), "10\n1\n12\n");
     run("do", &["--stop-signal", "SIGHUP"]);
     node.ok(&["stop", "do"]);
     assert_eq!(node.ok(&["wait", "do"]), "1\n");
+
     run("er", &["--restart", "always"]);
     let pid = inspect(&node, "er")["State"]["Pid"].clone();
     node.ok(&["restart", "-s", "USR1", "-t", "30", "er"]);
     assert_ne!(inspect(&node, "er")["State"]["Pid"], pid);
+
     let sleeps = || String::from_utf8_lossy(&node.orca(&["top", "er", "-o", "pid,args"]).stdout).contains("sleep 0.05");
     node.wait_for("the signal traps are set", sleeps);
     node.ok(&["kill", "-s", "sigusr1", "er"]);
     node.wait_for("the container has restarted", || inspect(&node, "er")["RestartCount"] == 1 && sleeps());
     node.ok(&["kill", "-s", "term", "er"]);
     assert_eq!(node.ok(&["wait", "er"]), "15\n", "a container terminated by the user is not restarted");
+
     node.ok(&["run", "-d", "--restart", "always", "--name", "fails", "busybox", "false"]);
     node.wait_for("the container is waiting to restart", || {
         let fails = inspect(&node, "fails");
@@ -140,6 +151,7 @@ fn stop_kill_and_restart_honor_signals_and_timeouts() {
     });
     node.ok(&["kill", "fails"]);
     assert_eq!(state(&node, "fails"), "exited");
+
     for (own, other) in [("left", "right"), ("right", "left")] {
         let waits = format!(
             "trap 'touch /met/{own}; until [ -e /met/{other} ]; do sleep 0.02; done; exit' TERM; touch /set; \
@@ -148,19 +160,23 @@ fn stop_kill_and_restart_honor_signals_and_timeouts() {
         node.ok(&["run", "-d", "--name", own, "-v", "met:/met", "busybox", "sh", "-c", &waits]);
         node.wait_for("the signal trap is set", || node.orca(&["exec", own, "test", "-e", "/set"]).status.success());
     }
+
     assert_eq!(
         node.ok(&["stop", "-t", "100", "right", "left"]),
         "right\nleft\n",
         "containers stop concurrently, because each waits for the other"
     );
     assert_eq!(node.ok(&["wait", "left", "right"]), "0\n0\n");
+
     let error = node.fails(1, &["kill", "-s", "NOSUCH", "er"]);
     assert!(error.contains("not running") || error.contains("NOSUCH"), "{error}");
     let error = node.fails(1, &["wait", "an", "no-such"]);
     assert!(error.contains("no-such"), "{error}");
+
     let error = node.fails(1, &["rm", "-l", "an"]);
     assert!(error.contains("--link"), "{error}");
     node.ok(&["rm", "-f", "no-such", "an"]);
+
     // Plain `inspect` would also match a network whose random id starts with "an".
     node.fails(1, &["container", "inspect", "an"]);
 }
@@ -183,6 +199,7 @@ fn exec_has_same_confinement_as_init_process() {
                  ulimit -n; ulimit -c; sed 's/.*://' /proc/self/cgroup | sort -u";
     let confined: &[&str] =
         &["--security-opt", "no-new-privileges", "--ulimit", "nofile=123:456", "--ulimit", "core=0"];
+
     for (number, extra) in [&[][..], confined, &["--privileged"], &["--cap-drop", "ALL"]].iter().enumerate() {
         let name = format!("c{number}");
         // Write to a temporary file and rename it, so that the file is never read half-written.
@@ -195,6 +212,7 @@ fn exec_has_same_confinement_as_init_process() {
         let first = node.ok(&["exec", &name, "cat", "/tmp/first"]);
         assert_eq!(node.ok(&["exec", &name, "sh", "-c", show_confinement]), first, "{extra:?}");
     }
+
     let all = node.ok(&["exec", "--privileged", "c3", "sh", "-c", show_confinement]);
     assert!(all.contains("Seccomp:\t2"), "{all}");
     assert!(!all.contains("CapEff:\t0000000000000000"), "{all}");

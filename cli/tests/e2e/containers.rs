@@ -13,10 +13,12 @@ fn run_forwards_output_and_exit_code() {
     node.fails(137, &["run", "--rm", "busybox", "sh", "-c", "sh -c 'kill -9 $$'; exit $?"]);
     let error = node.fails(127, &["run", "--rm", "busybox", "no-such-program"]);
     assert!(error.contains("no-such-program"), "{error}");
+
     let error = node.fails(126, &["run", "--rm", "busybox", "/etc/passwd"]);
     assert!(error.contains("/etc/passwd"), "{error}");
     let error = node.fails(125, &["run", "--rm", "no-such-image"]);
     assert!(error.contains("no-such-image"), "{error}");
+
     node.fails(125, &["run", "--no-such-flag", "busybox"]);
     let script = "while :; do echo x; sleep 0.05; done";
     let mut run = node.orca_command(&["run", "--rm", "--name", "unheard", "busybox", "sh", "-c", script]);
@@ -24,6 +26,7 @@ fn run_forwards_output_and_exit_code() {
     drop(run.stdout.take());
     assert!(!run.wait().unwrap().success());
     assert!(node.ok(&["ps"]).contains("unheard"), "the container keeps running after its output pipe is closed");
+
     node.ok(&["kill", "unheard"]);
     node.wait_for("containers with --rm are removed", || node.ok(&["ps", "-aq"]).is_empty());
 }
@@ -77,6 +80,7 @@ fn large_stdin_reaches_container_intact() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(&vec![b'x'; 5_000_000]).unwrap();
     drop(stdin);
@@ -101,11 +105,13 @@ fn container_defaults_match_docker() {
         run(&["--security-opt", "no-new-privileges", "busybox", "grep", "NoNewPrivs", "/proc/self/status"])
             .contains('1')
     );
+
     let error = node.fails(1, &["run", "--rm", "busybox", "sh", "-c", "echo x > /proc/sys/kernel/hostname || exit 1"]);
     assert!(error.contains("Read-only"), "{error}");
     let env = run(&["--name", "envy", "busybox", "env"]);
     assert!(env.contains("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), "{env}");
     assert!(env.contains("HOME=/root"), "{env}");
+
     let limits = run(&["-m", "64m", "--cpus", "0.5", "--pids-limit", "50", "busybox", "cat", "/proc/self/cgroup"]);
     assert!(limits.contains("memory") || limits.contains("0::"), "{limits}");
     node.fails(137, &["run", "--rm", "-m", "32m", "busybox", "sh", "-c", "x=$(yes | head -c 100000000); echo"]);
@@ -141,6 +147,7 @@ fn ps_shows_health_status() {
         "sleep",
         "1000",
     ]);
+
     node.wait_for("unhealthy", || node.ok(&["ps"]).contains("(unhealthy)"));
     node.ok(&["exec", "sick", "touch", "/tmp/well"]);
     node.wait_for("healthy", || node.ok(&["ps"]).contains("(healthy)"));

@@ -209,6 +209,7 @@ impl Tracer {
             if new.is_empty() {
                 return;
             }
+
             for thread in new {
                 self.threads.insert(thread, (component, process));
                 let options = if component == Component::Shim { libc::PTRACE_O_TRACESYSGOOD } else { OPTIONS };
@@ -230,6 +231,7 @@ impl Tracer {
             let change = wait(libc::P_PID, thread, libc::WEXITED | libc::WNOWAIT);
             change.is_some_and(|(_, _, code)| matches!(code, libc::CLD_EXITED | libc::CLD_KILLED | libc::CLD_DUMPED))
         };
+
         let shims =
             self.threads.iter().filter(|(_, (component, _))| *component == Component::Shim).map(|(thread, _)| *thread);
         let finished: Vec<i32> = shims.filter(|thread| has_exited(*thread)).collect();
@@ -248,6 +250,7 @@ impl Tracer {
             self.handle_new_tracee(thread, event);
             return true;
         };
+
         if signal == SYSCALL_STOP
             && let Some(call) = syscall_entry(thread)
             && is_step(process, thread, &call)
@@ -261,6 +264,7 @@ impl Tracer {
                 return false;
             }
         }
+
         let forwarded = if event == 0 && signal != SYSCALL_STOP { signal } else { 0 };
         ptrace(libc::PTRACE_SYSCALL, thread, 0, forwarded as usize);
         true
@@ -324,6 +328,7 @@ pub fn trace_command(
             }
             Trace { steps: tracer.steps, killed_at: tracer.killed_at }
         });
+
         seized.wait();
         command.output().unwrap();
         finished.store(true, Ordering::Release);

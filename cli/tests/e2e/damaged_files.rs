@@ -70,16 +70,19 @@ fn damage_each(node: &mut Node, is_selected: impl Fn(&str) -> bool) -> Vec<Strin
         let before = state_files(node);
         let original = &before[file];
         fs::copy(&path, &saved).unwrap();
+
         let mut kinds = vec![
             ("empty", Some(Vec::new())),
             // The length is odd, because a database that has lost only whole, unused pages is still valid.
             ("truncated", Some(original[..(original.len() * 2 / 3) | 1].to_vec())),
             ("corrupt", Some(vec![0xff; original.len()])),
         ];
+
         if let Some(text) = str::from_utf8(original).ok().filter(|text| text.contains(cluster)) {
             let other = model::ClusterId::from_random(1).to_string();
             kinds.push(("of another cluster", Some(text.replace(cluster, &other).into_bytes())));
         }
+
         kinds.extend((!OPTIONAL.contains(&file.as_str())).then_some(("missing", None)));
         for (kind, damage) in kinds {
             damage.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
@@ -88,12 +91,14 @@ fn damage_each(node: &mut Node, is_selected: impl Fn(&str) -> bool) -> Vec<Strin
                 problems.push(format!("{file} is {kind}: {error}"));
             }
         }
+
         fs::copy(&saved, &path).unwrap();
         // Opening a database changes its bytes, so the caller checks the databases by their records.
         let after = state_files(node);
         let changed = before.keys().filter(|other| !other.ends_with("db") && after.get(*other) != before.get(*other));
         problems.extend(changed.map(|other| format!("damage to {file} changed {other}")));
     }
+
     // Fail only with a running daemon, which removes the node's containers.
     eprintln!("{}", problems.join("\n"));
     node.start_daemon();

@@ -68,19 +68,23 @@ fn firewall_rules_control_access_to_published_ports() {
     node.ok(&["firewall", "allow", "203.0.113.0/24", "--port", "8080"]);
     node.wait_for("the port is closed to other sources", || !reaches(&node));
     assert!(node.get("http://127.0.0.1:8080/passwd").is_some(), "the node itself can still connect");
+
     // The rule survives a daemon restart.
     node.kill_daemon();
     node.start_daemon();
     assert!(!reaches(&node));
+
     node.ok(&["firewall", "allow", address.trim(), "-p", "8080/tcp"]);
     node.wait_for("the port is open to the added source", || reaches(&node));
     let listed = node.ok(&["firewall", "ls", "--format", "{{.Access}} {{.Source}} {{.Port}} {{.Node}}"]);
     assert_eq!(listed, format!("allow {}/32 8080/tcp any\nallow 203.0.113.0/24 8080/tcp any\n", address.trim()));
+
     node.ok(&["firewall", "rm", "203.0.113.0/24", "--port", "8080"]);
     node.ok(&["firewall", "deny", address.trim(), "--port", "8080"]);
     node.wait_for("the source is denied", || !reaches(&node));
     node.ok(&["firewall", "rm", address.trim(), "--port", "8080"]);
     node.wait_for("the port is open to all sources", || reaches(&node));
+
     let error = node.fails(1, &["firewall", "rm", "any"]);
     assert!(error.contains("no such firewall rule"), "{error}");
 }

@@ -29,6 +29,7 @@ fn snapshot(node: &Node) -> String {
             api::client::control_client(channel, api::client::CallPolicy { read_only: true, ..Default::default() });
         control.get_cluster(api::control::GetClusterRequest::default()).await.unwrap().into_inner().version
     });
+
     let mut found = format!("version {version}\n");
     for list in [
         &["ps", "-a", "--no-trunc", "--format", "{{.ID}} {{.Names}} {{.State}} {{.Image}}"][..],

@@ -46,6 +46,7 @@ fn select_crash_points(step_counts: &[(&'static str, StepCounts)]) -> Vec<(&'sta
         .flat_map(|(subcommand, steps)| steps.iter().map(move |(component, count)| (*subcommand, *component, *count)))
         .filter(|(.., count)| *count > 0)
         .collect();
+
     let crash_points_for = |(subcommand, component, count): (&'static str, Component, u64)| {
         let tries = match setting.as_str() {
             "all" => count,
@@ -71,6 +72,7 @@ fn crash_at_any_step_leaks_nothing_and_keeps_volumes() {
         assert_clean(&node, &clean, &format!("{subcommand}, without a kill"));
         (subcommand, trace.steps)
     });
+
     println!("steps: {step_counts:?}");
     for (subcommand, steps) in &step_counts {
         assert!(
@@ -80,6 +82,7 @@ fn crash_at_any_step_leaks_nothing_and_keeps_volumes() {
         let shim_traced = steps.get(&Component::Shim).is_some_and(|count| *count > 0);
         assert!(shim_traced || *subcommand == "create", "{subcommand} was not traced: {steps:?}");
     }
+
     for (subcommand, victim, step) in select_crash_points(&step_counts) {
         let case = format!("{victim:?} killed before its step {step} of {subcommand}");
         run_with_crash(&mut node, subcommand, victim, step, &case);
@@ -121,18 +124,22 @@ fn run_with_crash(node: &mut Node, subcommand: &'static str, victim: Component, 
         &processes(node),
         Some((victim, step)),
     );
+
     match trace.killed_at {
         Some(call) => println!("{case}: system call {call}"),
         // This run had fewer steps, so the crash point was not reached.
         None => kill_component(node, victim),
     }
+
     if victim == Component::Daemon {
         node.kill_daemon();
         node.start_daemon();
     }
+
     if node.ok(&["ps", "-aq"]).is_empty() {
         return;
     }
+
     // A container that was not removed must be able to start again, whatever happened to it.
     if subcommand != "rm" {
         node.wait_for(&format!("the container runs again: {case}"), || {
@@ -148,12 +155,14 @@ fn start_that_was_interrupted_before_the_shim_is_retried() {
     let mut node = Node::start().with_busybox();
     node.ok(&["network", "create", "named"]);
     node.ok(&["run", "-d", "--network", "named", "busybox", "sleep", "1000"]);
+
     // With a `net.*` sysctl, the agent waits for netd before it spawns the shim.
     let create = ["create", "--name", "job", "--network", "named", "--sysctl", "net.core.somaxconn=99"];
     let id = node.ok(&[&create[..], &["busybox", "echo", "ran"]].concat());
     let spec = node.data_dir().join("containers").join(id.trim()).join(model::shim::SPEC_FILE);
     let netd = leak_check::netd_pid(&node).unwrap().to_string();
     node.in_host(&["kill", "-STOP", &netd]);
+
     let mut start = node.orca_command(&["start", "job"]).spawn().unwrap();
     node.wait_for("the bundle is written", || spec.exists());
     node.ok(&["volume", "create", "flushes-the-database"]);
@@ -173,10 +182,12 @@ fn namespace_of_an_interrupted_start_does_not_fail_the_next_start() {
     for id in &ids {
         node.ok(&["stop", "-t", "0", id.trim()]);
     }
+
     node.kill_daemon();
     for id in &ids {
         net::netlink::netns::create(&node.run_dir().join(format!("netns/{}.2", id.trim()))).unwrap();
     }
+
     node.start_daemon();
     node.wait_for("all containers run", || node.ok(&["ps", "-q", "-f", "status=running"]).lines().count() == ids.len());
 }

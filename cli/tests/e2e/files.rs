@@ -20,6 +20,7 @@ fn cp_follows_docker_path_rules() {
     node.file("single", "two\n");
     node.ok(&["run", "-d", "--name", "up", "busybox", "sleep", "1000"]);
     node.ok(&["create", "--name", "down", "busybox"]);
+
     for name in ["up", "down"] {
         let at = |path: &str| format!("{name}:{path}");
         // Copy a directory to a new name, into an existing directory, and its contents only.
@@ -27,12 +28,14 @@ fn cp_follows_docker_path_rules() {
         node.ok(&["cp", "tree", &at("/tmp")]);
         node.ok(&["cp", "tree/.", &at("/root/")]);
         node.ok(&["cp", "single", &at("/tmp/renamed")]);
+
         // The parent directory must exist, and a directory cannot be copied onto a file.
         node.fails(1, &["cp", "single", &at("/none/file")]);
         node.fails(1, &["cp", "single", &at("/none/")]);
         node.fails(1, &["cp", "tree", &at("/etc/passwd")]);
         let error = node.fails(1, &["cp", &at("/no/such/file"), "."]);
         assert!(error.contains("could not find the file /no/such/file"), "{error}");
+
         for (path, content) in [
             ("/new/sub/file", "one\n"),
             ("/tmp/tree/sub/file", "one\n"),
@@ -43,23 +46,28 @@ fn cp_follows_docker_path_rules() {
             node.ok(&["cp", &at(path), back.to_str().unwrap()]);
             assert_eq!(read_text(&back), content, "{path}");
         }
+
         // Copy out of the container: to a new name, into a directory, and contents only.
         let out = dir.join(format!("out-{name}"));
         node.ok(&["cp", &at("/new"), out.to_str().unwrap()]);
         assert_eq!(read_text(&out.join("sub/file")), "one\n");
+
         node.ok(&["cp", &at("/new"), out.to_str().unwrap()]);
         assert_eq!(read_text(&out.join("new/sub/file")), "one\n");
         node.ok(&["cp", &at("/new/sub/."), out.to_str().unwrap()]);
         assert_eq!(read_text(&out.join("file")), "one\n");
+
         node.fails(1, &["cp", &at("/new"), dir.join("none/out").to_str().unwrap()]);
         // Copy through standard output and standard input.
         let archive = node.orca(&["cp", &at("/new"), "-"]).stdout;
         assert!(archive.windows(12).any(|text| text == b"new/sub/file"));
+
         let mut child = node.orca_command(&["cp", "-", &at("/var")]).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(&archive).unwrap();
         assert!(child.wait().unwrap().success());
         node.ok(&["cp", &at("/var/new/sub/file"), dir.join("again").to_str().unwrap()]);
     }
+
     // Files copied into the stopped container are present once it runs.
     node.ok(&["start", "down"]);
     assert_eq!(node.ok(&["exec", "up", "cat", "/new/sub/file"]), "one\n");
@@ -75,27 +83,33 @@ fn cp_honors_archive_and_follow_link_flags() {
     fs::set_permissions(&file, fs::Permissions::from_mode(0o4755)).unwrap();
     symlink("mine", node.files().join("link")).unwrap();
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
+
     let stat = |path: &str| node.ok(&["exec", "box", "stat", "-c", "%u:%g:%a", path]);
     node.ok(&["cp", "mine", "box:/plain"]);
     assert_eq!(stat("/plain"), "1234:4321:4755\n");
     node.ok(&["cp", "-a", "mine", "box:/kept"]);
     assert_eq!(stat("/kept"), "1234:4321:4755\n");
+
     node.ok(&["cp", "link", "box:/as-link"]);
     assert_eq!(node.ok(&["exec", "box", "readlink", "/as-link"]), "mine\n");
     node.ok(&["cp", "-L", "link", "box:/as-file"]);
     assert_eq!(node.ok(&["exec", "box", "cat", "/as-file"]), "x");
+
     // By default, copying out of a container does not create a setuid root executable on the host.
     let out = node.files().join("out");
     node.ok(&["cp", "box:/kept", out.to_str().unwrap()]);
     let found = fs::metadata(&out).unwrap();
     assert_eq!((found.uid(), found.mode() & 0o7777), (0, 0o755));
+
     node.ok(&["cp", "-a", "box:/kept", out.to_str().unwrap()]);
     let found = fs::metadata(&out).unwrap();
     assert_eq!((found.uid(), found.mode() & 0o7777), (1234, 0o4755));
+
     // With `-L`, the copy is named after the symlink, not after its target.
     node.ok(&["exec", "box", "sh", "-c", "mkdir /d /real && echo y > /real/f && ln -s /real /d/l"]);
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("followed").to_str().unwrap()]);
     assert_eq!(read_text(&node.files().join("followed/f")), "y\n");
+
     fs::create_dir(node.files().join("into")).unwrap();
     node.ok(&["cp", "-L", "box:/d/l", node.files().join("into").to_str().unwrap()]);
     assert_eq!(read_text(&node.files().join("into/l/f")), "y\n");
@@ -109,26 +123,31 @@ fn cp_sees_volumes_and_respects_read_only_mounts() {
     let bind = format!("{}:/shared:ro", shared.parent().unwrap().display());
     let volume = ["-v", "data:/data", "-v", &bind, "busybox", "sleep", "1000"];
     node.ok(&[&["create", "--name", "box"][..], &volume].concat());
+
     for running in [false, true] {
         if running {
             node.ok(&["start", "box"]);
         }
+
         let name = format!("box:/data/{running}");
         node.ok(&["cp", "in", &name]);
         assert_eq!(read_text(&node.data_dir().join(format!("volumes/data/_data/{running}"))), "payload\n");
         let back = node.files().join("back");
         node.ok(&["cp", "box:/shared/there", back.to_str().unwrap()]);
         assert_eq!(read_text(&back), "bound\n");
+
         node.ok(&["cp", &name, back.to_str().unwrap()]);
         assert_eq!(read_text(&back), "payload\n");
         let error = node.fails(1, &["cp", "in", "box:/shared/no"]);
         assert!(error.contains("read-only"), "{error}");
         assert!(!shared.with_file_name("no").exists());
     }
+
     // A bind-mounted file is written in place.
     node.file("hosts", "127.0.0.1 mine\n");
     node.ok(&["cp", "hosts", "box:/etc/hosts"]);
     assert_eq!(node.ok(&["exec", "box", "cat", "/etc/hosts"]), "127.0.0.1 mine\n");
+
     node.ok(&["run", "-d", "--name", "ro", "--read-only", "busybox", "sleep", "1000"]);
     assert!(node.fails(1, &["cp", "in", "ro:/x"]).contains("read-only"));
     node.ok(&["rm", "-f", "ro"]);
@@ -148,6 +167,7 @@ fn cp_symlink_race_cannot_reach_host() {
     );
     node.ok(&["run", "-d", "--name", "evil", "busybox", "sh", "-c", &swap]);
     node.file("planted", "x");
+
     let got = node.files().join("got");
     node.fails(1, &["cp", "evil:/fixed/secret", got.to_str().unwrap()]);
     for _ in 0..12 {
@@ -159,6 +179,7 @@ fn cp_symlink_race_cannot_reach_host() {
         let _ = node.orca(&["cp", "planted", "evil:/a/d"]);
         let _ = node.orca(&["cp", "planted", "evil:/a/d/secret"]);
     }
+
     assert_eq!(read_text(&secret), "THE HOST'S SECRET\n");
     assert!(!secret.with_file_name("planted").exists());
     node.ok(&["rm", "-f", "evil"]);
@@ -178,6 +199,7 @@ def add(name, kind, link="", **more):
 exec(sys.argv[1])
 t.close()
 "#;
+
     for (entries, reason) in [
         ("add('../../escaped', tarfile.REGTYPE)", ".."),
         ("add('disk', tarfile.BLKTYPE, devmajor=8, devminor=0)", "device"),
@@ -275,15 +297,18 @@ fn compose_cp_export_and_commit_accept_service_names() {
     node.ok(&["up", "-d"]);
     node.file("in", "to all\n");
     node.ok(&["compose", "cp", "in", "web:/in"]);
+
     for index in ["1", "2"] {
         let out = node.files().join(index);
         node.ok(&["compose", "cp", "--index", index, "web:/in", out.to_str().unwrap()]);
         assert_eq!(read_text(&out), "to all\n");
     }
+
     let tar = node.files().join("web.tar");
     node.ok(&["compose", "export", "-o", tar.to_str().unwrap(), "web"]);
     assert!(fs::metadata(&tar).unwrap().len() > 1 << 20);
     assert!(node.ok(&["compose", "commit", "--index", "2", "web", "web:made"]).starts_with("sha256:"));
+
     node.fails(1, &["compose", "cp", "--index", "3", "web:/in", "."]);
     node.ok(&["down"]);
 }

@@ -27,19 +27,23 @@ fn check_listings(node: &Node, web: &str) {
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(lines[0], "NAMES     PORTS                                     TIER");
     assert_eq!(lines[2], "web       0.0.0.0:8080->80/tcp, [::]:8080->80/tcp   front");
+
     let owner = node.ok(&["ps", "-a", "-f", "name=job", "--format", "{{.Label \"com.example.owner\"}}"]);
     assert_eq!(owner, "ann,bob\n", "a comma does not truncate a label value");
     let row: Value = serde_json::from_str(node.ok(&["ps", "--format", "json"]).trim()).unwrap();
     assert_eq!((row["LocalVolumes"].as_str(), row["Mounts"].as_str()), (Some("1"), Some("data")));
+
     node.ok(&["exec", "web", "sh", "-c", "head -c 5000 /dev/zero > /written"]);
     let size = node.ok(&["ps", "-s", "--format", "{{.Size}}"]);
     assert!(size.starts_with("5kB (virtual "), "{size}");
     let images = node.ok(&["images", "--format", "{{.Repository}}:{{.Tag}} {{json .Size}}"]);
     assert!(images.contains("busybox:latest \""), "{images}");
     assert_eq!(node.ok(&["volume", "ls", "--format", "{{.Name}} {{.Driver}}"]), "data local\n");
+
     let usage =
         node.ok(&["system", "df", "-v", "--format", "{{range .Volumes}}{{.Name}} {{.Links}} {{.Scope}}{{end}}"]);
     assert_eq!(usage, "data 1 local\n", "system df has the same fields as other listings");
+
     // A template takes precedence over `-q`, except in `ps`.
     assert!(
         node.ok(&["images", "-aq", "--digests", "--format", "table {{.ID}}"]).starts_with("IMAGE ID       DIGEST\n")
@@ -71,6 +75,7 @@ fn check_inspect(node: &Node, web: &str) {
     assert_eq!(get("{{range .Mounts}}{{.Type}} {{.Name}} {{.Destination}} {{.RW}}{{end}}"), "volume data /data true");
     assert_eq!(get("{{.Config.Cmd}} {{.Config.Entrypoint}} {{.HostConfig.CapAdd}}"), "[sleep 1000] [] []");
     assert!(get("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}").contains('.'));
+
     let object: Value = serde_json::from_str(&node.ok(&["inspect", "-s", "web"])).unwrap();
     let keys: Vec<&str> = object[0].as_object().unwrap().keys().map(String::as_str).collect();
     let expected = "Id Created Path Args State Image ResolvConfPath HostnamePath HostsPath LogPath Name RestartCount Driver \
@@ -81,6 +86,7 @@ fn check_inspect(node: &Node, web: &str) {
     assert_eq!(node.ok(&["inspect", "-f", "{{.Name}}", "data"]), "data\n", "inspect accepts a volume name");
     assert_eq!(node.ok(&["inspect", "-f", "{{.Os}} {{.RootFS.Type}}", "busybox"]), "linux layers\n");
     assert!(node.ok(&["inspect", "--type", "image", "-f", "json", "busybox"]).starts_with("[{\"Id\":\"sha256:"));
+
     node.ok(&["create", "--name", "bare", "--network", "none", "busybox"]);
     assert_eq!(node.ok(&["ps", "-a", "-f", "name=bare", "--format", "{{.Networks}}"]), "none\n");
     let template = "{{range $k, $v := .NetworkSettings.Networks}}{{$k}}{{end}} {{.Config.AttachStdout}}";
@@ -94,14 +100,17 @@ fn check_errors(node: &Node) {
     let expected =
         "template parsing error: template: :1:2: executing \"\" at <.Nope>: map has no entry for key \"Nope\"";
     assert!(error.contains(expected), "{error}");
+
     let error = node.fails(64, &["inspect", "-f", "{{.Nope", "web"]);
     assert!(error.contains("template parsing error: template: :1: unclosed action"), "{error}");
     let error = node.fails(1, &["ps", "--format", "{{.Nope}}"]);
     assert!(error.contains("can't evaluate field Nope in type *formatter.ContainerContext"), "{error}");
+
     let error = node.fails(1, &["ps", "-f", "colour=red"]);
     assert!(error.contains("invalid filter 'colour'"), "{error}");
     let error = node.fails(1, &["inspect", "no-such-thing"]);
     assert!(error.contains("No such object: no-such-thing"), "{error}");
+
     let error = node.fails(125, &["images", "--tree"]);
     assert!(error.contains("`orca images --tree` is not supported: "), "{error}");
 }
@@ -167,6 +176,7 @@ fn remote_daemon_is_reachable_over_ssh() {
     std::fs::write(&ssh, script).unwrap();
     std::fs::set_permissions(&ssh, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin.join("orca")).unwrap();
+
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     let socket = node.address().replace("unix://", "");
     let remote_url = format!("ssh://ann@far.example:2222{socket}");
@@ -187,23 +197,28 @@ fn docker_cli_config_file_is_honored() {
         "pruneFilters": ["label!=keep"],
         "proxies": { "default": { "httpProxy": "http://proxy:1", "noProxy": "localhost" } }
     }"#;
+
     let file = node.file("own/config.json", config);
     let orca = |args: &[&str]| node.ok(&[&["--config", "own"], args].concat());
     assert!(orca(&["network", "ls"]).contains("bridge of bridge\n"));
     assert_eq!(orca(&["compose", "-p", "none", "ps"]), "CONTAINER ID   IMAGE\n");
+
     let env = orca(&["run", "--rm", "-e", "no_proxy=mine", "busybox", "env"]);
     assert!(env.contains("http_proxy=http://proxy:1\n"), "{env}");
     assert!(env.contains("HTTP_PROXY=http://proxy:1\n"), "{env}");
     assert!(env.contains("no_proxy=mine\n"), "{env}");
     assert!(env.contains("NO_PROXY=localhost\n"), "{env}");
+
     node.file("Dockerfile", "FROM busybox\nENV MODE=image\nRUN echo $http_proxy > /said\n");
     orca(&["build", "-q", "-t", "said", "."]);
     let without = node.ok(&["run", "--rm", "-e", "MODE", "said", "sh", "-c", "cat /said; echo ${MODE-none}"]);
     assert_eq!(without, "http://proxy:1\nnone\n", "-e without a value unsets a variable that the client does not have");
+
     node.ok(&["create", "--name", "kept", "-l", "keep", "busybox"]);
     assert_eq!(orca(&["container", "prune", "-f"]), "Total reclaimed space: 0B\n");
     assert_eq!(orca(&["logout", "r.example"]), "Removing login credentials for r.example\n");
     assert!(!std::fs::read_to_string(file).unwrap().contains("YTpi"));
+
     let stderr = String::from_utf8(node.orca(&["-D", "ps"]).stderr).unwrap();
     assert!(stderr.contains(&node.address()), "{stderr}");
     assert!(node.orca(&["-l", "info", "ps"]).stderr.is_empty());

@@ -97,6 +97,7 @@ fn network_connect_is_rolled_back_if_it_cannot_be_saved() {
     let node = node.with_busybox();
     node.ok(&["network", "create", "extra"]);
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
+
     let state = || {
         let inside = node.ok(&["exec", "box", "sh", "-c", "ip route; cat /etc/hosts /etc/resolv.conf"]);
         (inside, node.ok(&["inspect", "-f", "{{json .NetworkSettings.Networks}}", "box"]))
@@ -104,12 +105,14 @@ fn network_connect_is_rolled_back_if_it_cannot_be_saved() {
     let before = state();
     let ballast = node.data_dir().join("ballast");
     fill_disk(&ballast);
+
     // The aliases make the record too large for the free pages of the database.
     let aliases: Vec<String> = (0..4000).map(|n| format!("--alias=a{n:060}")).collect();
     let mut connect = vec!["network", "connect", "extra", "box"];
     connect.extend(aliases.iter().map(String::as_str));
     let error = node.fails(1, &connect);
     assert!(error.contains("agent.db"), "{error}");
+
     std::fs::remove_file(&ballast).unwrap();
     assert_eq!(state(), before);
     node.ok(&["network", "connect", "extra", "box"]);

@@ -40,6 +40,7 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
     let order = || node.ok(&["run", "--rm", "-v", "hooked_log:/log", "busybox", "cat", "/log/order"]);
     compose(&["up", "-d"]);
     node.wait_for("the dependent service has started", || order().contains("dependent"));
+
     let after_start = "post 1000 /tmp container hook\ndependent\n";
     assert_eq!(order(), after_start, "a dependent waits for the hooks");
     let stop = node.orca(&["compose", "-f", file.to_str().unwrap(), "stop", "-t", "30", "db"]);
@@ -47,6 +48,7 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
     assert!(stop.status.success(), "{progress}");
     assert!(progress.contains("pre_stop hook 2 (false) exited with status 1"), "{progress}");
     assert_eq!(order(), format!("{after_start}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
+
     compose(&["start", "db"]);
     node.wait_for("the post_start hooks run again", || order().matches("post").count() == 2);
     compose(&["kill", "db"]);
@@ -69,12 +71,14 @@ services:
     post_start: [{command: sh -c 'echo the table is locked >&2; exit 3'}]
   web: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, depends_on: [app]}
 "#;
+
     let file = node.file("compose.yml", text);
     let file = file.to_str().unwrap();
     let error = node.fails(1, &["up", "-d", "-f", file]);
     assert!(error.contains("failing-app-1: post_start hook 1"), "{error}");
     assert!(error.contains("exited with status 3: the table is locked"), "{error}");
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "failing-app-1\n", "the container keeps running");
+
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the hook is fixed");
@@ -94,6 +98,7 @@ services:
     stop_grace_period: 200ms
     pre_stop: [{command: sleep 1000}]
 "#;
+
     let file = node.file("compose.yml", text).display().to_string();
     node.ok(&["stack", "deploy", "-q", "-c", &file, "shop"]);
     node.ok(&["service", "rm", "shop_web"]);
@@ -118,6 +123,7 @@ services:
       - command: sh -c 'echo bye >> /log/order; until [ -e /log/leave ]; do sleep 0.05; done; echo left >> /log/order'
 volumes: {log: {}}
 "#;
+
     let file = node.file("compose.yml", text).display().to_string();
     let log = node.data_dir().join("volumes/cut_log/_data");
     let order = || std::fs::read_to_string(log.join("order")).unwrap_or_default();
@@ -129,6 +135,7 @@ volumes: {log: {}}
     std::fs::write(log.join("go"), "").unwrap();
     assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
     assert_eq!(order(), "first\nsecond\nsecond\ndone\n", "each hook completed once");
+
     let mut stop = node.orca_command(&["compose", "-f", &file, "stop"]).spawn().unwrap();
     node.wait_for("the pre_stop hook is running", || order().ends_with("bye\n"));
     node.kill_daemon();
@@ -192,6 +199,7 @@ fn pre_start_steps_run_once_before_replicas() {
     compose(&["up", "-d"]);
     node.wait_for("both replicas have started", || order().matches("app").count() == 2);
     assert_eq!(order(), format!("{steps}app\napp\n"), "the steps run once, in order, before the service");
+
     compose(&["up", "-d"]);
     compose(&["up", "-d", "--scale", "app=3"]);
     compose(&["restart", "app"]);
@@ -207,17 +215,20 @@ fn pre_start_steps_run_once_before_replicas() {
     );
     assert_eq!(compose(&["run", "--rm", "-T", "app", "true"]), "");
     assert_eq!(order().matches("last").count(), 1, "compose run does not trigger the steps");
+
     compose(&["up", "-d", "--force-recreate", "--no-deps", "app"]);
     assert_eq!(order().matches("last").count(), 2, "a recreated service runs its steps again");
     node.file("compose.yml", &PRE_START_FILE.replace("echo last", "echo changed"));
     compose(&["up", "-d"]);
     assert_eq!(order().matches("changed").count(), 1, "a service whose steps changed runs them again");
+
     let two = PRE_START_FILE.split("      - command: [sh, -c, \"echo last").next().unwrap().to_owned()
         + "volumes: {log: {}}\n";
     node.file("compose.yml", &two);
     compose(&["up", "-d"]);
     assert!(!compose(&["ps", "-aq"]).is_empty(), "the container of a deleted step is removed");
     assert!(!node.ok(&["ps", "-a"]).contains("pre_start-2"), "the container of a deleted step is removed");
+
     compose(&["down", "app"]);
     assert!(!node.ok(&["ps", "-a"]).contains("app"), "step containers are removed with their service");
     compose(&["down", "-v"]);
@@ -236,6 +247,7 @@ services:
     pre_start: [{command: sh -c 'echo the table is locked >&2; exit 3'}, {command: echo next}]
   web: {image: busybox, command: sleep 1000, stop_signal: SIGKILL, depends_on: [app]}
 "#;
+
     let file = node.file("compose.yml", text);
     let file = file.to_str().unwrap();
     let error = node.fails(1, &["up", "-d", "-f", file]);
@@ -245,6 +257,7 @@ services:
         node.ok(&["compose", "-f", file, "logs", "app"]).contains("the table is locked"),
         "the step's logs are kept"
     );
+
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the step is fixed");
@@ -271,6 +284,7 @@ services:
       - command: sh -c 'echo second >> /log/order'
 volumes: {log: {}}
 "#;
+
     let file = node.file("compose.yml", text).display().to_string();
     let log = node.data_dir().join("volumes/mid_log/_data");
     let order = || std::fs::read_to_string(log.join("order")).unwrap_or_default();
@@ -280,6 +294,7 @@ volumes: {log: {}}
     std::fs::write(log.join("go"), "").unwrap();
     node.start_daemon();
     assert!(up.wait().unwrap().success(), "up kept waiting across the daemon restart");
+
     node.wait_for("the service has started", || order().ends_with("app\n"));
     assert_eq!(order(), "first\nsecond\napp\n", "each step ran once");
     node.ok(&["down", "-v", "-f", &file]);

@@ -32,6 +32,7 @@ fn forced_rmi_keeps_layers_of_stopped_container() {
     node.ok(&["run", "--name", "held", "busybox", "echo", "still here"]);
     assert_eq!(node.ok(&["rmi", "-f", "busybox"]), "Untagged: busybox:latest\n");
     assert_eq!(node.ok(&["image", "prune", "-f"]), "Total reclaimed space: 0B\n");
+
     node.ok(&["start", "held"]);
     node.ok(&["wait", "held"]);
     assert_eq!(node.ok(&["logs", "held"]), "still here\nstill here\n");
@@ -49,6 +50,7 @@ fn saved_archive_is_readable_by_skopeo_and_load() {
     let archive = node.files().join("saved.tar");
     let path = archive.to_str().unwrap();
     node.ok(&["save", "-o", path, "busybox"]);
+
     for form in ["docker-archive", "oci-archive"] {
         let source =
             if form == "docker-archive" { format!("{form}:{path}:busybox:two") } else { format!("{form}:{path}:two") };
@@ -56,11 +58,13 @@ fn saved_archive_is_readable_by_skopeo_and_load() {
         assert!(config.contains("\"Cmd\": [\n"), "{form}: {config}");
         assert!(config.contains("\"sh\""), "{form}: {config}");
     }
+
     node.ok(&["rmi", "-f", &id]);
     assert_eq!(node.ok(&["load", "-i", path]), "Loaded image: busybox:latest\nLoaded image: busybox:two\n");
     assert_eq!(node.ok(&["images", "-q", "--no-trunc", "busybox:two"]).trim(), id);
     assert!(node.fails(1, &["save", "-o", path, "nothing"]).contains("No such image: nothing"));
     assert!(std::fs::metadata(&archive).unwrap().len() > 1000, "a failed save must not touch the file");
+
     let history = node.ok(&["history", "busybox"]);
     assert!(history.lines().nth(1).unwrap().contains(&id[7..19]), "{history}");
 }

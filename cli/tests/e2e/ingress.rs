@@ -255,17 +255,20 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
         let is_supported = |text: &&String| !runs_task || !text.contains(':') || text.contains(&all[index].1);
         let mut args: Vec<String> = all_requests.iter().filter(is_supported).cloned().collect();
         let request_count = args.len();
+
         args.extend([
             client_arg("tcp", "127.0.0.1", 8080),
             client_arg("udp", "127.0.0.1", 8080),
             client_arg("tcp", "::1", 8080),
         ]);
+
         let replies = run_script(&mut host.run_command("python3"), CLIENT, &args);
         assert!(replies.iter().all(|text| !text.ends_with("Error")), "{index}: {replies:?}");
         // A container on another node sees the requesting node's address, whichever node was contacted.
         let has_node_address =
             |text: &String| runs_task || [&all[index].0, &all[index].1].contains(&&first_field(text));
         assert!(replies.iter().take(request_count).all(has_node_address), "{index}: {replies:?}");
+
         // Connect from a standalone container on the node.
         let script = format!("for a in {}; do nc -w 3 $a 8080 < /dev/null; done", ipv4.join(" "));
         let from_container = host.ok(&["run", "--rm", "busybox", "sh", "-c", &script]);
@@ -306,6 +309,7 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
         });
         longest
     };
+
     wait_for_replies(&mut client);
     let mut successors = Vec::new();
     // Replace netd on each node. The new netd inherits the sockets, interfaces and key of the old one.
@@ -317,6 +321,7 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
         assert!(longest < 5_000, "{longest} ms");
         successors.push(successor);
     }
+
     // Kill netd on each node. The new netd has the same key and initiates new WireGuard sessions.
     for host in [entry, task_host] {
         let pid = netd_pid(host);
@@ -330,6 +335,7 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
         assert!(longest < 5_000, "{longest} ms");
         cluster.wait_for("new connections are forwarded", responds);
     }
+
     for mut successor in successors {
         let _ = successor.wait();
     }

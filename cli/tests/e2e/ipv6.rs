@@ -62,9 +62,11 @@ fn dual_stack_network_serves_ipv4_and_ipv6() {
         assert!(answers.contains("name = web.dual"), "{answers}");
         assert!(exec(node, "other", "ping -6 -c 1 -w 5 site").contains("1 packets received"));
         assert!(exec(node, "other", "wget -qO- 'http://[fd00:77::99]/passwd'").contains("root:"));
+
         for url in ["127.0.0.1:8080", "[::1]:8080", "[2001:db8::1]:8080", "[::1]:8081", "127.0.0.1:8082"] {
             node.wait_for(url, || node.get(&format!("http://{url}/passwd")).is_some());
         }
+
         for url in ["127.0.0.1:8081", "[2001:db8::1]:8081", "[::1]:8082"] {
             assert!(node.get(&format!("http://{url}/passwd")).is_none(), "{url}");
         }
@@ -228,6 +230,7 @@ fn stack_service_has_an_ipv6_vip() {
         answers.split_whitespace().find(|word| word.starts_with("fd00:7a:")).map(str::to_owned)
     };
     node.wait_for("the task is listed", || address("tasks.web").is_some());
+
     let vip = address("web").unwrap();
     assert_ne!(Some(&vip), address("tasks.web").as_ref());
     node.wait_for("the node reaches the VIP", || node.get(&format!("http://[{vip}]/passwd")).is_some());

@@ -114,6 +114,7 @@ fn resource_limits_are_written_to_cgroups() {
     if !is_cgroup_v2() {
         flags.extend(["--oom-kill-disable", "--memory-swappiness=7"]);
     }
+
     let output = node.orca(&[&["run", "-d"], &flags[..], &["busybox", "sleep", "1000"]].concat());
     assert!(output.status.success(), "{output:?}");
     let id = String::from_utf8_lossy(&output.stdout);
@@ -123,6 +124,7 @@ fn resource_limits_are_written_to_cgroups() {
         let path = cgroup_dir(controller, &format!("nested/deep/{id}")).join(file);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path:?}: {error}")).trim().to_owned()
     };
+
     if is_cgroup_v2() {
         assert_eq!(read("", "cpu.max"), "25000 50000");
         assert_eq!(read("", "memory.low"), (32 << 20).to_string());
@@ -144,6 +146,7 @@ fn resource_limits_are_written_to_cgroups() {
         ] {
             assert_eq!(read(controller, file), value, "{file}");
         }
+
         // Newer kernels ignore the soft limit. Orca prints a warning if and only if the limit was ignored.
         let is_reserved = read("memory", "memory.soft_limit_in_bytes") == (32 << 20).to_string();
         assert_ne!(is_reserved, stderr.contains("this kernel has no soft limits"), "{stderr}");
@@ -206,11 +209,13 @@ fn only_granted_devices_are_accessible() {
     let disk = format!("{}:/dev/one:r", block_device());
     let script = "head -c 1 /dev/one > /dev/null && echo readable; echo x > /dev/one || echo read-only";
     assert_eq!(run(&["--device", &disk, "busybox", "sh", "-c", script]), "readable\nread-only\n");
+
     // Character device 1:11 is `/dev/kmsg`. A container may create the node but not open it.
     let open_it = "mknod /tmp/kmsg c 1 11 && (true < /tmp/kmsg) 2>/dev/null && echo opened || echo denied";
     assert_eq!(run(&["--cap-add=SYSLOG", "busybox", "sh", "-c", open_it]), "denied\n");
     let rule = ["--cap-add=SYSLOG", "--device-cgroup-rule", "c 1:11 r", "busybox", "sh", "-c", open_it];
     assert_eq!(run(&rule), "opened\n");
+
     let directory = node.files().join("devices");
     std::fs::create_dir_all(&directory).unwrap();
     node.in_host(&["mknod", directory.join("null").to_str().unwrap(), "c", "1", "3"]);
@@ -273,6 +278,7 @@ fn container_sees_its_cgroup_limits_read_only() {
     };
     let read = run(&format!("cd /sys/fs/cgroup && cat {memory} {cpus}"));
     assert_eq!(String::from_utf8_lossy(&read.stdout), expected);
+
     for script in [format!("echo 1 > {memory}"), "mkdir pids/x || mkdir x".into(), "touch x".into()] {
         let output = run(&format!("cd /sys/fs/cgroup && {script}"));
         assert!(!output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
@@ -288,12 +294,14 @@ fn default_seccomp_profile_denies_namespaces_in_clone() {
         "#include <errno.h>\n#include <linux/sched.h>\n#include <sys/syscall.h>\n#include <unistd.h>\n\
          int main(void) { return syscall(SYS_clone, CLONE_NEWUSER, 0, 0, 0, 0) < 0 ? errno : 0; }\n",
     );
+
     let program = source.with_extension("");
     let compiled = std::process::Command::new("gcc").args(["-static", "-o"]).args([&program, &source]).status();
     assert!(compiled.unwrap().success());
     let mount = format!("{}:/clone", program.display());
     const EPERM: i32 = 1;
     node.fails(EPERM, &["run", "--rm", "-v", &mount, "busybox", "/clone"]);
+
     // This capability changes the profile. Neither container may get the other's cached filter.
     node.ok(&["run", "--rm", "--cap-add=SYS_ADMIN", "-v", &mount, "busybox", "/clone"]);
     node.ok(&["run", "-d", "--name", "cached", "-v", &mount, "busybox", "sleep", "1000"]);

@@ -63,6 +63,7 @@ pub fn guest_files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
     busybox(dir.path());
     std::fs::create_dir(dir.path().join("vm")).unwrap();
+
     // Strip the binary, because its debug sections would not fit in the guest's memory alongside containers.
     let strip = Command::new("strip").arg("-o").arg(dir.path().join("orca")).arg(env!("CARGO_BIN_EXE_orca")).status();
     assert!(strip.unwrap().success());
@@ -71,6 +72,7 @@ pub fn guest_files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
         std::fs::write(&path, text).unwrap();
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).unwrap();
     }
+
     std::fs::write(dir.path().join("profile"), APPARMOR_PROFILE).unwrap();
     dir
 }
@@ -81,6 +83,7 @@ pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
     for args in ["tuntap add uml mode tap vnet_hdr", "link set uml master switch up"] {
         assert!(cluster.outside_command("ip").args(args.split(' ')).status().unwrap().success(), "{args}");
     }
+
     let output = cluster
         .outside_command("timeout")
         .args(["-k", "5", "540", "linux.uml", "mem=1G", "root=/dev/root", "rootfstype=hostfs", "ro", "quiet"])
@@ -101,6 +104,7 @@ pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/kernel");
     assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
+
     // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.
     let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap();
     let has_virtualization = cpu.contains(" vmx") || cpu.contains(" svm");
@@ -111,6 +115,7 @@ pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
         }
         eprintln!("KVM does not work here, falling back to emulation: {errors}");
     }
+
     let (text, errors) = run_qemu(dir, &kernel, arguments, "tcg,thread=multi");
     GuestOutput::parse(&text, &errors)
 }
@@ -137,6 +142,7 @@ fn run_qemu(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (S
         .stdin(Stdio::null())
         .output()
         .unwrap();
+
     let console_log = std::fs::read_to_string(&console).unwrap_or_default();
     let errors = format!("{}\n{console_log}", String::from_utf8_lossy(&output.stderr));
     (String::from_utf8_lossy(&output.stdout).into_owned(), errors)

@@ -14,6 +14,7 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
     );
     let file = file.to_str().unwrap().to_owned();
     node.ok(&["up", "-d", "-f", &file]);
+
     let script = r#"awk 'BEGIN { for (i = 1; i <= 1000000; i++) { print i; if (i % 10000 == 0) { fflush(); system("sleep 0.1") } } exit 37 }'"#;
     node.ok(&["run", "-d", "--name", "counter", "busybox", "sh", "-c", script]);
     for round in 0..20 {
@@ -27,10 +28,12 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
         let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch_by_name_script("web")]);
         assert!(found.contains("root"), "names resolve");
     }
+
     assert_eq!(node.ok(&["wait", "counter"]), "37\n");
     let output = node.orca(&["logs", "counter"]);
     let lines: Vec<&[u8]> = output.stdout.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect();
     assert_eq!(lines.len(), 1_000_000);
+
     for (index, line) in lines.into_iter().enumerate() {
         assert_eq!(line, (index + 1).to_string().as_bytes(), "every line once, in order");
     }

@@ -17,6 +17,7 @@ pub fn snapshot(node: &Node) -> Resources {
         "processes",
         processes(&dir).into_iter().filter(|(_, line)| is_container_process(line)).map(|(_, line)| line).collect(),
     );
+
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let ours = mounts.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.starts_with(&dir));
     resources.insert("mounts", ours.map(str::to_owned).collect());
@@ -26,10 +27,12 @@ pub fn snapshot(node: &Node) -> Resources {
     resources.insert("volumes", names(&node.data_dir().join("volumes")));
     resources.insert("shim states", names(&node.run_dir().join("shim")));
     resources.insert("secrets", names(&node.run_dir().join("secrets")));
+
     let links = node.in_host(&["ip", "-o", "link"]);
     resources.insert("links", links.lines().filter_map(|line| line.split(": ").nth(1)).map(str::to_owned).collect());
     resources.insert("routes", lines(&node.in_host(&["ip", "route", "show", "table", "all"])));
     let mut rules = lines(&node.in_host(&["nft", "-s", "list", "ruleset"]));
+
     // Ignore the capacity of nftables sets. It grows with their elements and never shrinks.
     rules.retain(|line| !line.starts_with("size "));
     resources.insert("rules", rules);
@@ -111,6 +114,7 @@ pub fn wait_until_restored(node: &Node, before: &Resources, what: &str) {
         if now == *before {
             return;
         }
+
         if started.elapsed() > std::time::Duration::from_secs(20) {
             let mut text = String::new();
             for (kind, after) in &now {

@@ -35,6 +35,7 @@ fn containers_leave_nothing_behind() {
             node.ok(&[&["rm", "-f", "-v"], &some.iter().map(String::as_str).collect::<Vec<_>>()[..]].concat());
         }
     };
+
     let names = |count: usize| (0..count).map(|number| format!("c{number}")).collect::<Vec<_>>();
     // Warm up: the first containers create shared resources (netd, the nftables table and the secrets file system).
     round(&names(2));
@@ -42,16 +43,19 @@ fn containers_leave_nothing_behind() {
     let netd = leak_check::netd_pid(&node).unwrap();
     let disk = || ["containers", "volumes", "image"].map(|dir| dir_size(&node.data_dir().join(dir)));
     let before = (leak_check::stable_snapshot(&node), disk());
+
     node.wait_for("connections are closed", || {
         let first = (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd));
         std::thread::sleep(std::time::Duration::from_millis(200));
         first == (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd))
     });
+
     let descriptors = (leak_check::open_fd_count(daemon), leak_check::open_fd_count(netd));
     round(&names(count));
     leak_check::wait_until_restored(&node, &before.0, "after all containers were removed");
     assert_eq!(disk(), before.1, "disk usage in bytes");
     assert_eq!(leak_check::netd_pid(&node), Some(netd));
+
     node.wait_for("no descriptor is left open", || {
         leak_check::open_fd_count(daemon) <= descriptors.0 && leak_check::open_fd_count(netd) <= descriptors.1
     });
@@ -89,6 +93,7 @@ fn host_state(node: &Node) -> Vec<String> {
         &["ip", "route", "show", "table", "all"],
         &["ip", "rule"],
     ];
+
     let mut listings: Vec<String> = commands.iter().map(|command| node.in_host(command)).collect();
     let dir = node.dir().display().to_string();
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
@@ -156,6 +161,7 @@ networks:
   six: { enable_ipv6: true, ipam: { config: [{ subnet: "fd00:77::/64" }] } }
 secrets: { word: { environment: WORD } }
 "#;
+
     let file = node.file("compose.yml", &text.replace("IMAGE", image));
     node.file(".env", "WORD=secret");
     node.ok(&["run", "--rm", "-v", "app_data:/data", "busybox", "mkdir", "/data/part"]);
@@ -164,6 +170,7 @@ secrets: { word: { environment: WORD } }
     node.ok(&["network", "create", "-d", "macvlan", "--subnet", "198.51.100.0/24", "-o", "parent=lan0", "lan"]);
     node.ok(&["run", "-d", "--network", "lan", "--tmpfs", "/t", "busybox", "sleep", "1000"]);
     assert_ne!(host_state(&node), before, "the node has changed the host's state");
+
     let key = node.key();
     node.reset();
     assert_eq!(host_state(&node), before);
@@ -171,6 +178,7 @@ secrets: { word: { environment: WORD } }
     find_cgroups(&key, Path::new("/sys/fs/cgroup"), &mut cgroups);
     assert_eq!(cgroups, [""; 0]);
     assert!(!Path::new(&format!("/run/orca-{key}")).exists());
+
     let dir = node.dir().display().to_string();
     let left = leak_check::processes(&dir);
     assert!(left.is_empty(), "{left:?}");

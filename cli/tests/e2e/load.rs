@@ -89,6 +89,7 @@ async fn run_clients(targets: &[SocketAddr], stop_flag: &Arc<AtomicBool>, stats:
     for index in 0..KEEP_ALIVE_CLIENTS {
         all.spawn(run_keep_alive_client(targets[index % targets.len()], stop_flag.clone(), stats.clone()));
     }
+
     let mut ticks = tokio::time::interval(REQUEST_INTERVAL);
     for target in targets.iter().cycle().copied() {
         ticks.tick().await;
@@ -149,6 +150,7 @@ async fn send_request(
             reason: format!("{target}, after {:?}, at @{}: {failed}", started.elapsed(), at.as_secs_f64()),
         }
     };
+
     let (mut stream, connected) = match reusable {
         Some(reusable) => reusable,
         None => match tokio::time::timeout(TIMEOUT, TcpStream::connect(target)).await {
@@ -156,6 +158,7 @@ async fn send_request(
             failed => return Err((lost(None, format!("{failed:?}")), false)),
         },
     };
+
     let mut received = Vec::new();
     let response = async {
         stream.write_all(REQUEST).await?;
@@ -166,12 +169,14 @@ async fn send_request(
         }
         Ok::<(), std::io::Error>(())
     };
+
     let sent_at = Instant::now();
     let result = tokio::time::timeout(TIMEOUT, response).await;
     {
         let mut stats = stats.lock().unwrap();
         stats.max_wait = stats.max_wait.max(sent_at.elapsed());
     }
+
     match result {
         Ok(Ok(())) => Ok((stream, connected)),
         failed => Err((lost(Some(connected), format!("{failed:?}")), !received.is_empty())),

@@ -77,6 +77,7 @@ fn network_create_use_and_remove_match_docker() {
         assert_eq!(network["IPAM"]["Config"][0]["Gateway"], "10.77.0.9");
         assert_eq!(network["IPAM"]["Config"][0]["AuxiliaryAddresses"]["router"], "10.77.0.128");
         assert_eq!(network["Labels"]["tier"], "web");
+
         let containers = network["Containers"].as_object().unwrap();
         let endpoint = |name: &str| containers.values().find(|container| container["Name"] == name).unwrap().clone();
         assert_eq!(endpoint("web")["IPv4Address"], "10.77.0.129/24", "the first free address of the range");
@@ -189,6 +190,7 @@ fn container_can_share_network_namespace_of_another_container() {
     let stdout = node.ok(&["run", "--rm", "--network", "container:web", "busybox", "sh", "-c", get]);
     assert!(stdout.starts_with("front\n1\n"), "{stdout}");
     assert!(stdout.contains("\tfront\n"), "{stdout}");
+
     for (flags, expected) in [
         (["-p", "80:80"], "container"),
         (["--hostname", "x"], "hostname"),
@@ -198,16 +200,19 @@ fn container_can_share_network_namespace_of_another_container() {
             .fails(125, &[&["run", "--rm", "--network", "container:web"][..], &flags, &["busybox", "true"]].concat());
         assert!(error.contains(expected), "{error}");
     }
+
     node.ok(&["stop", "-t", "0", "web"]);
     assert!(
         node.fails(125, &["run", "--rm", "--network", "container:web", "busybox", "true"]).contains("is not running")
     );
     assert!(node.fails(125, &["run", "--rm", "--network", "container:nobody", "busybox", "true"]).contains("nobody"));
+
     let file = node.file(
         "compose.yml",
         "name: pair\nservices:\n  web: { image: busybox, command: [httpd, -f, -p, '80', -h, /etc], ports: ['8089:80'], stop_grace_period: 0s }\n  \
          side: { image: busybox, command: [sleep, '1000'], stop_grace_period: 0s, network_mode: 'service:web' }\n",
     );
+
     let path = file.clone();
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
@@ -216,6 +221,7 @@ fn container_can_share_network_namespace_of_another_container() {
         exec(&node, "pair-web-1", "readlink /proc/self/ns/net")
     );
     assert!(resolves(&node, "pair-side-1", "web"));
+
     let namespace =
         |node: &Node, container: &str| node.orca(&["exec", container, "readlink", "/proc/self/ns/net"]).stdout;
     let share = |node: &Node, a: &str, b: &str| {
@@ -223,21 +229,25 @@ fn container_can_share_network_namespace_of_another_container() {
         let b = namespace(node, b);
         !a.is_empty() && a == b
     };
+
     // A restarted container gets a new network namespace. Containers that shared the old namespace move to the new one.
     let before = namespace(&node, "pair-web-1");
     node.ok(&["compose", "-f", file, "restart", "web"]);
     assert_ne!(namespace(&node, "pair-web-1"), before);
+
     node.wait_for("the namespace is shared again", || share(&node, "pair-side-1", "pair-web-1"));
     let text = std::fs::read_to_string(&path).unwrap();
     node.file("compose.yml", &text.replace("ports:", "environment: {NEW: one}, ports:"));
     node.ok(&["up", "-d", "-f", file]);
     node.wait_for("the recreated container's namespace is shared", || share(&node, "pair-side-1", "pair-web-1"));
     node.ok(&["down", "-f", file]);
+
     let sleep = ["busybox", "sleep", "1000"];
     node.ok(&[&["run", "-d", "--restart", "always", "--name", "owner"][..], &sleep].concat());
     node.ok(&[&["run", "-d", "--stop-timeout", "0", "--network", "container:owner", "--name", "guest"][..], &sleep]
         .concat());
     assert!(share(&node, "owner", "guest"));
+
     let pid = node.ok(&["inspect", "-f", "{{.State.Pid}}", "owner"]);
     node.kill_daemon();
     std::process::Command::new("kill").args(["-9", pid.trim()]).status().unwrap();
@@ -254,16 +264,19 @@ fn projects_and_standalone_containers_share_local_networks() {
         "name: meet\nservices:\n  web: { image: busybox, command: [sleep, '1000'], networks: { default: {}, shared: { aliases: [site] } } }\n\
          networks: { shared: { external: true } }\n",
     );
+
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
     node.ok(&["run", "-d", "--name", "tool", "--network", "shared", "busybox", "sleep", "1000"]);
     for name in ["web", "site", "meet-web-1"] {
         assert!(exec(&node, "tool", &format!("ping -c 1 -w 5 {name}")).contains("1 packets received"), "{name}");
     }
+
     node.ok(&["run", "--rm", "--network", "meet_default", "busybox", "ping", "-c", "1", "-w", "5", "web"]);
     let network = inspect(&node, "meet_default");
     assert_eq!(network["Labels"]["com.docker.compose.project"], "meet");
     assert!(node.fails(1, &["network", "rm", "meet_default"]).contains("has active endpoints"));
+
     node.ok(&["down", "-f", file]);
     assert_eq!(inspect(&node, "shared")["Containers"].as_object().unwrap().len(), 1);
     let missing = node.file(
@@ -280,6 +293,7 @@ fn project_subnets_avoid_host_subnets() {
                ip link set lan up; ip link set far up";
     node.in_host(&["sh", "-ec", lan]);
     node.start_daemon();
+
     let node = node.with_busybox();
     let up = |network: &str| {
         let text =
@@ -287,6 +301,7 @@ fn project_subnets_avoid_host_subnets() {
         node.orca(&["up", "-d", "-f", node.file("compose.yml", &text).to_str().unwrap()])
     };
     assert!(up("").status.success());
+
     let address = exec(&node, "near-web-1", "ip -4 addr show eth0");
     assert!(address.contains("inet 172.19.0.2/16"), "{address}");
     assert!(node.in_host(&["ip", "route", "get", "172.18.0.9"]).contains("dev lan"));
@@ -295,6 +310,7 @@ fn project_subnets_avoid_host_subnets() {
     assert!(!refused.status.success(), "{error}");
     assert!(error.contains("172.18.0.0/20"), "{error}");
     assert!(error.contains("interface lan"), "{error}");
+
     // If the host later gets an overlapping address, a warning is printed and the project keeps running.
     node.in_host(&["ip", "address", "add", "172.19.0.200/28", "dev", "lan"]);
     node.wait_for("the overlap is reported", || {
@@ -343,6 +359,7 @@ fn local_and_overlay_networks_never_overlap() {
     let node = Node::start().with_busybox();
     node.ok(&["network", "create", "before"]);
     node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+
     // The node does not take part in an overlay network that has no tasks and is not attachable.
     node.ok(&["network", "create", "-d", "overlay", "--subnet", "172.19.0.0/24", "far"]);
     node.ok(&["network", "create", "after"]);
@@ -350,6 +367,7 @@ fn local_and_overlay_networks_never_overlap() {
     node.ok(&["compose", "-f", file.to_str().unwrap(), "create"]);
     assert_eq!([subnet(&node, "after"), subnet(&node, "near_default")], ["172.20.0.0/16", "172.21.0.0/16"]);
     assert!(node.fails(1, &["network", "create", "--subnet", "172.19.0.0/16", "other"]).contains("network far"));
+
     let overlay = ["network", "create", "-d", "overlay", "--subnet", "172.18.7.0/24", "other"];
     assert!(node.fails(1, &overlay).contains("network before"));
 }

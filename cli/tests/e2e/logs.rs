@@ -206,6 +206,7 @@ fn log_flood_and_unread_stdin_do_not_block_other_containers() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
+
     let mut stdin = non_reader.stdin.take().unwrap();
     let feeder = std::thread::spawn(move || while stdin.write_all(&[b'x'; 65536]).is_ok() {});
     let mut reader = node.orca_command(&["logs", "-f", "flood"]).stdout(Stdio::null()).spawn().unwrap();
@@ -215,6 +216,7 @@ fn log_flood_and_unread_stdin_do_not_block_other_containers() {
         node.ok(&["exec", "deaf", "true"]);
         node.ok(&["logs", "-n", "1", "flood"]);
     }
+
     node.ok(&["rm", "-f", "flood", "deaf"]);
     reader.wait().unwrap();
     non_reader.wait().unwrap();
@@ -237,6 +239,7 @@ services:
     logging: { driver: local, options: { max-size: 1m, max-file: "3" } }
 "#,
     );
+
     let compose = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap()], args].concat());
     compose(&["up", "-d"]);
     node.wait_for("both replicas have logged their lines", || compose(&["logs", "web"]).matches("two").count() == 2);
@@ -244,12 +247,14 @@ services:
     lines.sort();
     assert_eq!(lines, ["web-1  | one", "web-1  | two", "web-2  | one", "web-2  | two"]);
     assert_eq!(compose(&["logs", "--no-log-prefix", "--index", "2", "--tail", "1", "web"]), "two\n");
+
     let stamped = compose(&["logs", "-t", "--index", "1", "web"]);
     let (first, time) = stamped.lines().map(|line| (line, line.split(' ').nth(3).unwrap())).next().unwrap();
     assert!(first.starts_with("web-1  | 20"), "{first}");
     assert!(first.ends_with("Z one"), "{first}");
     assert!(compose(&["logs", "--index", "1", "--since", time, "web"]).starts_with("web-1  | one\n"));
     assert_eq!(compose(&["logs", "--until", "1h"]), "");
+
     // `logs -f` picks up new containers, follows them across restarts, and exits when none is left. No line is
     // repeated.
     let output_file = tempfile::NamedTempFile::new().unwrap();

@@ -47,11 +47,13 @@ fn deploy(cluster: &Cluster, replicas: usize) {
              deploy:\n      replicas: {replicas}\n"
         )
     };
+
     let services = [
         service("web", "front", SERVER_SCRIPT),
         service("ask", "front", "exec sleep 600"),
         service("alone", "back", "exec sleep 600"),
     ];
+
     // Reuse one path, because a service's labels record the location of its file.
     let file = tempfile::NamedTempFile::new().unwrap();
     for count in 1..=services.len() {
@@ -102,6 +104,7 @@ fn query_backends(host: &Host, client: &str, name: &str, times: usize) -> Vec<(S
             (backend.to_owned(), source.to_owned())
         })
         .collect();
+
     found.sort();
     found
 }
@@ -128,17 +131,20 @@ pub fn count_plaintext_packets(host: &Host, work: impl FnOnce()) -> u64 {
     let mut output = BufReader::new(capture.stderr.take().unwrap());
     wait_until_listening(&mut output);
     work();
+
     host.in_netns(|| {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         socket.set_broadcast(true).unwrap();
         socket.send_to(END_MARKER, "10.77.0.255:9").unwrap();
     });
+
     let mut file = capture.stdout.take().unwrap();
     let mut read = |length: usize| {
         let mut bytes = vec![0; length];
         file.read_exact(&mut bytes).expect("tcpdump captures the plaintext marker");
         bytes
     };
+
     // pcap-savefile(5): a file header, then a header with the length before each packet.
     read(24);
     let mut total = 0;
@@ -150,6 +156,7 @@ pub fn count_plaintext_packets(host: &Host, work: impl FnOnce()) -> u64 {
         total += packet.len();
         plain += u64::from(packet.windows(16).any(|part| part == b"xxxxxxxxxxxxxxxx"));
     }
+
     drop(file);
     let _ = Command::new("kill").arg(capture.id().to_string()).status();
     let _ = capture.wait();
@@ -190,15 +197,18 @@ fn check_attachable_network(cluster: &Cluster) {
     let worker = cluster.host(2);
     let create = ["network", "create", "-d", "overlay", "--subnet"];
     assert!(worker.fails(&[&create[..], &["10.99.0.0/24", "data"]].concat()).contains("not a manager"));
+
     manager.ok(&[&create[..], &["10.99.0.0/24", "--attachable", "--label", "tier=data", "data"]].concat());
     let refused = manager.fails(&[&create[..], &["10.99.0.0/25", "other"]].concat());
     assert!(refused.contains("network other"), "{refused}");
     assert!(refused.contains("of network data"), "{refused}");
+
     let listed = ["network", "ls", "--filter", "label=tier=data", "--format", "{{.Name}} {{.Driver}} {{.Scope}}"];
     assert_eq!(manager.ok(&listed), "data overlay swarm\n");
     cluster.wait_for("the worker has the network", || worker.orca(&["network", "inspect", "data"]).status.success());
     let db = ["run", "-d", "--name", "db", "--hostname", "db", "--network", "data", "--network-alias", "store"];
     worker.ok(&[&db[..], &["--ip", "10.99.0.10", "busybox", "sh", "-c", &SERVER_SCRIPT.replace("$$", "$")]].concat());
+
     // A stack, a service and a container on another node share the network and resolve the names on it.
     let text = "services: { ask: { image: busybox, command: [sleep, '600'], stop_grace_period: 0s, networks: [net], \
                 deploy: { placement: { constraints: [node.hostname==host1] } } } }\n\
@@ -206,6 +216,7 @@ fn check_attachable_network(cluster: &Cluster) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     manager.ok(&["stack", "deploy", "--detach", "-c", file.path().to_str().unwrap(), "one"]);
+
     let service = ["service", "create", "--detach", "--name", "two", "--stop-grace-period", "0s", "--constraint"];
     manager.ok(&[&service[..], &["node.hostname==host1", "--network", "data", "busybox", "sleep", "600"]].concat());
     manager.ok(&["run", "-d", "--name", "three", "--network", "data", "busybox", "sleep", "600"]);
@@ -216,22 +227,26 @@ fn check_attachable_network(cluster: &Cluster) {
         };
         cluster.wait_for("db is reachable from the other node", finds);
     }
+
     let refused = manager.fails(&["network", "rm", "data"]);
     for user in ["service one_ask", "service two", "container db on node host2", "container three on node host1"] {
         assert!(refused.contains(user), "{refused}");
     }
+
     check_static_addresses(cluster, manager, worker);
     worker.ok(&["rm", "-f", "db"]);
     manager.ok(&["rm", "-f", "three"]);
     manager.ok(&["stack", "rm", "one"]);
     manager.ok(&["service", "rm", "two"]);
     assert_eq!(manager.ok(&["network", "rm", "data"]), "data\n");
+
     manager.ok(&["network", "create", "-d", "overlay", "--opt", "encrypted", "idle"]);
     let inspected = |name| manager.ok(&["network", "inspect", "-f", "{{.Attachable}} {{json .Options}}", name]);
     assert_eq!(inspected("idle"), "false {\"encrypted\":\"\"}\n");
     assert!(inspected("shop_front").ends_with("{\"encrypted\":\"\"}\n"));
     assert!(manager.fails(&["run", "--rm", "--network", "idle", "busybox", "true"]).contains("--attachable"));
     assert_eq!(manager.ok(&["network", "prune", "-f"]), "Deleted Networks:\nidle\n\n");
+
     // A manager with no endpoint on a network still reports the services on it.
     manager.ok(&["network", "create", "-d", "overlay", "there"]);
     let far = ["service", "create", "-q", "--name", "far", "--stop-grace-period", "0s", "--network", "there"];
@@ -251,16 +266,19 @@ fn check_static_addresses(cluster: &Cluster, manager: &Host, worker: &Host) {
     let [held, gateway] =
         ["IPAddress", "Gateway"].map(|key| three[0]["NetworkSettings"]["Networks"]["data"][key].as_str().unwrap());
     worker.ok(&["network", "disconnect", "data", "db"]);
+
     for (address, holder) in [(held, "container three on node host1"), (gateway, "the gateway on node host1")] {
         let refused = worker.fails(&["network", "connect", "--ip", address, "data", "db"]);
         assert!(refused.contains(holder), "{refused}");
     }
+
     // The last of the block's eight addresses.
     let free = Ipv4Addr::from_bits(gateway.parse::<Ipv4Addr>().unwrap().to_bits() + 7).to_string();
     worker.ok(&["network", "connect", "--ip", &free, "data", "db"]);
     let is_found =
         |name: &str| query_backends(manager, "three", name, 1).first().is_some_and(|(backend, _)| backend == "db");
     cluster.wait_for("db is reachable at an address in the other node's block", || is_found(&free) && is_found("db"));
+
     let refused = manager.fails(&run(free.as_str()));
     assert!(refused.contains("container db"), "{refused}");
     // An address is released on disconnect, and when its container exits.
@@ -277,6 +295,7 @@ fn check_verbose_service_listing(cluster: &Cluster, manager: &Host, worker: &Hos
         vip = exec_output(worker, task.trim(), "nslookup -type=a far | sed -n 's/^Address: //p' | head -n 1");
         !vip.is_empty()
     });
+
     let version = |host: &Host, tasks: usize| {
         let mut far = Value::Null;
         cluster.wait_for("the service's tasks are serving", || {
@@ -287,6 +306,7 @@ fn check_verbose_service_listing(cluster: &Cluster, manager: &Host, worker: &Hos
         assert_eq!(far["VIP"], vip.as_str(), "{far}");
         far["Version"].as_u64().unwrap()
     };
+
     let before = [manager, worker].map(|host| version(host, 1));
     manager.ok(&["service", "scale", "--detach", "far=2"]);
     for (host, before, attachments) in [(manager, before[0], "0"), (worker, before[1], "2")] {
@@ -391,13 +411,16 @@ fn check_mesh_recovers(cluster: &Cluster, first: &Host, client: &str, second: &H
     let pings = Pinger::start(first, client, target);
     let mut successor = replace_netd(cluster, second);
     assert!(reaches());
+
     let (count, longest) = pings.finish();
     eprintln!("handover: {count} pings got a reply, longest gap {longest} ms");
     // A loose bound. `make bench-net` measures this precisely.
     assert!(longest < 1_000, "{longest} ms");
+
     let device = first.run(&["sh", "-c", "ip -o link | sed -n 's/^[0-9]*: \\([^:]*mesh\\):.*/\\1/p'"]);
     first.run(&["ip", "link", "delete", device.trim()]);
     cluster.wait_for("the interface is recreated and traffic flows", reaches);
+
     // Duplicate the first node's key, as happens when a running machine is cloned.
     let file = |host: &Host| format!("{}/secrets/mesh", run_dir(host));
     let read_mesh_file = |host: &Host| serde_json::from_str::<Value>(&host.run(&["cat", &file(host)])).unwrap();
@@ -406,6 +429,7 @@ fn check_mesh_recovers(cluster: &Cluster, first: &Host, client: &str, second: &H
     second.run(&["sh", "-c", "printf %s \"$0\" > \"$1\"", &own.to_string(), &file(second)]);
     second.run(&["kill", "-9", &netd_pid(second)]);
     successor.wait().unwrap();
+
     let repairs = ["events", "--since", "1", "--until", "0s", "--filter", "event=repair"];
     let is_reported = || second.ok(&repairs).contains("another node was using this node's WireGuard key");
     cluster.wait_for("the node generates a new key", is_reported);
@@ -419,19 +443,23 @@ fn services_reach_each_other_across_nodes() {
     cluster.wait_for("all tasks are running", || {
         cluster.hosts.iter().all(|host| host.ok(&["ps", "-q"]).lines().count() == 3)
     });
+
     for host in &cluster.hosts {
         let Some(client) = container_on(host, "ask") else { continue };
         cluster.wait_for("all backends of the service respond", || reaches_all_backends(host, &client, 3));
     }
+
     let (first, client) = find_container(&cluster, "ask", None);
     let (second, web) = find_container(&cluster, "web", Some(first));
     let (third, alone) = find_container(&cluster, "alone", None);
+
     // The backend sees the client's own address.
     let own = container_address(first, &client);
     let target = container_address(second, &web);
     let replies = query_backends(first, &client, &target, 2);
     assert!(replies.iter().all(|(_, source)| source.contains(&own)), "{replies:?} to {own}");
     assert!(replies.len() == 2, "{replies:?} to {own}");
+
     // The same holds for IPv6, although the underlay is IPv4-only.
     let ipv6_address = |host: &Host, container: &str| {
         let format = "{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}";
@@ -442,16 +470,19 @@ fn services_reach_each_other_across_nodes() {
     assert!(own.contains(':'), "{replies:?} to {own}");
     assert!(replies.iter().all(|(_, source)| source.contains(&own)), "{replies:?} to {own}");
     assert!(replies.len() == 2, "{replies:?} to {own}");
+
     // `tasks.web` resolves to all tasks.
     let names = exec_output(first, &client, "nslookup tasks.web 2>/dev/null | grep -c 'Address.*: *10\\.'");
     assert_eq!(names, "3", "{}", exec_output(first, &client, "nslookup tasks.web"));
     check_attachable_network(&cluster);
+
     // Different networks are isolated from each other in both directions.
     assert_eq!(exec_output(third, &alone, &http_get_script(&target, "/cgi-bin/me").replace("-w 3", "-w 1")), "");
     let (fourth, other) = find_container(&cluster, "alone", Some(third));
     let away = container_address(fourth, &other);
     assert_eq!(exec_output(first, &client, &format!("ping -c 1 -W 1 {away} > /dev/null && echo reached")), "");
     assert_eq!(exec_output(third, &alone, &format!("ping -c 1 -W 2 {away} > /dev/null && echo reached")), "reached");
+
     // A large response arrives intact, and is encrypted on the wire.
     let sum = exec_output(second, &web, "md5sum < /www/big");
     let plain = count_plaintext_packets(first, || {
@@ -459,6 +490,7 @@ fn services_reach_each_other_across_nodes() {
     });
     assert_eq!(plain, 0, "plaintext packets on the wire");
     assert_transfer_works(iperf3(first, &client), iperf3(second, &web), &target);
+
     // A slow restart must not mark the node as down, which would replace its tasks.
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     // Restarting the daemon loses no packets. At the same time, lower the path MTU to the other node.
@@ -469,16 +501,19 @@ fn services_reach_each_other_across_nodes() {
     cluster.kill_daemon(to);
     cluster.hosts[to - 1].args = ["--metrics-addr", "127.0.0.1:9400"].map(str::to_owned).into();
     cluster.start_daemon(to);
+
     let first = cluster.host(at);
     let second = cluster.host(to);
     // Both ends lower their MTU to the path MTU minus 80 bytes of mesh overhead. Existing containers can still send
     // large responses.
     let has_lower_mtu = |host: &Host| !host.run(&["sh", "-c", "ip -o link | grep 'mtu 1320' || true"]).is_empty();
     cluster.wait_for("both ends have lowered their MTU", || [first, second].into_iter().all(has_lower_mtu));
+
     let (count, longest) = pings.finish();
     assert!(count > 50, "{count} pings got a reply, longest gap {longest} ms");
     assert!(longest == 0, "{count} pings got a reply, longest gap {longest} ms");
     assert_eq!(exec_output(first, &client, &format!("{} | md5sum", http_get_script(&target, "/big"))), sum);
+
     check_mesh_recovers(&cluster, first, &client, second, &target);
     // Every metric that a worker serves is documented, and it serves all metrics documented under "Other nodes".
     let text = cluster.host(to).run(&["curl", "-fsS", "http://127.0.0.1:9400/metrics"]);
@@ -488,14 +523,17 @@ fn services_reach_each_other_across_nodes() {
     assert!(counted.is_subset(&(&listed | &cluster_metrics)), "{text}");
     assert!(text.contains("orca_mesh_peers 2\n"), "{text}");
     assert!(!text.contains("orca_raft_"), "{text}");
+
     // `network doctor` finds all paths working, and then names the one that is blocked.
     let manager = cluster.host(1);
     cluster.wait_for("the doctor finds no problem", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
+
     // Given a node, the doctor checks only that node.
     let found = manager.ok(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
     assert!(found.lines().all(|line| line.starts_with("ok host2 ")), "{found}");
     assert!(found.contains("mesh host1"), "{found}");
     assert!(found.contains("mesh host3"), "{found}");
+
     let cut = "table ip cut { chain c { type filter hook input priority 0; udp dport 2378 drop; }; }";
     cluster.host(to).run(&["nft", cut]);
     let found = manager.orca(&["net", "doctor", "--quiet", "shop_web"]);
@@ -504,6 +542,7 @@ fn services_reach_each_other_across_nodes() {
     assert!(found.status.code() == Some(1), "{output}");
     assert!(output.contains(&silent), "{output}");
     assert!(output.contains("allow UDP port 2378"), "{output}");
+
     // A worker that advertises the address of another node is rejected. A manager that does so is trusted, and the
     // reported conflict lists both nodes.
     let taken = cluster.host(3).address();
@@ -512,12 +551,14 @@ fn services_reach_each_other_across_nodes() {
         cluster.hosts[number - 1].args = vec!["--data-path-addr".into(), taken.clone()];
         cluster.start_daemon(number);
     }
+
     let rejection = format!("address {taken}:2378 is in use by node");
     cluster.wait_for("the worker is rejected", || cluster.host(2).ok(&["info"]).contains(&rejection));
     cluster.wait_for("node ls reports the address conflict", || {
         let output = cluster.host(1).orca(&["node", "ls"]).stderr;
         String::from_utf8_lossy(&output).contains(&format!("both advertise the address {taken}:2378"))
     });
+
     let conflicts = ["events", "--since", "1", "--until", "0s", "--filter", "event=conflict"];
     cluster.wait_for("the manager's daemon emits a conflict event", || {
         cluster.host(1).ok(&conflicts).contains("advertises the same address as this node")
@@ -532,6 +573,7 @@ fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
             "  {name}: {{image: busybox, command: [sh, -c, {SERVER_SCRIPT:?}], stop_grace_period: 0s, deploy: {{mode: global, {how}}}}}\n"
         )
     };
+
     let file = tempfile::NamedTempFile::new().unwrap();
     let services = service("near", "x-orca-prefer: local") + &service("round", "endpoint_mode: dnsrr");
     std::fs::write(file.path(), format!("services:\n{services}")).unwrap();
@@ -540,6 +582,7 @@ fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
     let mut tasks: Vec<String> =
         cluster.hosts.iter().map(|host| container_address(host, &container_of(host, "round"))).collect();
     tasks.sort();
+
     for host in &cluster.hosts {
         let client = container_of(host, "round");
         let found = |name: &str| {
@@ -548,11 +591,13 @@ fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
         cluster.wait_for("DNS returns all tasks", || {
             found("round") == tasks.join("\n") && found("tasks.near").lines().count() == 2
         });
+
         for task in &tasks {
             cluster.wait_for("each task responds", || {
                 query_backends(host, &client, task, 1).iter().any(|(backend, _)| !backend.is_empty())
             });
         }
+
         let own = exec_output(host, &container_of(host, "near"), "hostname");
         cluster.wait_for("the local task responds", || {
             query_backends(host, &client, "near", 1).iter().any(|(backend, _)| *backend == own)
@@ -574,6 +619,7 @@ fn bridge_network_of_a_stack_is_separate_on_each_node() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     manager.ok(&["stack", "deploy", "--detach=false", "-c", file.path().to_str().unwrap(), "shop"]);
+
     for host in &cluster.hosts {
         assert_eq!(host.ok(&["network", "inspect", "-f", "{{.Driver}} {{.Scope}}", "shop_default"]), "bridge swarm\n");
         let client = container_on(host, "web").unwrap();

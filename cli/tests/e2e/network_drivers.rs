@@ -125,6 +125,7 @@ fn compose_supports_bridge_device_and_macvlan_networks() {
     node.ok(&["up", "-d", "-f", file]);
     assert!(node.in_host(&["ip", "link", "show", "dev", "br-linked"]).contains(": br-linked: "));
     assert!(exec(&node, "linked-shout-1", "ping -c 1 -w 5 hear").contains("1 packets received"));
+
     // Containers on the same bridge find each other by ARP.
     assert!(
         exec(
@@ -135,6 +136,7 @@ fn compose_supports_bridge_device_and_macvlan_networks() {
         .contains("Received 1")
     );
     assert!(exec(&node, "linked-shout-1", "ip addr").contains("192.0.2."));
+
     let error = node.fails(1, &["network", "create", "-o", "com.docker.network.bridge.name=lan0", "bad"]);
     assert!(error.contains("interface lan0 already"), "{error}");
     node.ok(&["down", "-f", file]);
@@ -152,6 +154,7 @@ fn endpoint_options_are_applied_to_interface() {
     let run =
         [&["run", "-d", "--name", "told"], &labelled[..], &linked, &["--network", options, "busybox", "sleep", "1000"]];
     node.ok(&run.concat());
+
     let settings = "cat /proc/sys/net/ipv4/conf/lan.7/log_martians /proc/sys/net/ipv4/conf/lan.7/proxy_arp";
     let check = |node: &Node| {
         let addresses = exec(node, "told", "ip addr show dev lan.7");
@@ -159,14 +162,17 @@ fn endpoint_options_are_applied_to_interface() {
         assert!(addresses.contains("fe80::7/64"), "{addresses}");
         assert_eq!(exec(node, "told", settings), "1\n1\n");
     };
+
     check(&node);
     assert_eq!(
         node.ok(&["inspect", "-f", "{{json .Config.Labels}}", "told"]),
         "{\"bare\":\"\",\"kind\":\"flag\",\"team\":\"blue\"}\n"
     );
+
     let shown = node.ok(&["inspect", "-f", "{{json .NetworkSettings.Networks.front}}", "told"]);
     assert!(shown.contains("net.ipv4.conf.IFNAME.proxy_arp=1"), "{shown}");
     assert!(shown.contains("\"LinkLocalIPs\":[\"169.254.7.8\""), "{shown}");
+
     // The settings survive a daemon restart and a container restart.
     node.kill_daemon();
     node.start_daemon();
@@ -175,6 +181,7 @@ fn endpoint_options_are_applied_to_interface() {
     node.ok(&["network", "create", "back"]);
     node.ok(&["network", "connect", "--link-local-ip", "169.254.9.9", "back", "told"]);
     assert!(exec(&node, "told", "ip addr show dev eth0").contains("169.254.9.9/16"));
+
     let file = "
 services:
   web:
@@ -188,12 +195,14 @@ services:
         driver_opts: {com.docker.network.endpoint.sysctls: net.ipv4.conf.IFNAME.log_martians=1}
         link_local_ips: [169.254.7.9]
 ";
+
     node.file("compose.yml", file);
     node.ok(&["compose", "-p", "shop", "up", "-d"]);
     let shown = exec(&node, "shop-web-1", "ip addr show dev wan; cat /proc/sys/net/ipv4/conf/wan/log_martians");
     assert!(shown.contains("02:42:00:00:00:09"), "{shown}");
     assert!(shown.contains("169.254.7.9/16"), "{shown}");
     assert!(shown.ends_with("\n1\n"), "{shown}");
+
     for (flag, value, expected) in [
         ("--link-local-ip", "10.0.0.1", "not link-local"),
         (
@@ -207,10 +216,12 @@ services:
         let error = node.fails(125, &["run", "--rm", flag, value, "busybox", "true"]);
         assert!(error.contains(expected), "{flag} {value}: {error}");
     }
+
     // As in Docker, a start that fails with "no such file or directory" exits with 127.
     let unknown = "name=front,driver-opt=com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.no_such=1";
     assert!(node.fails(127, &["run", "--rm", "--network", unknown, "busybox", "true"]).contains("no_such"));
     assert!(node.ok(&["image", "inspect", "--platform", "linux/amd64", "busybox"]).contains("amd64"));
+
     let error = node.fails(1, &["image", "inspect", "--platform", "linux/arm64", "busybox"]);
     assert!(error.contains("linux/arm64"), "{error}");
 }

@@ -77,6 +77,7 @@ fn exposed_ports_are_listed_and_published_with_publish_all() {
     run(&["--name", "shown", "busybox", "sleep", "1000"]);
     let shown = node.ok(&["ps", "--filter", "expose=80", "--format", "{{.Names}} {{.Ports}}"]);
     assert_eq!(shown, "shown 80/tcp, 7000-7001/udp\n");
+
     let ports = node.ok(&["inspect", "-f", "{{json .NetworkSettings.Ports}} {{json .Config.ExposedPorts}}", "shown"]);
     assert!(ports.contains("\"80/tcp\":null"), "{ports}");
     assert!(ports.contains("\"7001/udp\":{}"), "{ports}");
@@ -142,12 +143,14 @@ fn image_exposed_ports_are_published_on_ephemeral_ports() {
     let changes = ["-c", "EXPOSE 80 53/udp", "-c", "CMD [\"httpd\", \"-f\", \"-p\", \"80\", \"-h\", \"/etc\"]"];
     node.ok(&[&["import", tar.to_str().unwrap(), "site"][..], &changes].concat());
     node.ok(&["run", "-d", "-P", "--name", "web", "site"]);
+
     let listed = node.ok(&["port", "web"]);
     let host_port = |target: &str| {
         let line = listed.lines().find(|line| line.starts_with(target)).unwrap();
         line.rsplit(':').next().unwrap().parse::<u16>().unwrap()
     };
     assert!(host_port("53/udp") >= 32_768);
+
     let url = format!("http://127.0.0.1:{}/passwd", host_port("80/tcp"));
     node.wait_for("the server responds", || node.get(&url).is_some());
     // A host process takes the port while the container is stopped.
@@ -160,6 +163,7 @@ fn image_exposed_ports_are_published_on_ephemeral_ports() {
         .unwrap();
         holder.is_some()
     });
+
     node.ok(&["start", "web"]);
     assert!(!node.ok(&["port", "web", "80"]).contains(&format!(":{}\n", host_port("80/tcp"))));
     let template = "{{.HostConfig.PublishAllPorts}} {{json .HostConfig.PortBindings}}";

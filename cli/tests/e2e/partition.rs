@@ -20,6 +20,7 @@ fn deploy(leader: &Host) {
              constraints: [node.hostname==host2]\n{more}"
         )
     };
+
     let files = "    secrets: [key]\n    configs: [{source: conf, target: /etc/conf}]\n";
     let text = format!(
         "services:\n{}{}secrets:\n  key: {{file: ./key}}\nconfigs:\n  conf: {{file: ./conf, template_driver: golang}}\n\
@@ -27,6 +28,7 @@ fn deploy(leader: &Host) {
         service("web", files),
         service("db", "")
     );
+
     let file = dir.path().join("compose.yml");
     std::fs::write(&file, text).unwrap();
     leader.ok(&["stack", "deploy", "-c", file.to_str().unwrap(), "shop"]);
@@ -163,16 +165,19 @@ fn partitioned_singleton_stops_before_replacement_starts() {
          stop_grace_period: 1s\n    volumes: ['{}:/ticks']\n    deploy:\n      placement:\n        constraints: [node.role==worker]\n",
         dir.path().display()
     );
+
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     let first = cluster.host(1);
     first.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "shop"]);
     assert!(first.fails(&["service", "scale", "shop_one=2"]).contains("one replica at most"));
+
     // The 2 s lease is renewed, so the task runs for longer than that.
     cluster.wait_for("the task outlives its first lease", || {
         read_ticks(dir.path()).first().is_some_and(|(_, at)| at[at.len() - 1] - at[0] > 3.5)
     });
     let isolated = (2..=3).find(|number| !cluster.host(*number).ok(&["ps", "-q"]).is_empty()).unwrap();
+
     // Kill the daemon too, so that nothing on the node can receive or issue a stop request.
     cluster.kill_daemon(isolated);
     cluster.unplug(isolated);
@@ -185,6 +190,7 @@ fn partitioned_singleton_stops_before_replacement_starts() {
     cluster.start_daemon(isolated);
     cluster.wait_for("the node is back", || !cluster.host(1).ok(&["node", "ls"]).contains("Down"));
     cluster.wait_for("the first container has stopped", || cluster.host(isolated).ok(&["ps", "-q"]).is_empty());
+
     let ticks = read_ticks(dir.path());
     let [(_, before), (_, after)] = ticks.as_slice() else { panic!("{} tasks have run", ticks.len()) };
     assert!(

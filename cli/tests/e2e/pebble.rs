@@ -56,12 +56,14 @@ impl Pebble {
             "tlsPort": 443,
             "certificateValidityPeriod": lifetime.as_secs(),
         }});
+
         pebble.write("server.pem", &server.cert.pem());
         pebble.write("server.key", &server.signing_key.serialize_pem());
         pebble.write("config.json", &config.to_string());
         pebble.write("faults.py", include_str!("pebble.py"));
         pebble.inject(Fault::None);
         host.run(&["sh", "-c", START, &pebble.path("."), resolves_to]);
+
         let start = Instant::now();
         while !host.command("sh").args(["-c", PROBE, &pebble.path(".")]).output().unwrap().status.success() {
             assert!(start.elapsed() < TIMEOUT, "Pebble did not start:\n{}", pebble.log());

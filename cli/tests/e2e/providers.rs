@@ -114,17 +114,20 @@ models:
   other: {model: ai/here}
 "#,
     );
+
     let bare = node.orca(&["up", "-d"]);
     let error = String::from_utf8_lossy(&bare.stderr).into_owned();
     assert!(!bare.status.success(), "{error}");
     assert!(error.contains("models.small-one"), "{error}");
     assert!(error.contains("docker-model"), "{error}");
+
     let path = install_executable(&node, "docker-model", MODEL_RUNNER);
     let up = node.orca_command(&["up", "-d"]).env("PATH", &path).output().unwrap();
     assert!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
     let calls = std::fs::read_to_string(node.files().join("bin/model-calls")).unwrap();
     let expected = "ls --json\npull ai/small\nconfigure --context-size 4096 ai/small -- --fast\nconfigure ai/here\nstatus --json\n";
     assert_eq!(calls, expected);
+
     let env = node.ok(&["exec", "clever-chat-1", "env"]);
     for line in [
         "SMALL_ONE_MODEL=ai/small",
@@ -154,6 +157,7 @@ fn providers_run_in_dependency_order() {
             "[sh, -c, \"trap 'rm /marks/{name}; exit 0' TERM; sleep 0.3; touch /marks/{name}; while :; do sleep 0.05 & wait $$!; done\"]"
         )
     };
+
     let file = format!(
         "
 name: between
@@ -176,6 +180,7 @@ volumes: {{marks: {{}}}}
         marked("base"),
         marked("web")
     );
+
     node.file("compose.yml", &file);
     node.file(".env", &format!("MARKS={}\n", node.data_dir().join("volumes/between_marks/_data").display()));
     let marks = node.data_dir().join("volumes/between_marks/_data/web");
@@ -192,12 +197,14 @@ volumes: {{marks: {{}}}}
     assert!(code == Some(1), "{error}");
     assert!(error.contains("service middle"), "{error}");
     assert!(error.contains("(base)"), "{error}");
+
     ok(&["up", "-d"]);
     assert_eq!(recorded(), "up: base \n");
     assert!(node.ok(&["exec", "between-web-1", "env"]).contains("MIDDLE_READY=1\n"));
     node.wait_for("web is up", || marks.exists());
     ok(&["stop"]);
     assert_eq!(recorded(), "up: base \nstop: base \n", "the provider stops after web and before base");
+
     ok(&["start"]);
     node.wait_for("web is up again", || marks.exists());
     ok(&["down"]);

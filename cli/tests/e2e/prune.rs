@@ -131,6 +131,7 @@ services:
   web: {image: busybox, command: sleep 1000, init: true, scale: 2, depends_on: [db]}
   db: {image: busybox, command: sleep 1000, init: true}
 ";
+
     node.file("compose.yml", file);
     let names = || node.ok(&["ps", "-a", "--format", "{{.Names}}"]).lines().map(str::to_owned).collect::<BTreeSet<_>>();
     let up = || {
@@ -139,6 +140,7 @@ services:
     };
     up();
     assert!(node.fails(1, &["rm", "shop-db-1"]).contains("is running"));
+
     let all = node.ok(&["ps", "-aq"]);
     let removed = node.ok(&["rm", "-f"].into_iter().chain(all.lines()).collect::<Vec<_>>());
     assert_eq!((removed, names().len()), (all, 0));
@@ -146,6 +148,7 @@ services:
     node.ok(&["stop", "-t", "0", "shop-db-1"]);
     assert!(node.ok(&["container", "prune", "-f"]).starts_with("Deleted Containers:\n"));
     assert_eq!(names(), ["shop-web-1", "shop-web-2"].map(str::to_owned).into());
+
     up();
     node.ok(&["compose", "down", "-t", "0"]);
 }

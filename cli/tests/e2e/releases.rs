@@ -112,12 +112,14 @@ fn compose_plan_predicts_changes_made_by_up() {
         "compose.yml",
         "name: shop\nservices:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n",
     );
+
     let planned = node.orca(&["plan", "-o", "plan"]);
     assert!(exit_code(&planned) == Some(2), "{}", combined_output(&planned));
     assert!(combined_output(&planned).contains("Create service shop-web"), "{}", combined_output(&planned));
     node.ok(&["apply", "plan"]);
     assert_eq!(node.ok(&["compose", "ps", "--format", "{{.Name}}"]), "shop-web-1\n");
     assert_eq!(node.ok(&["plan"]), "Nothing would change in shop\n");
+
     node.ok(&["tag", "busybox", "app:1"]);
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:1', command: sleep 600, network_mode: none}}\n");
     assert_eq!(exit_code(&node.orca(&["plan", "-o", "plan"])), Some(2));
@@ -127,11 +129,13 @@ fn compose_plan_predicts_changes_made_by_up() {
         node.fails(125, &["apply", "plan"]).contains("app:1. Run `orca plan` again"),
         "the tag now points to another image"
     );
+
     node.file(
         "compose.yml",
         "name: shop\nservices:\n  web:\n    image: busybox\n    command: sleep 700\n    network_mode: none\n    \
          deploy: {update_config: {order: start-first}}\n",
     );
+
     let up = node.orca(&["up", "-d"]);
     assert!(
         combined_output(&up).contains("services.web.deploy.update_config has no effect"),
@@ -139,6 +143,7 @@ fn compose_plan_predicts_changes_made_by_up() {
         combined_output(&up)
     );
     assert!(combined_output(&up).contains(" Container shop-web-1 Recreated"), "{}", combined_output(&up));
+
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:9', command: 'true'}}\n");
     let refused = node.orca(&["plan", "-o", "plan"]);
     assert!(exit_code(&refused) == Some(1), "{}", combined_output(&refused));
@@ -153,17 +158,20 @@ fn example_pipeline_deploys_and_rolls_back() {
     let bin_dir = node.files().join("bin");
     std::fs::create_dir_all(&bin_dir).unwrap();
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin_dir.join("orca")).unwrap();
+
     let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
     let run = |version: &str, more: &[(&str, &str)]| {
         let mut command = node.host_command(root.join("examples/ci/pipeline").to_str().unwrap());
         command.env("PATH", &path).env("ORCA_HOST", node.address()).env("VERSION", version).env("STACK", "ci");
         command.envs(more.iter().copied()).output().unwrap()
     };
+
     let page = || node.get("http://127.0.0.1:8080/");
     let first = run("1", &[]);
     assert!(exit_code(&first) == Some(0), "{}", combined_output(&first));
     assert!(combined_output(&first).contains("version 1 is deployed"), "{}", combined_output(&first));
     assert!(combined_output(&run("1", &[])).contains("nothing to deploy"));
+
     let bad = run("2", &[("URL", "http://127.0.0.1:8080/nothing")]);
     assert!(exit_code(&bad) == Some(1), "{}", combined_output(&bad));
     assert!(combined_output(&bad).contains("== rollback"), "{}", combined_output(&bad));

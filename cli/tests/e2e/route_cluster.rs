@@ -202,6 +202,7 @@ services:
       update_config: {{order: start-first, parallelism: 0, monitor: 0s}}
 "
     );
+
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();
     run(first, "stack deploy shop -c", file.path().to_str().unwrap());
@@ -211,6 +212,7 @@ services:
         let responds = |_| get(cluster.outside_command("curl"), &address, "web") == "ok200";
         cluster.wait_for("the node reaches every task", || (0..3).all(responds));
     }
+
     let clients = start_load(&cluster, &[1, 2, 3]);
     run(first, "service update -q --env-add RELEASE=two", "shop_web");
     run(first, "node update --availability drain", "host3");
@@ -235,6 +237,7 @@ networks:
   front: {{external: true}}
 "
         );
+
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
         host.ok(&["stack", "deploy", "--detach", "-c", file.path().to_str().unwrap(), name]);

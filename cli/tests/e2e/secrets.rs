@@ -101,6 +101,7 @@ fn changed_secret_file_triggers_rolling_update() {
     std::fs::write(&file, text).unwrap();
     std::fs::write(dir.path().join("key"), "one").unwrap();
     std::fs::write(dir.path().join("conf"), "{{.Service.Name}}.{{.Task.Slot}} key={{secret \"key\"}}").unwrap();
+
     let deploy = || host.ok(&["stack", "deploy", "-c", file.to_str().unwrap(), "shop"]);
     let shown = || {
         let id = host.ok(&["ps", "-q", "--filter", "status=running"]);
@@ -109,16 +110,19 @@ fn changed_secret_file_triggers_rolling_update() {
     deploy();
     cluster.wait_for("the first version runs", || host.ok(&["ps", "-q"]).lines().count() == 1);
     assert_eq!(shown(), "shop_web.1 key=one");
+
     let version = || host.ok(&["service", "inspect", "-f", "{{.Version.Index}}", "shop_web"]);
     let before = version();
     deploy();
     assert_eq!(version(), before, "the same files change nothing");
+
     std::fs::write(dir.path().join("key"), "two").unwrap();
     deploy();
     cluster.wait_for("the second version runs", || {
         host.ok(&["ps", "-q"]).lines().count() == 1 && shown().ends_with("two")
     });
     host.ok(&["stack", "rm", "shop"]);
+
     let left = || host.ok(&["secret", "ls", "-q"]) + &host.ok(&["config", "ls", "-q"]);
     cluster.wait_for("the stack's secrets and configs are removed", || left().is_empty());
 }
@@ -169,6 +173,7 @@ fn secret_reaches_only_nodes_that_use_it_and_is_never_plaintext_on_disk() {
         if number == 2 {
             assert_eq!(found.iter().filter(|path| path.starts_with(&secrets_dir)).count(), 2, "{found:?}");
         }
+
         found.retain(|path| number != 2 || !path.starts_with(&secrets_dir));
         assert!(found.is_empty(), "host {number}: {found:?}");
         let all = "cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n'";

@@ -46,31 +46,38 @@ fn services_work_on_standalone_node() {
     let flags = ["--name", "web", "--replicas", "2", "--label", "tier=front", "--rollback-monitor", "200ms"];
     let id = create(host, &flags, &["sleep", "600"]);
     assert_eq!(id.trim().len(), 25);
+
     let row = host.ok(&["service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}}"]);
     assert_eq!(row, "web replicated 2/2 busybox:latest\n");
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), id.trim());
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "mode=global"]), "");
+
     // Errors for a duplicate name, an unknown service, and a rollback without a previous spec.
     assert!(host.fails(&["service", "create", "--name", "web", "busybox"]).contains("already exists"));
     assert!(host.fails(&["service", "inspect", "nope"]).contains("No such service: nope"));
     assert!(host.fails(&["service", "rollback", "web"]).contains("does not have a previous spec"));
+
     let inspected = "{{.Spec.Mode.Replicated.Replicas}} {{index .Spec.TaskTemplate.ContainerSpec.Args 0}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", inspected, "web"]), "2 sleep\n");
     assert!(host.ok(&["service", "inspect", "--pretty", "web"]).contains("Service Mode:\tReplicated"));
+
     // Scale and update the service, and check the task history.
     host.ok(&["service", "scale", "web=1"]);
     let update =
         ["service", "update", "--update-monitor", "200ms", "--env-add", "A=1", "--update-order", "start-first"];
     host.ok(&[&update[..], &["web"]].concat());
+
     let history = host.ok(&["service", "ps", "web", "--format", "{{.DesiredState}} {{.CurrentState}}"]);
     let history = sorted_lines(&history);
     assert!(history.len() == 2);
     assert!(history[0].starts_with("Running Running"));
     assert!(history[1].starts_with("Shutdown Shut"));
+
     let state = "{{.UpdateStatus.State}} {{index .Spec.TaskTemplate.ContainerSpec.Env 0}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", state, "web"]), "completed A=1\n");
     host.ok(&["service", "rollback", "-q", "web"]);
     assert_eq!(host.ok(&["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"]), "rollback_completed\n");
+
     // An unknown image is rejected before anything changes.
     assert!(host.fails(&["service", "update", "-q", "--image", "nope:1", "web"]).contains("nope:1"));
     // A failed update is reported and leaves the running task alone.
@@ -79,16 +86,19 @@ fn services_work_on_standalone_node() {
     assert!(exit == Some(122), "{exit:?} {error}");
     assert!(error.contains("update paused due to failure"), "{exit:?} {error}");
     assert_eq!(running_nodes(host, "web").len(), 1, "the old task keeps running until the new one starts");
+
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];
     let (exit, error) =
         exit_code_and_stderr(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
     assert!(exit == Some(123), "{exit:?} {error}");
     assert!(error.contains("rolled back"), "{exit:?} {error}");
+
     // A finished rollback does not affect the result of the next command.
     host.ok(&["service", "scale", "-q", "web=2"]);
     let (exit, error) = exit_code_and_stderr(host, &["service", "scale", "-q", "web=2", "nope=2"]);
     assert!(exit == Some(122), "{exit:?} {error}");
     assert!(error.contains("No such service: nope"), "{exit:?} {error}");
+
     // Of two concurrent updates, the later one wins. The first command must not report the later update's outcome as
     // its own.
     let mut first =
@@ -97,11 +107,13 @@ fn services_work_on_standalone_node() {
     let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"];
     cluster.wait_for("the first update is in progress", || host.ok(&state) == "updating\n");
     host.ok(&[&bad[..], &["-d", "--no-resolve-image", "--image", "nope:3", "web"]].concat());
+
     let output = first.wait_with_output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.code() == Some(122), "{output:?}");
     assert!(error.contains("was changed again by root@"), "{output:?}");
     assert!(error.contains("the update failed and was rolled back"), "{error}");
+
     host.ok(&["service", "rm", "web"]);
     // A task that becomes unhealthy after its rollout is replaced by a task with a fresh file system.
     let check = ["--health-cmd", "test ! -e /sick", "--health-interval", "100ms", "--health-retries", "2"];
@@ -110,11 +122,13 @@ fn services_work_on_standalone_node() {
     let before = healthy();
     host.ok(&["exec", before.trim(), "touch", "/sick"]);
     cluster.wait_for("a replacement task is healthy", || !["", &before].contains(&&*healthy()));
+
     let why = host.ok(&["why", "frail.1"]);
     let tasks = host.ok(&["service", "ps", "frail", "--no-trunc"]);
     assert!(why.contains("1 earlier attempt failed: its health check fails"), "{why}");
     assert!(tasks.contains("Failed"), "{tasks}");
     assert!(tasks.contains("its health check fails"), "{tasks}");
+
     host.ok(&["service", "rm", "frail"]);
     cluster.wait_for("the service's containers are removed", || host.ok(&["ps", "-aq"]).is_empty());
     assert!(host.fails(&["service", "ps", "web"]).contains("No such service"));
@@ -127,10 +141,12 @@ fn job_exits_with_code_of_failed_task() {
     let flags = ["--mode", "replicated-job", "--replicas", "3", "--max-concurrent", "2", "--name", "good", "-q"];
     create(host, &flags, &["true"]);
     assert_eq!(host.ok(&["service", "ls", "--format", "{{.Replicas}}"]), "0/0 (3/3 completed)\n");
+
     let flags = ["--mode", "replicated-job", "--restart-condition", "none", "--name", "bad", "-q"];
     let (exit, error) = exit_code_and_stderr(host, &[&CREATE, &flags[..], &["busybox", "sh", "-c", "exit 7"]].concat());
     assert!(exit == Some(7), "{exit:?} {error}");
     assert!(error.contains("job bad failed"), "{exit:?} {error}");
+
     // `--force` runs the job again.
     host.ok(&["service", "update", "-q", "--force", "good"]);
     assert_eq!(host.ok(&["service", "ps", "good", "-q"]).lines().count(), 6);
@@ -144,14 +160,17 @@ fn placement_follows_constraints_and_global_mode() {
     let first = cluster.host(1);
     create(first, &["--name", "agents", "--mode", "global", "-q"], &["sleep", "600"]);
     assert_eq!(running_nodes(first, "agents"), ["host1", "host2"]);
+
     // A node that joins gets a task of the global service immediately.
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
     cluster.wait_for("host3 runs a task", || running_nodes(first, "agents") == ["host1", "host2", "host3"]);
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host2"]);
+
     let flags = ["--name", "db", "--constraint", "node.labels.disk==ssd", "--replicas", "2", "-q"];
     create(first, &flags, &["sleep", "600"]);
     assert_eq!(running_nodes(first, "db"), ["host2", "host2"]);
+
     // An unschedulable service reports why: during the wait, on timeout, and later in `service ps`.
     let flags = ["--name", "none", "--timeout", "1s", "--constraint", "node.labels.disk==tape"];
     let (exit, error) = exit_code_and_stderr(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
@@ -159,6 +178,7 @@ fn placement_follows_constraints_and_global_mode() {
     assert!(exit == Some(124), "{error}");
     assert!(error.matches(why).count() >= 2, "{error}");
     assert!(first.ok(&["service", "ps", "none", "--no-trunc", "--format", "{{.Error}}"]).contains(why));
+
     create(first, &["--name", "tapes", "--mode", "global", "--constraint", "node.labels.disk==tape", "-q"], &["true"]);
     // When the label moves to another node, the tasks follow. A drained node loses its tasks.
     first.ok(&["node", "update", "--label-add", "disk=ssd", "host3"]);
@@ -166,6 +186,7 @@ fn placement_follows_constraints_and_global_mode() {
     cluster.wait_for("the tasks move to host3", || running_nodes(first, "db") == ["host3", "host3"]);
     first.ok(&["node", "update", "--availability", "drain", "host2"]);
     cluster.wait_for("host2 has no tasks", || running_nodes(first, "agents") == ["host1", "host3"]);
+
     // Roll the global service across the nodes, one at a time.
     first.ok(&[
         "service",
@@ -179,6 +200,7 @@ fn placement_follows_constraints_and_global_mode() {
         "agents",
     ]);
     assert_eq!(running_nodes(first, "agents"), ["host1", "host3"]);
+
     first.ok(&["service", "scale", "db=3"]);
     assert_eq!(running_nodes(first, "db"), ["host3", "host3", "host3"]);
 }
@@ -198,6 +220,7 @@ fn stack_deploy_reports_outcome_and_is_idempotent() {
         std::fs::write(file.path(), text).unwrap();
         file
     };
+
     let first = file("busybox", 2);
     let deploy = |file: &tempfile::NamedTempFile| {
         vec!["stack".into(), "deploy".into(), "-c".into(), file.path().to_str().unwrap().to_owned(), "shop".to_owned()]
@@ -208,17 +231,21 @@ fn stack_deploy_reports_outcome_and_is_idempotent() {
     assert!(output.status.success(), "{output:?}");
     assert!(out.contains("Creating service shop_web"), "{output:?}");
     assert_eq!(host.ok(&["stack", "ls", "--format", "{{.Name}} {{.Services}}"]), "shop 2\n");
+
     let rows = host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}"]);
     assert_eq!(sorted_lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
     assert_eq!(host.ok(&["service", "logs", "--raw", "shop_web-pre_start-0"]), "prepared\n");
+
     // Deploying the same file again changes nothing.
     let before = host.ok(&["ps", "-q"]);
     assert!(run(deploy(&first)).status.success());
     assert_eq!(sorted_lines(&host.ok(&["ps", "-q"])), sorted_lines(&before));
+
     let bad = file("nope:1", 2);
     let bad = run([deploy(&bad), vec!["--resolve-image".into(), "never".into()]].concat());
     assert!(!bad.status.success(), "{bad:?}");
     assert!(String::from_utf8_lossy(&bad.stderr).contains("paused"), "{bad:?}");
+
     let config = host.ok(&["stack", "config", "-c", first.path().to_str().unwrap()]);
     assert!(config.contains("order: start-first"), "{config}");
     host.ok(&["stack", "rm", "shop"]);
@@ -236,6 +263,7 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     assert!(error.contains("not converged within 1s"), "{exit:?} {error}");
     assert!(error.contains("run `orca service ps slow` to check progress"), "{error}");
     assert_eq!(running_nodes(host, "slow").len(), 1);
+
     // A daemon restart does not end the wait, but Ctrl-C does.
     let stderr_file = tempfile::NamedTempFile::new().unwrap();
     let text = || std::fs::read_to_string(stderr_file.path()).unwrap();
@@ -247,15 +275,18 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     cluster.wait_for("the client reports the lost connection", || text().contains("to the managers Lost"));
     cluster.start_daemon(1);
     cluster.wait_for("the client reports that it has reconnected", || text().contains("to the managers Restored"));
+
     let pid = rustix::process::Pid::from_child(&waiting);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     assert_eq!(waiting.wait().unwrap().code(), Some(130), "{}", text());
     assert!(text().contains("Operation continuing in background"), "{}", text());
+
     let host = cluster.host(1);
     assert_eq!(host.ok(&state), "updating\n");
     // A rejected request has a different exit code (125) from a failed operation.
     assert_eq!(exit_code_and_stderr(host, &["service", "create", "--name", "slow", "busybox"]).0, Some(125));
     assert_eq!(exit_code_and_stderr(host, &["service", "scale", "nope=2"]).0, Some(125));
+
     // The wait ends early if the service cannot recover without intervention.
     for (flags, command, why) in [
         (&["--health-cmd", "false", "--health-interval", "100ms"][..], "sleep 600", "its health check fails"),

@@ -54,6 +54,7 @@ services:
       - command: sh -c 'touch /out/first; until [ -e /out/go ]; do sleep 0.05; done'
       - command: touch /out/second
 ";
+
     node.file("compose.yml", text);
     let mut up = spawn(&node, &["up", "-d"]);
     node.wait_for("the first hook is running", || node.files().join("first").exists());
@@ -72,6 +73,7 @@ fn stop_and_kill_return_only_after_the_request_is_saved() {
         let request = || spawn(&node, &[command, &[id]].concat());
         let mut client = assert_waits_for_database(&node, request, |client| client.try_wait().unwrap().is_some());
         assert!(client.wait().unwrap().success());
+
         node.kill_daemon();
         node.start_daemon();
         node.wait_for("the container has exited", || {

@@ -42,6 +42,7 @@ fn container_lifecycle_emits_events_in_order() {
         "-c",
         "trap 'exit 3' TERM; while :; do sleep 0.05 & wait $!; done",
     ]);
+
     node.ok(&["pause", "cu"]);
     node.ok(&["unpause", "cu"]);
     node.ok(&["exec", "cu", "true"]);
@@ -83,20 +84,24 @@ fn container_lifecycle_emits_events_in_order() {
             "destroy"
         ]
     );
+
     let died = &events(&node, &["event=die"])[0];
     assert_eq!(died["Actor"]["Attributes"]["exitCode"], "3");
     assert_eq!(died["Actor"]["Attributes"]["tier"], "front");
     assert_eq!((died["from"].as_str(), died["Actor"]["Attributes"]["name"].as_str()), (Some("busybox"), Some("do")));
+
     let committed = &events(&node, &["event=commit"])[0]["Actor"]["Attributes"];
     assert_eq!((committed["imageRef"].as_str(), committed["comment"].as_str()), (Some("kept:1"), Some("for later")));
     assert_eq!(actions(&node, &["type=volume", "volume=data"]), ["create", "mount", "unmount", "mount", "unmount"]);
     assert_eq!(actions(&node, &["event=connect", "event=disconnect"])[..2], ["connect", "disconnect"]);
     assert_eq!(actions(&node, &["type=image"]), ["import"]);
     assert_eq!(actions(&node, &["label=tier=back"]), Vec::<String>::new());
+
     let text =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "event=create", "--filter", "type=container"]);
     assert!(text.contains(" container create "), "{text}");
     assert!(text.contains("image=busybox, name=cu, tier=front)"), "{text}");
+
     let error = node.fails(1, &["events", "--filter", "colour=red"]);
     assert!(error.contains("colour"), "{error}");
 }
@@ -153,6 +158,7 @@ fn events_are_streamed_live() {
         .stdout(std::fs::File::create(&output).unwrap())
         .spawn()
         .unwrap();
+
     // Keep starting containers, because events are received only once the listener has subscribed.
     node.wait_for("a health_status event arrives", || {
         node.ok(&[
@@ -169,6 +175,7 @@ fn events_are_streamed_live() {
         ]);
         std::fs::read_to_string(&output).unwrap().contains("health_status: healthy")
     });
+
     node.fails(137, &["run", "--rm", "-m", "32m", "busybox", "sh", "-c", "x=$(yes | head -c 100000000); echo"]);
     node.wait_for("an oom event arrives", || std::fs::read_to_string(&output).unwrap().contains("\"oom\""));
     listener.kill().unwrap();
@@ -184,14 +191,17 @@ fn stats_reports_resource_usage() {
     let rows = json_lines(&node.ok(&["stats", "--no-stream", "--format", "json"]));
     let names: Vec<&str> = rows.iter().map(|row| row["Name"].as_str().unwrap()).collect();
     assert_eq!(names, ["busy", "idle"]);
+
     let share = |row: &Value| row["CPUPerc"].as_str().unwrap().trim_end_matches('%').parse::<f64>().unwrap();
     assert!(share(&rows[0]) > share(&rows[1]), "{rows:?}");
     assert!(rows[0]["MemUsage"].as_str().unwrap().ends_with(" / 64MiB"), "{rows:?}");
     assert_eq!(rows[1]["PIDs"], "1");
+
     let all = node.ok(&["stats", "--no-stream", "-a"]);
     assert!(all.starts_with("CONTAINER ID   NAME"), "{all}");
     assert!(all.contains("0B / 0B"), "{all}");
     assert_eq!(json_lines(&node.ok(&["stats", "--no-stream", "--format", "json", "idle"])).len(), 1);
+
     let error = node.fails(1, &["stats", "no-such"]);
     assert!(error.contains("no-such"), "{error}");
 }

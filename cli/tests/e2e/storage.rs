@@ -9,6 +9,7 @@ fn volume_is_populated_from_image_and_outlives_containers() {
         node.ok(&["run", "--rm", "-v", "data:/var/data", "busybox", "cat", "/var/data/seed"]),
         "from-the-image\n"
     );
+
     node.ok(&[
         "run",
         "--rm",
@@ -22,11 +23,13 @@ fn volume_is_populated_from_image_and_outlives_containers() {
         "echo more > /var/data/mine",
     ]);
     assert_eq!(node.ok(&["run", "--rm", "-v", "data:/d:ro", "busybox", "cat", "/d/mine"]), "more\n");
+
     node.fails(1, &["run", "--rm", "-v", "data:/d:ro", "busybox", "sh", "-c", "echo x > /d/x || exit 1"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "data\n");
     let holder = node.ok(&["create", "-v", "data:/d", "busybox"]);
     let error = node.fails(1, &["volume", "rm", "data"]);
     assert!(error.contains("in use"), "{error}");
+
     node.ok(&["rm", holder.trim()]);
     node.ok(&["volume", "rm", "data"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");

@@ -55,6 +55,7 @@ impl Node {
             env_vars: Vec::new(),
             has_disk: false,
         };
+
         net::netlink::netns::create(&node.netns_path()).unwrap();
         node.in_host(&["ip", "link", "set", "lo", "up"]);
         node
@@ -162,6 +163,7 @@ impl Node {
             .stderr(log)
             .spawn()
             .unwrap();
+
         self.daemon = Some(daemon);
         self.wait_for("the daemon responds", || self.orca(&["ps"]).status.success());
     }
@@ -277,12 +279,14 @@ impl Drop for Node {
         if std::thread::panicking() {
             eprintln!("--- daemon\n{}", self.daemon_log());
         }
+
         if self.daemon.is_some() {
             let reset = self.orca(&["system", "reset", "--force"]);
             if !reset.status.success() {
                 eprintln!("{}", String::from_utf8_lossy(&reset.stderr));
             }
         }
+
         if let Some(mut daemon) = self.daemon.take() {
             let started = Instant::now();
             while matches!(daemon.try_wait(), Ok(None)) && started.elapsed() < Duration::from_secs(10) {
@@ -291,9 +295,11 @@ impl Drop for Node {
             let _ = daemon.kill();
             let _ = daemon.wait();
         }
+
         for pid in self.proxy_pids().into_iter().filter_map(rustix::process::Pid::from_raw) {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
+
         // netd outlives a daemon that was not reset. A new thread is needed because the test may have its own runtime.
         let run_dir = self.run_dir();
         let stop_netd = async move { net::netd::Client::connect(&run_dir).await?.shutdown().await };
@@ -302,6 +308,7 @@ impl Drop for Node {
         if self.has_disk {
             let _ = Command::new("umount").arg("-l").arg(self.data_dir()).status();
         }
+
         let _ = net::netlink::netns::remove(&self.netns_path());
         // If the test left the daemon dead, its mounts are still there.
         let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
@@ -323,6 +330,7 @@ pub fn busybox(dir: &Path) -> PathBuf {
         printf 'root:x:0:\nuser:x:1000:\nextra:x:2000:user\n' > $root/etc/group
         echo from-the-image > $root/var/data/seed; chown 1000:1000 $root/var/data
         tar --numeric-owner -C $root -cf "$0" .; rm -rf $root"#;
+
     let status = Command::new("sh").args(["-c", script]).arg(&tar).status().unwrap();
     assert!(status.success());
     tar

@@ -33,20 +33,24 @@ fn swarm_stack_file_runs_unchanged() {
     let output = node.orca(&["stack", "deploy", "-c", node.file("stack.yml", STACK).to_str().unwrap(), "MyShop"]);
     let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{warnings}");
+
     for part in ["container_name has no effect", "elsewhere has no effect", "app.env is read literally"] {
         assert!(warnings.contains(part), "{part}: {warnings}");
         assert!(!warnings.contains("word"), "{part}: {warnings}");
     }
+
     let script = r#"echo "$STACK $A $B $C""#;
     assert_eq!(node.ok(&["exec", "MyShop_member.1", "sh", "-c", script]), "MyShop pa$word x #y \"q\n");
     node.wait_for("the other member's hostname resolves", || {
         node.orca(&["exec", "MyShop_member.1", "ping", "-c1", "member-2"]).status.success()
     });
     node.ok(&["volume", "inspect", "data-1", "data-2"]);
+
     let labelled = |label: &str| node.ok(&["ps", "-q", "-f", &format!("label=com.docker.{label}")]);
     for label in ["stack.namespace=MyShop", "swarm.node.id", "swarm.service.id", "swarm.task.id", "swarm.task.name"] {
         assert_eq!(labelled(label).lines().count(), 3, "{label}");
     }
+
     let edge = labelled("swarm.service.name=MyShop_edge");
     assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.NetworkMode}}", edge.trim()]), "host\n");
     node.ok(&["stack", "rm", "MyShop"]);
@@ -82,6 +86,7 @@ fn keys_that_swarm_ignores_do_not_fail_a_stack() {
     for stack in ["one", "two"] {
         node.ok(&["stack", "deploy", "-c", file.to_str().unwrap(), stack]);
     }
+
     node.ok(&["exec", "app", "sh", "-c", "test -c /dev/present && test ! -e /dev/missing"]);
     node.ok(&["service", "scale", "one_app=2"]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 5);

@@ -44,6 +44,7 @@ fn start_tls_server(node: &Node, dir: &Path) -> (u16, Receiver<Result<String, St
         net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, receiver) = channel();
+
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let mut stream = StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), stream);
@@ -80,6 +81,7 @@ fn check_udp_and_tcp(node: &Node) {
         let output = run(node, &option, "echo one; echo two");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     };
+
     log(format!("udp://{}", datagrams.local_addr().unwrap()));
     datagrams.set_read_timeout(Some(TIMEOUT)).unwrap();
     for line in ["one", "two"] {
@@ -89,6 +91,7 @@ fn check_udp_and_tcp(node: &Node) {
         assert!(text.starts_with("<30>"), "{text}");
         assert!(text.trim_end().ends_with(&format!(": {line}")), "{text}");
     }
+
     log(format!("tcp://{}", listener.local_addr().unwrap()));
     let mut text = String::new();
     listener.accept().unwrap().0.read_to_string(&mut text).unwrap();

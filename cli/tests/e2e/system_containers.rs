@@ -35,6 +35,7 @@ fn systemd_boots_and_stays_within_its_cgroups() {
     let orca = node.orca_command(&[]);
     let mut shell = Command::new("sh");
     shell.args(["-c", prelude, env!("CARGO_BIN_EXE_orca")]).arg(script);
+
     let output = shell.envs(orca.get_envs().filter_map(|(name, value)| Some((name, value?)))).output().unwrap();
     check_systemd(&GuestOutput::parse(
         &String::from_utf8_lossy(&output.stdout),

@@ -35,6 +35,7 @@ impl TestCa {
         if spec.expired {
             (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
         }
+
         let cert = params.signed_by(&key, &self.0).unwrap();
         std::fs::create_dir_all(dir).unwrap();
         for (name, text) in [("ca.pem", trusted.0.pem()), ("cert.pem", cert.pem()), ("key.pem", key.serialize_pem())] {
@@ -169,6 +170,7 @@ fn invalid_daemon_certificate_is_rejected() {
     let client = ca.issue(&dir("client"), &ca, VALID);
     let expired_cert = ca.issue(&dir("late"), &ca, CertSpec { expired: true, ..VALID });
     let wrong_name = ca.issue(&dir("named"), &ca, CertSpec { name: "elsewhere.test", expired: false });
+
     for (server, expected) in
         [(&expired_cert, "the daemon's certificate has expired"), (&wrong_name, "is for another name")]
     {
@@ -177,17 +179,20 @@ fn invalid_daemon_certificate_is_rejected() {
         daemon.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let mut daemon = daemon.spawn().unwrap();
         node.wait_for("the daemon answers", || node.orca(&["ps"]).status.success());
+
         let certs = [
             ("ORCA_TLS_VERIFY", "1"),
             ("ORCA_CERT_PATH", client.to_str().unwrap()),
             ("ORCA_HOST", "tcp://127.0.0.1:2376"),
         ];
+
         let (code, text) = orca(&node, &certs, &["ps"]);
         assert!(code == Some(1), "{expected}: {text}");
         assert!(text.contains(expected), "{expected}: {text}");
         node.ok(&["system", "reset", "--force"]);
         daemon.wait().unwrap();
     }
+
     // The daemon does not listen on TCP without certificates.
     for (args, expected) in [
         (&["-H", "tcp://127.0.0.1:2376"][..], "anyone who can reach the port would have root access"),

@@ -98,15 +98,18 @@ fn check_long_connections_are_drained(cluster: &Cluster) {
     first.ok(&options.split_whitespace().chain([SLOW_SERVER]).collect::<Vec<_>>());
     let mut command = cluster.outside_command("python3");
     command.args(["-c", SLOW_CLIENT]).args(cluster.hosts.iter().map(Host::address)).stdout(Stdio::piped());
+
     let mut listener = command.spawn().unwrap();
     let mut stdout = BufReader::new(listener.stdout.take().unwrap());
     let mut text = String::new();
     stdout.read_line(&mut text).unwrap();
     assert_eq!(text, "ready\n");
+
     first.ok(&["service", "update", "-q", "--force", "slow"]);
     text.clear();
     stdout.read_to_string(&mut text).unwrap();
     assert!(listener.wait().unwrap().success());
+
     let name = text.split_whitespace().nth(1).unwrap_or_default();
     let expected = format!("tcp {name} whole\n").repeat(3) + &format!("udp {name}\n").repeat(3);
     assert_eq!(text, expected);

@@ -250,6 +250,7 @@ fn daemon_reports_missing_userns_remap_requirements() {
     };
     assert!(daemon(&node, "carol").contains("/etc/passwd has no user carol"));
     assert!(daemon(&node, "bob").contains("/etc/subuid has no ids for bob: add the line bob:100000:65536"));
+
     // A file system that does not support idmapped mounts.
     node.mount_disk_with("ramfs", "mode=755");
     let error = daemon(&node, "alice");

@@ -48,16 +48,19 @@ fn snapshot_of_a_running_writer_is_consistent() {
     let cluster = start(1);
     with_busybox(&cluster);
     let host = cluster.host(1);
+
     // The files are copied in name order, so without a pause `z` would get ahead of `a`.
     let writer = "cd /d; head -c 30000000 /dev/zero >m; while :; do echo >>a; echo >>z; done";
     host.ok(&["run", "-d", "--name", "writer", "-v", "data:/d", "busybox", "sh", "-c", writer]);
     let size = |path: &str| std::fs::metadata(host.data_dir().join("volumes/data").join(path)).map_or(0, |it| it.len());
     cluster.wait_for("the container writes", || size("_data/z") > 0);
     ok(host, "volume snapshot create data one");
+
     let a = size("snapshots/one/_data/a");
     let z = size("snapshots/one/_data/z");
     assert!(z > 0, "{a} {z}");
     assert!((z..=z + 1).contains(&a), "{a} {z}");
+
     cluster.wait_for("the container continues", || size("_data/z") > a);
     ok(host, "rm -f writer");
 }

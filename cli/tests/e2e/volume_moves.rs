@@ -25,6 +25,7 @@ pub fn with_database(mut cluster: Cluster) -> Cluster {
     cluster.wait_for("the volume is reported", || volumes(cluster.host(1)).contains("data host2"));
     create_database(cluster.host(1), "data", &[]);
     wait_for_starts(&cluster, "db.1", 1);
+
     in_database(
         &cluster,
         "mkdir files; cd files; head -c 4000000 /dev/urandom >big; ln big twin; ln -s /etc link; mknod null c 1 3
@@ -85,6 +86,7 @@ fn move_continues_after_each_daemon_is_killed_and_can_be_cancelled() {
     // The copy cannot finish at this rate.
     in_database(&cluster, "head -c 100000000 /dev/zero >ballast");
     cluster.slow(3, Some(4000));
+
     let begin = |cluster: &Cluster| {
         ok(cluster.host(1), "volume move -d data --to host3");
         cluster.wait_for("the copy has begun", || on_disk(cluster.host(3)).contains(".incoming"));
@@ -93,10 +95,12 @@ fn move_continues_after_each_daemon_is_killed_and_can_be_cancelled() {
     ok(cluster.host(1), "volume move --cancel data");
     cluster.wait_for("the partial copy is deleted", || on_disk(cluster.host(3)).is_empty());
     begin(&cluster);
+
     for number in 1..=3 {
         cluster.kill_daemon(number);
         cluster.start_daemon(number);
     }
+
     wait_for_starts(&cluster, "db.1", 1);
     assert!(volumes(cluster.host(1)).contains("data host2 moving to host3"));
     in_database(&cluster, "rm ballast; echo late >late");

@@ -73,15 +73,18 @@ fn volume_and_image_mounts_support_subpaths() {
         "-c",
         "mkdir -p /d/a/b; echo part > /d/a/b/f; ln -s / /d/out; ln -s a/b /d/in",
     ]);
+
     for (subpath, file) in [("a/b", "/p/f"), ("in", "/p/f"), ("in/f", "/p")] {
         let mount = format!("source=data,target=/p,volume-subpath={subpath}");
         assert_eq!(node.ok(&["run", "--rm", "--mount", &mount, "busybox", "cat", file]), "part\n");
     }
+
     for (subpath, code) in [("out/etc", 125), ("../..", 125), ("nothing", 127)] {
         let mount = format!("source=data,target=/p,volume-subpath={subpath}");
         let error = node.fails(code, &["run", "--rm", "--mount", &mount, "busybox", "true"]);
         assert!(error.contains(subpath), "{error}");
     }
+
     // Mount an image with one layer, and an image with two.
     node.ok(&["run", "--name", "more", "busybox", "sh", "-c", "echo second > /etc/second"]);
     node.ok(&["commit", "more", "two:1"]);
@@ -92,11 +95,13 @@ fn volume_and_image_mounts_support_subpaths() {
         assert_eq!(node.ok(&["run", "--rm", "--mount", &mount, "busybox", "cat", &path]), text);
         node.fails(1, &["run", "--rm", "--mount", &mount, "busybox", "sh", "-c", "echo x > /i/x || exit 1"]);
     }
+
     let mount = "type=image,source=two:1,target=/i,image-subpath=etc";
     node.ok(&["run", "-d", "--name", "holder", "--mount", mount, "busybox", "sleep", "1000"]);
     assert_eq!(node.ok(&["exec", "holder", "cat", "/i/second"]), "second\n");
     let error = node.fails(1, &["rmi", "two:1"]);
     assert!(error.contains("container"), "{error}");
+
     node.ok(&["rm", "-f", "holder"]);
     assert_eq!(fs::read_dir(node.data_dir().join("mounts")).unwrap().count(), 0);
     node.ok(&["rmi", "two:1"]);
@@ -122,6 +127,7 @@ fn volumes_from_inherits_mounts() {
         "-c",
         "echo kept > /anon/f",
     ]);
+
     let read = "cat /anon/f /bound/file; echo more > /anon/g; echo x > /data/x || echo read-only";
     let output = node.ok(&["run", "--rm", "--volumes-from", "from", "busybox", "sh", "-c", read]);
     assert_eq!(output, "kept\nbound\nread-only\n");
@@ -136,14 +142,17 @@ fn volumes_from_inherits_mounts() {
         "-c",
         "cat /anon/g; echo x > /anon/y",
     ]);
+
     // The anonymous volume is kept while a container that inherited it exists.
     node.ok(&["rm", "-v", "from"]);
     let output = node.orca(&["start", "-a", "heir"]);
     assert_eq!(String::from_utf8_lossy(&output.stdout), "more\n");
     assert!(String::from_utf8_lossy(&output.stderr).contains("Read-only"));
+
     node.ok(&["rm", "-v", "heir"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "data\n", "the anonymous volume is removed with its last container");
     node.fails(125, &["run", "--rm", "--volumes-from", "nobody", "busybox", "true"]);
+
     // A volume is populated from the image even if its container never runs.
     node.ok(&["create", "--name", "assets", "-v", "assets:/var/data/", "busybox"]);
     assert_eq!(node.ok(&["run", "--rm", "-v", "assets:/a", "busybox", "cat", "/a/seed"]), "from-the-image\n");
@@ -164,14 +173,17 @@ fn bind_and_tmpfs_options_are_applied() {
     assert!(!tmpfs.contains("noexec"), "{tmpfs}");
     assert!(tmpfs.contains("mode=750"), "{tmpfs}");
     assert!(tmpfs.contains("nosuid"), "{tmpfs}");
+
     let long = options(text(run("--mount", "type=tmpfs,target=/t,tmpfs-size=2m,readonly", "mount | grep ' /t '")));
     assert!(long.contains("size=2048k"), "{long}");
     assert!(long.contains("ro,"), "{long}");
+
     // By default, submounts of a read-only bind are visible and read-only.
     let dir = node.files().join("dir");
     fs::create_dir(dir.join("below")).unwrap();
     let mounted = std::process::Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(dir.join("below")).status();
     assert!(mounted.unwrap().success());
+
     let script = "mount | grep -c '/b/below '; echo x > /b/below/x && echo written";
     let found = |options: &str| {
         let value = format!("type=bind,source=dir,target=/b,readonly{options}");
@@ -183,9 +195,11 @@ fn bind_and_tmpfs_options_are_applied() {
         found(",bind-recursive=writable"),
         found(",bind-recursive=disabled"),
     ];
+
     let unmounted = std::process::Command::new("umount").arg(dir.join("below")).status();
     assert!(unmounted.unwrap().success());
     assert_eq!(results, ["1\n", "1\n", "1\nwritten\n", "0\n"]);
+
     // A bind mount can replace `/dev`, and terminals still work.
     let setup = "mkdir -p dev/pts dev/shm dev/mqueue && cp -a /dev/null /dev/ptmx dev";
     assert!(std::process::Command::new("sh").args(["-c", setup]).current_dir(node.files()).status().unwrap().success());
@@ -193,21 +207,25 @@ fn bind_and_tmpfs_options_are_applied() {
     let session = PtySession::spawn(node.orca_command(&["exec", "-it", "dev", "sh", "-c", "ls /dev | wc -l; tty"]));
     session.wait_for("5\r\n/dev/pts/1");
     assert_eq!(session.exit_code(), Some(0));
+
     // With `rshared`, mounts propagate in both directions. The host's mount must be shared.
     let mount =
         |args: &[&str]| assert!(std::process::Command::new("mount").args(args).arg(&dir).status().unwrap().success());
     mount(&["--bind", dir.to_str().unwrap()]);
     mount(&["--make-private"]);
+
     let make =
         ["run", "--rm", "--privileged", "-v", "./dir:/b:rshared", "busybox", "mount", "-t", "tmpfs", "own", "/b/below"];
     let error = node.fails(125, &make);
     mount(&["--make-shared"]);
     node.ok(&make);
+
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let unmounted = std::process::Command::new("umount").arg("--recursive").arg(&dir).status();
     assert!(unmounted.unwrap().success());
     assert!(error.contains("mount --make-shared"), "{error}");
     assert!(table.contains("dir/below rw"), "{table}");
+
     node.fails(125, &["run", "--rm", "--mount", "type=bind,source=/no/such,target=/x", "busybox", "true"]);
     node.fails(125, &["run", "--rm", "-v", "data:/x", "--tmpfs", "/x", "busybox", "true"]);
     // A relabel option warns that it has no effect when SELinux is not active.
@@ -226,12 +244,14 @@ fn volumes_are_listed_filtered_and_pruned() {
     node.ok(&["create", "--name", "user", "-v", "named:/n", "busybox"]);
     node.ok(&["run", "--name", "left", "-v", "/anon", "busybox", "sh", "-c", "head -c 100000 /dev/zero > /anon/zeros"]);
     node.ok(&["rm", "left"]);
+
     let sizes = node.ok(&["system", "df", "-v", "--format", "{{range .Volumes}}{{.Name}}={{.Size}} {{end}}"]);
     assert!(sizes.matches("=100kB").count() == 1, "{sizes}");
     assert!(sizes.contains("spare=0B"), "{sizes}");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "label=tier=db"]), "named\n");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "dangling=false"]), "named\n");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "dangling=true"]).lines().count(), 3);
+
     node.fails(1, &["volume", "ls", "-f", "color=red"]);
     let pruned = node.ok(&["volume", "prune", "-f"]);
     assert!(pruned.contains("Deleted Volumes:"), "{pruned}");
@@ -239,6 +259,7 @@ fn volumes_are_listed_filtered_and_pruned() {
     assert!(!pruned.contains(" 0B"), "{pruned}");
     assert!(node.ok(&["volume", "prune", "-f", "-a", "--filter", "label!=tier"]).contains("spare"));
     assert_eq!(node.ok(&["volume", "prune", "-f", "-a"]), "Total reclaimed space: 0B\n");
+
     node.ok(&["rm", "user"]);
     assert!(node.ok(&["volume", "prune", "-f", "-a"]).contains("named"));
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "mounted\n", "prune keeps a volume that has driver options");
@@ -294,6 +315,7 @@ volumes:
   fast: {driver: local, driver_opts: {type: tmpfs, o: "size=1m", device: tmpfs}}
 "#,
     );
+
     let up = node.orca(&["up", "-d"]);
     assert!(up.status.success(), "{} {}", String::from_utf8_lossy(&up.stderr), node.ok(&["inspect", "app-first-1"]));
     let expected = ["deep", "bound", "from-the-image", "refused"];
@@ -301,10 +323,12 @@ volumes:
         let logs = node.ok(&["logs", "app-second-1"]);
         expected.iter().all(|line| logs.contains(line))
     });
+
     let mounts = node.ok(&["exec", "app-first-1", "mount"]);
     assert!(mounts.contains(" /scratch "), "{mounts}");
     assert!(mounts.contains(" /fast "), "{mounts}");
     assert!(is_mounted(&node, "volumes/app_fast/_data"));
+
     node.ok(&["down", "-v"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
 }

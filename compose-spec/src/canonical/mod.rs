@@ -23,6 +23,7 @@ pub fn canonicalize(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool
             }
         }
     }
+
     for section in ["networks", "volumes", "secrets", "configs"] {
         let path = root.key(section);
         if let Some(resources) = top.get_mut(section).and_then(Node::as_map_mut) {
@@ -40,23 +41,28 @@ fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error
     if let Some(build) = service.get_mut("build") {
         self::build(build, &path.key("build"), lenient)?;
     }
+
     for key in ["networks", "models"] {
         if let Some(node) = service.get_mut(key) {
             replace(node, |node| names_to_mapping(node, false));
         }
     }
+
     if let Some(node) = service.get_mut("depends_on") {
         replace(node, |node| names_to_mapping(node, true));
         depends_on(node);
     }
+
     for key in ["label_file", "dns"] {
         if let Some(node) = service.get_mut(key) {
             string_as_list(node);
         }
     }
+
     if let Some(dns) = service.get_mut("dns").and_then(Node::as_list_mut) {
         dns.retain(|item| !item.is_null() && item.as_str() != Some(""));
     }
+
     if let Some(node) = service.get_mut("env_file") {
         string_as_list(node);
         for_each_item(
@@ -68,21 +74,25 @@ fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error
             &path.key("env_file"),
         )?;
     }
+
     if let Some(node) = service.get_mut("extends") {
         string_as_field(node, "service");
     }
+
     if let Some(node) = service.get_mut("gpus")
         && node.as_str().is_some()
     {
         let device = object(node.span, [("count", Value::String("all".into()))]);
         node.value = Value::List(vec![device]);
     }
+
     if let Some(node) = service.get_mut("volumes") {
         for_each_item(node, |item, path| try_expand(item, path, lenient, volume::canonicalize), &path.key("volumes"))?;
     }
     if let Some(node) = service.get_mut("devices") {
         for_each_item(node, |item, path| try_expand(item, path, lenient, device), &path.key("devices"))?;
     }
+
     for key in ["secrets", "configs"] {
         if let Some(node) = service.get_mut(key) {
             for_each_item(
@@ -95,9 +105,11 @@ fn service(service: &mut Map, path: &KeyPath, lenient: bool) -> Result<(), Error
             )?;
         }
     }
+
     if let Some(node) = service.get_mut("ports") {
         try_expand(node, &path.key("ports"), lenient, ports::canonicalize)?;
     }
+
     if let Some(watch) =
         service.get_mut("develop").and_then(|develop| develop.get_mut("watch")).and_then(Node::as_list_mut)
     {
@@ -125,6 +137,7 @@ fn build(build: &mut Node, path: &KeyPath, lenient: bool) -> Result<(), Error> {
             &path.key("secrets"),
         )?;
     }
+
     for key in ["provenance", "sbom"] {
         if let Some(node) = map.get_mut(key)
             && let Some(text) = node.scalar_text()
@@ -132,6 +145,7 @@ fn build(build: &mut Node, path: &KeyPath, lenient: bool) -> Result<(), Error> {
             node.value = Value::String(text);
         }
     }
+
     if let Some(node) = map.get_mut("additional_contexts") {
         try_expand(node, &path.key("additional_contexts"), lenient, |node, path| key_values(node, path, false))?;
     }
@@ -176,6 +190,7 @@ fn key_values(node: &mut Node, path: &KeyPath, ssh: bool) -> Result<(), Error> {
             }
         };
     }
+
     node.value = Value::Map(map);
     Ok(())
 }
@@ -213,6 +228,7 @@ fn device(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
             ));
         }
     };
+
     let target = if target.is_empty() { source } else { target };
     let fields = [("source", source), ("target", target), ("permissions", permissions)];
     *item = object(item.span, fields.map(|(key, text)| (key, Value::String(text.to_owned()))));
@@ -226,6 +242,7 @@ fn external(map: &mut Map, path: &KeyPath, warnings: &mut Vec<Warning>) -> Resul
     let span = external.span;
     let name = old.get("name").cloned();
     external.value = Value::Bool(true);
+
     let Some(name) = name else { return Ok(()) };
     warnings
         .push(Warning::new(span, format!("{path}: external.name is deprecated. Please set name and external: true")));

@@ -46,18 +46,22 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, ShortPortError> {
         Some((address, protocol)) => (address, protocol),
         None => (spec, "tcp"),
     };
+
     let protocol = protocol.to_lowercase();
     if !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
         return Err(ShortPortError::Protocol(protocol));
     }
+
     let (ip, host, container) = split_address(address);
     if container.is_empty() {
         return Err(ShortPortError::MissingPort(spec.to_owned()));
     }
+
     let host_ip = ip.trim_start_matches('[').trim_end_matches(']');
     if !host_ip.is_empty() && host_ip.parse::<IpAddr>().is_err() {
         return Err(ShortPortError::Address(host_ip.to_owned()));
     }
+
     let (first, last) = parse_range(container).ok_or_else(|| ShortPortError::ContainerPort(container.to_owned()))?;
     let published = match host {
         "" => None,
@@ -66,6 +70,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, ShortPortError> {
     if first == 0 {
         return Err(ShortPortError::Zero(spec.to_owned()));
     }
+
     let count = usize::from(last - first) + 1;
     if let Some((low, high)) = published
         && usize::from(high - low) + 1 != count
@@ -73,6 +78,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, ShortPortError> {
     {
         return Err(ShortPortError::RangeMismatch { container: container.to_owned(), host: host.to_owned() });
     }
+
     let mut ports: Vec<ShortPort> = (0..count.min(RANGE_LIMIT))
         .map(|offset| ShortPort {
             host_ip: host_ip.to_owned(),
@@ -85,6 +91,7 @@ pub fn parse(spec: &str) -> Result<Vec<ShortPort>, ShortPortError> {
             protocol: protocol.clone(),
         })
         .collect();
+
     ports.sort_by_cached_key(|port| format!("{}/{}", port.target, port.protocol));
     Ok(ports)
 }
@@ -120,11 +127,13 @@ pub fn canonicalize(node: &mut Node, path: &KeyPath) -> Result<(), Error> {
             Value::Int(_) | Value::String(_) => item.scalar_text().unwrap_or_default(),
             _ => return Err(Error::wrong_type(&item, path.index(index), "a port")),
         };
+
         let parsed = parse(&text).map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;
         ports.extend(parsed.into_iter().map(|port| long_syntax(port, &item)));
         model::check_port_count(ports.len())
             .map_err(|error| Error::invalid(item.span, path.index(index), error.to_string()))?;
     }
+
     *items = ports;
     Ok(())
 }
@@ -138,6 +147,7 @@ fn long_syntax(port: ShortPort, item: &Node) -> Node {
             ("protocol", Value::String(port.protocol)),
         ],
     );
+
     if let Some(map) = node.as_map_mut() {
         for (key, text) in [("host_ip", port.host_ip), ("published", port.published)] {
             if !text.is_empty() {

@@ -49,14 +49,17 @@ pub fn parse(spec: &str) -> Result<ShortVolume, ShortVolumeError> {
     if spec.is_empty() {
         return Err(ShortVolumeError::Empty);
     }
+
     if spec.len() <= 2 {
         volume.target = spec.to_owned();
         return Ok(volume);
     }
+
     let fields = split(spec);
     if fields.iter().any(String::is_empty) {
         return Err(ShortVolumeError::EmptySection(spec.to_owned()));
     }
+
     match fields.as_slice() {
         [target] => volume.target = target.clone(),
         [source, target] => (volume.source, volume.target) = (source.clone(), target.clone()),
@@ -99,6 +102,7 @@ fn split(spec: &str) -> Vec<String> {
         }
         field.push(c);
     }
+
     fields.push(field);
     fields
 }
@@ -114,6 +118,7 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
             ("target", Value::String(clean(&volume.target))),
         ],
     );
+
     let span = item.span;
     if let Some(map) = long.as_map_mut() {
         let mut put = |key: &str, value: Value| map.insert(key.to_owned(), Node::new(value, span));
@@ -123,6 +128,7 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
         if volume.read_only {
             put("read_only", Value::Bool(true));
         }
+
         if volume.is_bind() || volume.propagation.is_some() || volume.selinux.is_some() {
             let mut bind = Map::new();
             let strings = [("propagation", &volume.propagation), ("selinux", &volume.selinux)];
@@ -134,6 +140,7 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
             bind.insert("create_host_path".into(), Node::bool(true, span));
             put("bind", Value::Map(bind));
         }
+
         if !volume.is_bind() || volume.no_copy {
             let mut options = Map::new();
             if volume.no_copy {
@@ -142,6 +149,7 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
             put("volume", Value::Map(options));
         }
     }
+
     long.key_span = item.key_span;
     *item = long;
     Ok(())

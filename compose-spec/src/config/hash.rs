@@ -106,6 +106,7 @@ volumes: [{type: volume, source: data, target: /data}]
 x-note: not hashed
 "#,
         );
+
         let expected = "75bc312132c71fac4971d123202631b6978ac9d796336621af744d46611b42a2";
         assert_eq!(service_hash(&service, &[]), expected);
     }

@@ -51,11 +51,13 @@ pub fn apply_docker_quirks(project: &mut serde_json::Value) {
     if let Some(top) = project.as_object_mut() {
         top.shift_remove("models");
     }
+
     let services = project.get_mut("services").and_then(|services| services.as_object_mut());
     for service in services.into_iter().flat_map(|map| map.values_mut()) {
         if let Some(service) = service.as_object_mut() {
             service.shift_remove("pull_refresh_after");
         }
+
         let limits = service.get_mut("blkio_config").and_then(|blkio| blkio.as_object_mut());
         for item in limits.into_iter().flat_map(|map| map.values_mut()).filter_map(|list| list.as_array_mut()).flatten()
         {

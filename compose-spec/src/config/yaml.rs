@@ -24,6 +24,7 @@ fn mapping(map: &serde_json::Map<String, Value>, indent: usize, inline_first: bo
         if index > 0 || !inline_first {
             out.push_str(&" ".repeat(indent));
         }
+
         string(key, out);
         out.push(':');
         match value {
@@ -87,6 +88,7 @@ fn block(text: &str, indent: usize, out: &mut String) {
         1 => {}
         _ => out.push('+'),
     }
+
     let lines = if text.len() - body.len() > 1 { &text[..text.len() - 1] } else { body };
     for line in lines.split('\n') {
         out.push('\n');

@@ -69,12 +69,14 @@ impl Interpolator<'_> {
         if target.is_none() && !text.contains('$') {
             return;
         }
+
         let mut missing = Vec::new();
         let result = if text.contains('$') {
             template::substitute(text, self.lookup, &mut missing, self.budget)
         } else {
             Ok(text.clone())
         };
+
         self.is_too_large = result == Err(TemplateError::TooLarge);
         for name in missing {
             let message = format!("The {name:?} variable is not set. Defaulting to a blank string.");
@@ -82,6 +84,7 @@ impl Interpolator<'_> {
                 self.warnings.push(Warning::new(node.span, message));
             }
         }
+
         let at = node.span.into();
         let key_path = path.to_string();
         let is_plain = !text.contains('$');
@@ -98,6 +101,7 @@ impl Interpolator<'_> {
             }
             Err(error) => Err(Error::Interpolation { at, path: key_path.clone(), reason: error.to_string() }),
         };
+
         match cast {
             Ok(value) => node.value = value,
             Err(error) => self.errors.push((key_path, error)),

@@ -60,6 +60,7 @@ fn substitute_at_depth(
     if depth > DEPTH_LIMIT {
         return Err(TemplateError::TooDeep);
     }
+
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
@@ -88,6 +89,7 @@ fn substitute_at_depth(
         };
         budget.charge(out.len() - length).map_err(|TooLarge| TemplateError::TooLarge)?;
     }
+
     out.push_str(rest);
     Ok(out)
 }
@@ -118,6 +120,7 @@ pub(super) fn split_braced(text: &str) -> Result<(&str, &str), TemplateError> {
     if text.as_bytes().get(after_name) == Some(&b'}') {
         return Ok((&text[1..after_name], &text[after_name + 1..]));
     }
+
     let mut open = 0usize;
     let mut end = None;
     let mut is_skipped = false;
@@ -133,6 +136,7 @@ pub(super) fn split_braced(text: &str) -> Result<(&str, &str), TemplateError> {
             _ => {}
         }
     }
+
     let end = end.ok_or(TemplateError::Invalid)?;
     Ok((&text[1..end], &text[end + 1..]))
 }
@@ -148,16 +152,19 @@ fn evaluate(
     if name.is_empty() {
         return Err(TemplateError::Invalid);
     }
+
     let rest = &expression[name.len()..];
     if rest.is_empty() {
         return Ok(lookup_or_empty(name, lookup, missing));
     }
+
     let (blank_is_unset, operation) = match rest.strip_prefix(':') {
         Some(operation) => (true, operation),
         None => (false, rest),
     };
     let (operator, word) = operation.split_at_checked(1).ok_or(TemplateError::Invalid)?;
     let value = lookup(name).filter(|value| !(blank_is_unset && value.is_empty()));
+
     match (operator, value) {
         ("-", Some(value)) | ("?", Some(value)) => Ok(value),
         ("-", None) | ("+", Some(_)) => substitute_at_depth(word, lookup, missing, budget, depth + 1),

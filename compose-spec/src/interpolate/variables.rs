@@ -44,6 +44,7 @@ fn collect_from_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: 
     if depth > DEPTH_LIMIT {
         return;
     }
+
     let mut rest = text;
     // The pending expressions of the current line, and the offset just after that line's last brace.
     let mut pending = Vec::new();
@@ -53,6 +54,7 @@ fn collect_from_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: 
         if at >= later {
             pending.drain(..).rev().for_each(|expression| collect_from_expression(expression, found, depth));
         }
+
         let after = &rest[dollar + 1..];
         rest = match after.as_bytes().first() {
             Some(b'$') => &after[1..],
@@ -84,6 +86,7 @@ fn collect_from_expression(expression: &str, found: &mut BTreeMap<String, Variab
     if name.is_empty() {
         return;
     }
+
     let rest = &expression[name.len()..];
     let rest = rest.strip_prefix(':').unwrap_or(rest);
     let mut variable = Variable { name: name.to_owned(), ..Variable::default() };
@@ -94,6 +97,7 @@ fn collect_from_expression(expression: &str, found: &mut BTreeMap<String, Variab
         Some(b'+') => variable.alternate = word.to_owned(),
         _ => {}
     }
+
     let nested = !variable.required;
     found.insert(name.to_owned(), variable);
     if nested {

@@ -41,6 +41,7 @@ pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<LoadPlan, Errors
     if paths.is_empty() {
         paths = discover(given.as_deref().unwrap_or(&options.working_dir), files, &mut warnings)?;
     }
+
     let directory =
         given.or_else(|| directory_of(&paths, &options.working_dir)).unwrap_or_else(|| options.working_dir.clone());
     if searched.is_some_and(|searched| searched != directory) {
@@ -119,6 +120,7 @@ fn read_env_files(
             files.read(&path).map_err(|error| problem(error.reason))?.ok_or_else(|| problem("not found".into()))?;
         dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     }
+
     env.add_defaults(variables);
     Ok(())
 }
@@ -144,6 +146,7 @@ fn default_env_file(
             .into());
         }
     };
+
     let mut variables = Variables::new();
     dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     env.add_defaults(variables);

@@ -42,14 +42,17 @@ pub fn ignore_inapplicable(project: &mut Project, warnings: &mut Vec<Warning>) {
                 }
             }
         }
+
         if service.get("container_name").and_then(Node::as_str).is_some_and(|it| !container_names.insert(it.to_owned()))
         {
             ignore(name, service, &["container_name"], "another service has the same container name", warnings);
         }
+
         for other in keys_of(service, "depends_on").difference(&defined) {
             ignore(name, service, &["depends_on", other], "the stack has no such service", warnings);
         }
     }
+
     while let Some((name, other)) = cyclic_dependency(project)
         && let Some(service) = project.services.get_mut(&name)
     {

@@ -70,6 +70,7 @@ pub fn merge(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> 
         earlier: earlier.kind(),
         later: later.kind(),
     };
+
     let (earlier, later) = match path.matches(rule) {
         Rule::Replace => return Ok(later),
         Rule::KeyValues => return Ok(append(earlier, later)),
@@ -84,6 +85,7 @@ pub fn merge(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> 
     if later.is_null() {
         return Ok(earlier);
     }
+
     match (earlier.value, later.value) {
         (Value::Map(into), Value::Map(from)) => {
             let mut merged = Node::new(Value::Map(merge_maps(into, from, path)?), spans.1);
@@ -168,6 +170,7 @@ fn into_items(node: Node) -> Vec<Node> {
                     (_, None) => items.push(value),
                 }
             }
+
             items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
             items
         }

@@ -63,6 +63,7 @@ impl ExtendsResolver<'_, '_, '_> {
                 return Err(Error::invalid(extends.span, path, format!("extends.{name}.service is required")).into());
             }
         };
+
         self.enter(name, file, &extends)?;
         let base = match extends.get("file").and_then(Node::as_str) {
             Some(other) => self.resolve_base_in_file(name, &base_name, other, &extends)?,
@@ -78,6 +79,7 @@ impl ExtendsResolver<'_, '_, '_> {
                 services.get(&base_name).cloned()
             }
         };
+
         self.chain.pop();
         let Some(slot) = services.get_mut(name) else { return Ok(()) };
         if let Some(mut base) = base.filter(|base| !base.is_null()) {
@@ -87,6 +89,7 @@ impl ExtendsResolver<'_, '_, '_> {
             let root = KeyPath::ROOT.key("services");
             *slot = merge::merge(base, own, &root.key(name))?;
         }
+
         if let Some(map) = slot.as_map_mut() {
             map.shift_remove("extends");
         }
@@ -104,6 +107,7 @@ impl ExtendsResolver<'_, '_, '_> {
                 format!("extends chain is longer than {CHAIN_LIMIT} services"),
             ));
         }
+
         self.chain.push(here);
         if cycle {
             let chain = self.chain.iter().map(|(file, name)| format!("{name} in {}", path_string(file))).collect();
@@ -128,6 +132,7 @@ impl ExtendsResolver<'_, '_, '_> {
                 return Err(Error::Read { at: extends.span.into(), what: "fetch", file, reason }.into());
             }
         };
+
         // Remove the file from the cache while its services are resolved. A nested reference loads the file again, and
         // the cycle check stops any loop.
         let mut file = match self.bases.remove(&path) {
@@ -141,6 +146,7 @@ impl ExtendsResolver<'_, '_, '_> {
             );
             return Err(Error::invalid(extends.span, format!("services.{name}.extends"), reason).into());
         }
+
         let resets = file.resets.clone();
         self.resolve_service(base, &mut file.services, &path, &resets)?;
         let found = file.services.get(base).cloned();

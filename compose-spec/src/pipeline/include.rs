@@ -26,6 +26,7 @@ pub fn apply(loader: &mut Loader, document: &mut Node, scope: &DocumentScope, re
     if include.is_null() {
         return Ok(());
     }
+
     let Value::List(entries) = &include.value else {
         return Err(Error::wrong_type(&include, "include", "a list").into());
     };
@@ -47,10 +48,12 @@ fn load_entry(loader: &mut Loader, entry: &Node, key_path: &str, scope: &Documen
     let Some(main) = files.first() else {
         return Err(Error::invalid(entry.span, key_path, "path is required").into());
     };
+
     if scope.including.contains(main) || scope.file == main {
         let chain = scope.including.iter().chain([main]).map(|file| path_string(file)).collect();
         return Err(Error::IncludeCycle { at: entry.span.into(), chain }.into());
     }
+
     if scope.including.len() >= NESTING_LIMIT {
         return Err(Error::invalid(
             entry.span,
@@ -59,6 +62,7 @@ fn load_entry(loader: &mut Loader, entry: &Node, key_path: &str, scope: &Documen
         )
         .into());
     }
+
     let directory = match entry.get("project_directory").and_then(Node::as_str).filter(|path| !path.is_empty()) {
         Some(path) => join(scope.directory, path),
         None => main.parent().unwrap_or(FilePath::new("/")).to_path_buf(),
@@ -80,6 +84,7 @@ fn local_path(
     if !is_remote(path) {
         return Ok(join(scope.directory, path));
     }
+
     match loader.files.fetch_remote(path) {
         Some(Ok(file)) => Ok(file),
         Some(Err(error)) => {
@@ -105,6 +110,7 @@ fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &
     } else {
         vec![directory.join(".env")]
     };
+
     let mut variables = Variables::new();
     for file in files {
         let bytes = match loader.files.read(&file) {
@@ -117,6 +123,7 @@ fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &
         let lookup = |name: &str| scope.env.get(name).cloned();
         dotenv::parse(&bytes, &path_string(&file), &lookup, &mut variables, &mut loader.warnings)?;
     }
+
     let mut env = scope.env.clone();
     env.add_defaults(variables);
     Ok(env)
@@ -144,6 +151,7 @@ fn import(included: Node, document: &mut Node, resets: &Resets) -> Result<(), Er
         if target.is_null() {
             target.value = Value::Map(Map::new());
         }
+
         let root = KeyPath::ROOT.key(section);
         let Some(into) = target.as_map_mut() else {
             return Err(Error::wrong_type(target, section, "a mapping"));

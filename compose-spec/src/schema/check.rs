@@ -163,6 +163,7 @@ fn check_map(map: &Map, values: &'static Rule, names: KeyPattern, path: &KeyPath
             KeyPattern::ResourceOrAny => (true, resource),
             KeyPattern::Ulimit => (true, key.bytes().any(|byte| byte.is_ascii_lowercase())),
         };
+
         if !allowed {
             let hint = match names {
                 KeyPattern::Any => String::new(),
@@ -190,6 +191,7 @@ fn check_object(node: &Node, map: &Map, object: &'static Object, path: &KeyPath,
             }
         }
     }
+
     for name in object.required.iter().filter(|name| !map.contains_key(**name)) {
         errors.push(Error::invalid(node.span, display(path), format!("missing property '{name}'")));
     }

@@ -35,6 +35,7 @@ fn restrict(fields: &Fields, mounts: &mut [Mount], diagnostics: &mut Diagnostics
     if !mounts.iter().any(is_socket) {
         fields.invalid(API_ROLE, format!("another volume is mounted at {DOCKER_SOCKET}: remove it"), diagnostics);
     }
+
     for mount in mounts {
         match &mount.source {
             MountSource::Bind { path, .. } if is_source(path) => mount.source = bind(VIEWER_SOCKET),

@@ -99,6 +99,7 @@ pub(super) fn spec(
         let reason = format!("{item:?} is none of device, network.host and security.insecure");
         fields.no_effect("entitlements", reason, diagnostics);
     }
+
     let (contexts, depends_on) = contexts(project, &fields);
     let container = ContainerSpec {
         extra_hosts: extra_hosts(&fields, diagnostics),
@@ -106,10 +107,12 @@ pub(super) fn spec(
         ulimits: ulimits(&fields),
         ..ContainerSpec::default()
     };
+
     let network = fields.text("network");
     if network.as_deref().is_some_and(|network| !["default", "none", "host"].contains(&network)) {
         fields.unsupported("network", Some("the build network must be default, none or host"), diagnostics);
     }
+
     let found = BuildConfig {
         image: project.image_name(service),
         context: fields.text("context").unwrap_or_else(|| ".".to_owned()),
@@ -137,6 +140,7 @@ pub(super) fn spec(
         devices: entitlements.iter().any(|item| item == "device"),
         warnings: Vec::new(),
     };
+
     fields.finish(diagnostics);
     Some(found)
 }
@@ -148,9 +152,11 @@ fn warn_unused(fields: &Fields, diagnostics: &mut Diagnostics) {
             fields.no_effect(key, "the builder does not generate attestations", diagnostics);
         }
     }
+
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
         fields.no_effect("isolation", WINDOWS_ONLY, diagnostics);
     }
+
     for (index, node) in fields.list("secrets").iter().enumerate() {
         let item = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
         item.ignore(&["uid", "gid", "mode"], "set it on --mount=type=secret in the Dockerfile", diagnostics);
@@ -167,6 +173,7 @@ fn contexts(project: &Project, fields: &Fields) -> (BTreeMap<String, String>, BT
         }
         None => source,
     };
+
     let contexts = fields.strings("additional_contexts").into_iter();
     let contexts = contexts.map(|(name, source)| (name, resolve(source))).collect();
     (contexts, needs)
@@ -186,6 +193,7 @@ fn secrets(
         let id = item.text("target").unwrap_or_else(|| source.clone());
         let object = project.secrets.get(&source);
         let data = object.and_then(|object| file_objects::build_secret(project, &source, object, files, diagnostics));
+
         match data {
             Some(data) => drop(found.insert(id, SecretData::new(data))),
             None if object.is_some_and(|object| object.get("external").and_then(Node::as_bool) == Some(true)) => {

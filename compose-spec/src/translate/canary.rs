@@ -13,11 +13,13 @@ pub fn read(section: &Fields, diagnostics: &mut Diagnostics) -> Option<CanaryCon
         section.invalid(KEY, "expected a mapping, such as {weight: 10, duration: 5m}", diagnostics);
         return None;
     }
+
     let fields = section.nested(KEY)?;
     let mut config = CanaryConfig::default();
     let mut is_valid = true;
     let known =
         Vec::from_iter(CanaryConfig::KEYS.into_iter().filter_map(|key| Some((key, fields.take(key)?.scalar_text()))));
+
     for (key, value) in known.into_iter().chain(fields.unread().into_iter().map(|key| (key, None))) {
         if let Err(reason) = config.set(key, &value.unwrap_or_default()) {
             fields.invalid(key, reason, diagnostics);

@@ -34,11 +34,13 @@ pub fn spec(
     if fields.text("shm_size").is_some_and(|size| size.starts_with('-')) {
         fields.invalid("shm_size", "must not be negative", diagnostics);
     }
+
     let (resources, reserved) = resources::translate_resources(fields, options.is_stack, diagnostics);
     let (devices, mut device_requests) = devices(fields, diagnostics);
     device_requests
         .extend(resources::device_requests(fields, "gpus", diagnostics).into_iter().map(with_gpu_capability));
     device_requests.extend(reserved);
+
     ContainerSpec {
         image: project.image_name(service),
         entrypoint: fields.take("entrypoint").map(|_| fields.texts("entrypoint")),
@@ -180,6 +182,7 @@ fn devices(fields: &Fields, diagnostics: &mut Diagnostics) -> (Vec<Device>, Vec<
                 diagnostics,
             );
         }
+
         // In `/dev/ttyUSB0:rw`, Compose takes `rw` for the target, and runc creates the device at `/rw`.
         let target = device.text("target").unwrap_or_else(|| source.clone());
         let target = if target.starts_with('/') { target } else { format!("/{target}") };
@@ -187,6 +190,7 @@ fn devices(fields: &Fields, diagnostics: &mut Diagnostics) -> (Vec<Device>, Vec<
         if permissions.is_empty() || !permissions.chars().all(|c| "rwm".contains(c)) {
             device.invalid("permissions", format!("{permissions:?} must be a combination of r, w and m"), diagnostics);
         }
+
         device.finish(diagnostics);
         match request {
             Some(request) => requests.push(request),

@@ -18,11 +18,13 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
     if is_stack {
         (spec.kind, spec.rollback) = (ServiceKind::Swarm(UpdateConfig::default()), Some(UpdateConfig::default()));
     }
+
     let Some(deploy) = fields.nested("deploy") else { return };
     // These keys are translated elsewhere, so only mark them as read.
     for key in ["replicas", "restart_policy", "resources"] {
         deploy.take(key);
     }
+
     super::schedule::apply(&deploy, replicas, spec, diagnostics);
     if is_stack {
         spec.labels = deploy.strings("labels");
@@ -62,11 +64,13 @@ fn load_balancing(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Dia
             EndpointMode::Vip
         }
     };
+
     spec.balancing = LoadBalancingPolicy {
         affinity: deploy.is_alternative("x-orca-affinity", "none", "client", diagnostics),
         local_first: deploy.is_alternative("x-orca-prefer", "any", "local", diagnostics),
     };
     let is_balanced = spec.endpoint_mode == EndpointMode::Vip || !spec.ports.is_empty();
+
     if spec.balancing != LoadBalancingPolicy::default() && !is_balanced {
         let reason = "x-orca-affinity and x-orca-prefer have no effect with dnsrr and no published ports, because clients choose the backend: remove them";
         deploy.invalid("endpoint_mode", reason, diagnostics);
@@ -89,6 +93,7 @@ fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
                 diagnostics,
             );
         }
+
         section.finish(diagnostics);
         if key == "update_config" {
             spec.kind = ServiceKind::Swarm(config);
@@ -111,6 +116,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
             Err(error) => section.invalid("constraints", error.to_string(), diagnostics),
         }
     }
+
     for (index, node) in section.list("preferences").iter().enumerate() {
         let preference = Fields::new(node, format!("{}[{index}]", section.path("preferences")));
         match preference.text("spread").map(|text| text.parse()) {
@@ -120,6 +126,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         }
         preference.finish(diagnostics);
     }
+
     match section.integer("max_replicas_per_node").map(u32::try_from) {
         None => {}
         Some(Ok(max)) => spec.placement.max_replicas = max,
@@ -134,6 +141,7 @@ fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfi
         Some(Ok(parallelism)) => config.parallelism = parallelism,
         Some(Err(_)) => section.invalid("parallelism", "must be from 0 to 4294967295", diagnostics),
     }
+
     config.delay = section.duration("delay", diagnostics).unwrap_or(config.delay);
     config.monitor = section.duration("monitor", diagnostics).unwrap_or(config.monitor);
     config.progress_deadline = section.duration(PROGRESS_DEADLINE, diagnostics).unwrap_or(config.progress_deadline);
@@ -147,6 +155,7 @@ fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfi
             section.invalid(key, error.to_string(), diagnostics);
         }
     }
+
     if let Some(ratio) = section.take("max_failure_ratio").and_then(Node::as_float) {
         match (0.0..=1.0).contains(&ratio) {
             true => config.max_failure_ratio = (ratio * 1e6).round() as u32,

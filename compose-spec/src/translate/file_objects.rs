@@ -33,6 +33,7 @@ pub fn declare(
     {
         stack.secrets.push(SecretSpec { name, labels, stack: owner.clone(), data: SecretData::new(data), template });
     }
+
     for StoredObject { name, labels, data, template } in
         reader("configs", ConfigSpec::MAX_SIZE).read_all(&project.configs, diagnostics)
     {
@@ -99,6 +100,7 @@ impl ObjectReader<'_> {
             );
             return None;
         }
+
         fields.ignore(&["driver_opts"], "Orca uses its built-in secret store, which has no options", diagnostics);
         let template = fields.text("template_driver");
         if template.as_ref().is_some_and(|driver| driver != "golang") {
@@ -107,19 +109,23 @@ impl ObjectReader<'_> {
         if fields.flag("external") {
             return None;
         }
+
         if template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
             fields.ignore(&["labels"], "up bind-mounts the file and stores no object", diagnostics);
             return None;
         }
+
         let name = fields.text("name").unwrap_or_else(|| key.to_owned());
         let mut labels = fields.strings("labels");
         labels.insert("com.docker.compose.project".into(), self.project.name.clone());
         let data = content(self.project, &path, &fields, self.files, diagnostics)?;
         fields.finish(diagnostics);
+
         if data.len() > self.max_size {
             diagnostics.push(Error::invalid(node.key_span, path, format!("larger than {} bytes", self.max_size)));
             return None;
         }
+
         // Docker Compose creates no file for empty content.
         (self.options.is_stack || !data.is_empty()).then_some(StoredObject {
             name,
@@ -152,6 +158,7 @@ fn content(
         }
         return value.map(String::into_bytes);
     }
+
     // The canonical form omits an empty `content`.
     let Some(node) = fields.take("file") else { return Some(fields.text("content").unwrap_or_default().into_bytes()) };
     let path = node.as_str().unwrap_or_default();
@@ -160,6 +167,7 @@ fn content(
         Ok(None) => "no such file".to_owned(),
         Err(error) => error.reason,
     };
+
     diagnostics.push(Error::Read { at: node.span.into(), what: "cannot read", file: path.to_owned(), reason });
     None
 }
@@ -212,6 +220,7 @@ pub fn mount(
             };
             let file = target(&item, directory);
             let template = object.take("template_driver").is_some();
+
             match (is_stored || object.flag("external"), object.text("file")) {
                 (true, _) if is_secret => container.secrets.push(SecretFile { secret: name, id: None, template, file }),
                 (true, _) => container.configs.push(ConfigFile { config: name, id: None, template, file }),

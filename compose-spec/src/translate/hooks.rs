@@ -14,6 +14,7 @@ pub fn translate_hooks(fields: &Fields, key: &'static str, diagnostics: &mut Dia
         if command.first().is_none_or(String::is_empty) {
             hook.invalid("command", "a hook needs a command", diagnostics);
         }
+
         hooks.push(Hook {
             command,
             user: hook.text("user"),

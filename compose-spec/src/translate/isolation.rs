@@ -27,6 +27,7 @@ where
             return T::default();
         }
     };
+
     named.parse().unwrap_or_else(|error: UnknownMode| {
         fields.invalid(key, format!("{named:?}: {error}"), diagnostics);
         T::default()

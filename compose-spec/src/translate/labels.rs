@@ -17,6 +17,7 @@ pub fn add_to_service(project: &Project, service: Service, options: &TranslateOp
         let restart = spec.depends_on.get(name).is_some_and(|dependency| dependency.restart);
         format!("{name}:{condition}:{restart}")
     };
+
     let mut dependencies: Vec<String> = service.map("depends_on").map(entry).collect();
     dependencies.sort();
     let mut put = |key: &str, value: String| {
@@ -60,6 +61,7 @@ pub fn add_stack_namespace(stack: &mut Stack) {
             _ => None,
         }));
     }
+
     all.extend(stack.networks.iter_mut().map(|network| &mut network.labels));
     all.extend(stack.secrets.iter_mut().map(|secret| &mut secret.labels));
     all.extend(stack.configs.iter_mut().map(|config| &mut config.labels));

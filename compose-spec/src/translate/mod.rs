@@ -124,12 +124,14 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     networks::declare(&rest, false, &mut stack, &mut diagnostics);
     labels::add_to_resources(&rest, &mut stack);
     unused.networks = stack.networks;
+
     for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_managed(node))
     {
         let mut spec = mounts::volume_spec(project, key, node, &mut diagnostics);
         spec.labels.extend(labels::of_resource(crate::config::hash::volume_hash(node)));
         unused.volumes.push((name(key, node), spec));
     }
+
     diagnostics.finish(&project.sources)?;
     Ok(unused)
 }
@@ -147,6 +149,7 @@ fn build_stack(
     if let Some(name) = options.scale.keys().find(|name| !project.services.contains_key(*name)) {
         return Err(Error::NoSuchService { name: name.clone() });
     }
+
     let mut stack = Stack { name: project.name.clone(), ..Stack::default() };
     networks::declare(project, options.is_stack, &mut stack, diagnostics);
     file_objects::declare(project, options, files, &mut stack, diagnostics);
@@ -163,6 +166,7 @@ fn build_stack(
             stack.services.push(spec);
         }
     }
+
     file_objects::declare_route_secrets(project, options, files, &mut stack, diagnostics);
     if options.is_stack {
         stack.external_networks.retain(|name| name != "host");
@@ -188,6 +192,7 @@ fn service_spec(
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {
         fields.invalid("container_name", reason.to_string(), diagnostics);
     }
+
     let mut spec = ServiceSpec {
         name: format!("{}-{}", project.name, service.name),
         stack: Some(StackMember { stack: project.name.clone(), key: service.name.to_owned() }),
@@ -199,11 +204,13 @@ fn service_spec(
         container: container::spec(project, service, &fields, options, files, diagnostics),
         ..ServiceSpec::default()
     };
+
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
     if options.is_stack {
         swarm::relax_dependencies(&mut spec);
         networks::use_external_host(&fields, stack, &mut spec.network, diagnostics);
     }
+
     networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);
     api_socket::apply(&fields, &mut spec.container.mounts, diagnostics);
     file_objects::mount(project, &fields, stack, &mut spec.container, diagnostics);
@@ -211,11 +218,13 @@ fn service_spec(
     if !options.is_stack {
         networks::use_container_endpoints(&mut spec);
     }
+
     let replicas = options.scale.get(service.name).copied().or_else(|| u32::try_from(service.replicas()).ok());
     match replicas {
         Some(replicas) => deploy::apply(&fields, options.is_stack, replicas, &mut spec, diagnostics),
         None => fields.invalid("scale", "too many replicas", diagnostics),
     }
+
     if replicas.is_some_and(|replicas| replicas > 1) && spec.container_name.is_some() {
         fields.invalid(
             "container_name",
@@ -223,6 +232,7 @@ fn service_spec(
             diagnostics,
         );
     }
+
     routes::apply(project, &fields, stack, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
@@ -254,6 +264,7 @@ fn check_untranslated(fields: &Fields, diagnostics: &mut Diagnostics) {
     for (key, _) in report::NON_CONTAINER_ATTRIBUTES {
         fields.take(key);
     }
+
     match (fields.text("pull_policy").as_deref(), fields.text("pull_refresh_after")) {
         (Some("refresh"), None) => {
             let reason = "refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>";
@@ -266,6 +277,7 @@ fn check_untranslated(fields: &Fields, diagnostics: &mut Diagnostics) {
         (Some("refresh"), Some(_)) | (_, None) => {}
         (_, Some(_)) => fields.no_effect("pull_refresh_after", "it requires pull_policy: refresh", diagnostics),
     }
+
     // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
     isolation::check_platform(fields, diagnostics);

@@ -16,9 +16,11 @@ pub fn translate_mounts(project: &Project, fields: &Fields, diagnostics: &mut Di
         mounts.extend(translate_mount(project, &mount, diagnostics));
         mount.finish(diagnostics);
     }
+
     for line in fields.texts("tmpfs") {
         mounts.extend(parse_tmpfs_entry(fields, &line, diagnostics));
     }
+
     for item in fields.texts("volumes_from") {
         let (name, read_only) = match item.rsplit_once(':') {
             Some((name, "ro")) => (name.to_owned(), true),
@@ -42,11 +44,13 @@ fn translate_mount(project: &Project, mount: &Fields, diagnostics: &mut Diagnost
     if clean(&target) == "/" {
         mount.invalid("target", "a mount cannot replace the root directory", diagnostics);
     }
+
     let read_only = mount.flag("read_only");
     mount.ignore(&["consistency"], "it applies only to Docker Desktop", diagnostics);
     let source = mount.text("source");
     let kind = mount.text("type").unwrap_or_default();
     ignore_other_options(mount, &kind, diagnostics);
+
     let source = match kind.as_str() {
         "volume" => volume(project, mount, source, diagnostics),
         "bind" => bind(mount, source.unwrap_or_default(), diagnostics),
@@ -80,6 +84,7 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
         name = node.get("name").and_then(Node::as_str).map(str::to_owned);
         spec = volume_spec(project, key, node, diagnostics);
     }
+
     let mut no_copy = false;
     let mut subpath = None;
     if let Some(options) = mount.nested("volume") {
@@ -109,6 +114,7 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
     if fields.text("driver").is_some_and(|driver| driver != "local") {
         fields.unsupported("driver", Some("only the local driver is available"), diagnostics);
     }
+
     let external = fields.flag("external");
     let driver_opts = fields.strings("driver_opts");
     for option in driver_opts.keys().filter(|option| !["type", "o", "device"].contains(&option.as_str())) {
@@ -118,11 +124,13 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
             diagnostics,
         );
     }
+
     let mut labels = fields.strings("labels");
     if !external {
         labels.insert("com.docker.compose.project".into(), project.name.clone());
         labels.insert("com.docker.compose.volume".into(), key.to_owned());
     }
+
     fields.finish(diagnostics);
     VolumeSpec { labels, driver_opts, external }
 }
@@ -141,6 +149,7 @@ fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSou
                 Propagation::Rprivate
             })
         });
+
         // The schema check has already rejected invalid values.
         recursive = options.text("recursive").and_then(|value| Recursive::parse(&value).ok()).unwrap_or_default();
         relabel = match options.text("selinux").as_deref() {
@@ -150,6 +159,7 @@ fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSou
         };
         options.finish(diagnostics);
     }
+
     if !path.starts_with('/') {
         mount.invalid("source", format!("{path:?} is not an absolute path on the host"), diagnostics);
     }
@@ -168,6 +178,7 @@ fn tmpfs(mount: &Fields, diagnostics: &mut Diagnostics) -> MountSource {
         }
         bits
     });
+
     options.finish(diagnostics);
     MountSource::Tmpfs { size, mode, options: Vec::new(), long_syntax: true }
 }
@@ -192,6 +203,7 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, diagnostics: &mut Diagnostics)
         fields.invalid("tmpfs", format!("{target:?} is not an absolute path in the container"), diagnostics);
         return None;
     }
+
     let mut size = None;
     let mut mode = None;
     let mut read_only = false;
@@ -216,6 +228,7 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, diagnostics: &mut Diagnostics)
             _ => fields.unsupported("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), diagnostics),
         }
     }
+
     Some(Mount {
         target: clean(target),
         read_only,

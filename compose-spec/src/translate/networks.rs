@@ -30,11 +30,13 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, diagnostics
             if fields.text("driver").as_deref() == Some("overlay") && !spec.is_shared_link() {
                 spec.driver = "overlay".into();
             }
+
             if (is_stack || spec.driver == "overlay")
                 && let Err(error) = spec.subnets.iter().copied().try_for_each(model::ipam::check_leasable)
             {
                 fields.invalid("ipam", error.to_string(), diagnostics);
             }
+
             // Standalone containers can join any network of `up`. Only an overlay network needs the setting for that.
             let default = !is_stack && spec.driver == "overlay";
             spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(default);
@@ -62,6 +64,7 @@ fn network(
             String::new()
         }
     };
+
     let options = fields.strings("driver_opts");
     let is_local = !is_stack && fields.text("driver").as_deref() != Some("overlay");
     let parse = if is_local { DriverOptions::parse_local } else { DriverOptions::parse };
@@ -82,11 +85,13 @@ fn network(
             }
         }
     }
+
     let no_ipv4 = fields.take("enable_ipv4").and_then(Node::as_bool) == Some(false);
     let mut ipam = Ipam { no_ipv4, ipv6: fields.flag("enable_ipv6"), ..Ipam::default() };
     if ipam.no_ipv4 && !ipam.ipv6 {
         fields.invalid("enable_ipv4", "a network without IPv4 needs enable_ipv6: true", diagnostics);
     }
+
     let mut labels = fields.strings("labels");
     labels.insert("com.docker.compose.project".into(), project.name.clone());
     labels.insert("com.docker.compose.network".into(), key.to_owned());
@@ -110,6 +115,7 @@ fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, diagnostics: 
     if config.text("driver").is_some_and(|driver| driver != "default") {
         config.unsupported("driver", Some("only the default IPAM driver is available"), diagnostics);
     }
+
     ipam.options = config.strings("options");
     config.ignore(&["options"], "the default IPAM driver has no options", diagnostics);
     for (index, node) in config.list("config").iter().enumerate() {
@@ -126,6 +132,7 @@ fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, diagnostics: 
         }
         pool.finish(diagnostics);
     }
+
     config.finish(diagnostics);
     subnets
 }
@@ -149,20 +156,24 @@ fn pool(pool: &Fields, ipam: &mut Ipam, diagnostics: &mut Diagnostics) -> Option
         }
         return None;
     };
+
     if let Some(reason) = disabled_family(ipam, subnet.network()) {
         pool.no_effect("subnet", reason, diagnostics);
         return None;
     }
+
     match range {
         Some(range) if subnet.contains(range.network()) && range.prefix() >= subnet.prefix() => ipam.ranges.push(range),
         Some(range) => pool.invalid("ip_range", format!("{range} is outside subnet {subnet}"), diagnostics),
         None => {}
     }
+
     match gateway {
         Some(gateway) if subnet.is_usable(gateway) => ipam.gateways.push(gateway),
         Some(gateway) => pool.invalid("gateway", format!("{gateway} is not a usable address of {subnet}"), diagnostics),
         None => {}
     }
+
     for (name, text) in auxiliary {
         match text.parse::<IpAddr>().ok().filter(|address| subnet.is_usable(*address)) {
             Some(address) if Some(address) != gateway => {
@@ -204,6 +215,7 @@ pub fn check_addresses(
             continue;
         };
         let settings = Fields::new(node, format!("{}.{key}", fields.path("networks")));
+
         for (field, slot) in
             [("ipv4_address", &mut attachment.ipv4_address), ("ipv6_address", &mut attachment.ipv6_address)]
         {
@@ -247,6 +259,7 @@ pub fn network_mode(project: &Project, fields: &Fields, diagnostics: &mut Diagno
             diagnostics,
         );
     }
+
     let mut attachments: Vec<_> = networks
         .into_iter()
         .flat_map(Map::iter)
@@ -254,6 +267,7 @@ pub fn network_mode(project: &Project, fields: &Fields, diagnostics: &mut Diagno
             attachment(project, key, Fields::new(node, format!("{}.{key}", fields.path("networks"))), diagnostics)
         })
         .collect();
+
     attachments.sort_by(|a, b| a.0.cmp(&b.0));
     // As in Compose, the service-level MAC address applies to the network with the highest priority.
     if let (Some(mac), Some((_, first))) =
@@ -265,6 +279,7 @@ pub fn network_mode(project: &Project, fields: &Fields, diagnostics: &mut Diagno
         }
         first.mac_address = Some(mac);
     }
+
     let linked =
         |(_, attachment): (AttachmentOrder, AttachmentSpec)| AttachmentSpec { links: links.clone(), ..attachment };
     NetworkMode::Networks(attachments.into_iter().map(linked).collect())
@@ -289,6 +304,7 @@ fn explicit_mode(
         (_, Some(("container", name))) => NetworkMode::Container(name.to_owned()),
         (network, _) => return joined(network, false),
     };
+
     let reason = format!("with network_mode: {text}, the container has no separate network interface");
     fields.ignore(&["mac_address"], &reason, diagnostics);
     match mode {
@@ -342,6 +358,7 @@ fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
         links.extend(is_on_bridge.then(|| (project.scoped_name(&[&service, REPLICA]), service.clone())));
         links.insert(alias, service);
     }
+
     links.extend(fields.texts("external_links").iter().map(split));
     // Only the default bridge has no DNS names.
     links.retain(|alias, name| is_on_bridge || alias != name);
@@ -370,6 +387,7 @@ fn attachment(
         }
         ip
     };
+
     let spec = AttachmentSpec {
         network: network.to_owned(),
         ipv4_address: address("ipv4_address", IpAddr::is_ipv4),
@@ -383,6 +401,7 @@ fn attachment(
         gateway_priority: gateway,
         local: false,
     };
+
     fields.finish(diagnostics);
     ((Reverse(gateway), Reverse(priority), key.to_owned()), spec)
 }
@@ -398,6 +417,7 @@ fn endpoint_options(fields: &Fields, diagnostics: &mut Diagnostics) -> EndpointO
             fields.invalid("driver_opts", error.to_string(), diagnostics);
         }
     }
+
     if let Some(name) = fields.text("interface_name") {
         if options.interface_name.as_ref().is_some_and(|other| *other != name) {
             let key = "driver_opts.com.docker.network.endpoint.ifname";

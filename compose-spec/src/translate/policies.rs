@@ -23,6 +23,7 @@ pub fn restart(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -
         });
         return container_restart(fields, ("restart", name), ("restart", attempts), diagnostics);
     };
+
     let name = section.text("condition");
     let attempts = section.integer("max_attempts").unwrap_or(0);
     let policy = if is_stack {
@@ -35,6 +36,7 @@ pub fn restart(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -
         section.ignore(&["max_attempts", "delay", "window"], reason, diagnostics);
         RestartPolicy::default()
     };
+
     section.finish(diagnostics);
     let agrees = |text: &str| parse_condition(text) == Some(policy.condition);
     if fields.text("restart").is_some_and(|text| !agrees(&text)) {
@@ -69,11 +71,13 @@ fn container_restart(
         );
         return RestartPolicy::default();
     };
+
     if attempts < 0 {
         fields.invalid(attempts_key, "the number of attempts must not be negative", diagnostics);
     } else if attempts > 0 && condition != RestartCondition::OnFailure {
         fields.invalid(attempts_key, "only on-failure takes a number of attempts", diagnostics);
     }
+
     let max_attempts = u64::try_from(attempts).ok().filter(|count| *count > 0);
     RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }
 }
@@ -89,6 +93,7 @@ fn task_restart(section: &Fields, name: Option<&str>, attempts: i64, diagnostics
             RestartCondition::No
         }
     };
+
     RestartPolicy {
         condition,
         max_attempts: u64::try_from(attempts).ok().filter(|count| *count > 0),
@@ -105,10 +110,12 @@ pub fn healthcheck(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<Hea
     if matches!(&test, Some(HealthTest::Exec(words)) if words.is_empty()) {
         check.no_effect("test", "CMD is not followed by a program", diagnostics);
     }
+
     let retries = check.integer("retries").unwrap_or(0);
     if retries < 0 {
         check.invalid("retries", "must not be negative", diagnostics);
     }
+
     let mut duration = |key| {
         let duration = check.duration(key, diagnostics).filter(|duration| !duration.is_zero())?;
         if duration < Duration::from_millis(1) {
@@ -116,6 +123,7 @@ pub fn healthcheck(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<Hea
         }
         Some(duration)
     };
+
     let spec = Healthcheck {
         test: if check.flag("disable") { Some(HealthTest::Disabled) } else { test },
         interval: duration("interval"),
@@ -124,6 +132,7 @@ pub fn healthcheck(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<Hea
         start_period: duration("start_period"),
         start_interval: duration("start_interval"),
     };
+
     check.finish(diagnostics);
     Some(spec)
 }
@@ -143,11 +152,13 @@ pub fn log(fields: &Fields, diagnostics: &mut Diagnostics) -> LogConfig {
             LogDriver::Default
         }
     };
+
     let mut options = logging.strings("options");
     if driver == LogDriver::None {
         logging.ignore(&["options"], "the none driver discards all logs", diagnostics);
         options.clear();
     }
+
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {
@@ -162,6 +173,7 @@ pub fn log(fields: &Fields, diagnostics: &mut Diagnostics) -> LogConfig {
         }
         Err(LogError::Driver(_)) | Ok(()) => {}
     }
+
     logging.finish(diagnostics);
     log
 }

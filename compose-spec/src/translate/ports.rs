@@ -30,6 +30,7 @@ pub fn published(
             entry.finish(diagnostics);
         }
     }
+
     let bypasses_host = |attachment: &AttachmentSpec| {
         stack.networks.iter().find(|network| network.name == attachment.network).is_some_and(NetworkSpec::bypasses_host)
     };
@@ -48,6 +49,7 @@ pub fn published(
             return Vec::new();
         }
     };
+
     fields.no_effect("ports", reason, diagnostics);
     Vec::new()
 }
@@ -81,6 +83,7 @@ fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Optio
             }
         },
     };
+
     let protocol = match fields.text("protocol").map(|protocol| protocol.to_lowercase()).as_deref() {
         None | Some("tcp") => Protocol::Tcp,
         Some("udp") => Protocol::Udp,
@@ -90,6 +93,7 @@ fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Optio
             return None;
         }
     };
+
     let mode = match fields.text("mode").as_deref() {
         None | Some("ingress") => PublishMode::Ingress,
         // Each container of `up` publishes its own ports, which is what `host` asks for.
@@ -105,6 +109,7 @@ fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Optio
             return None;
         }
     };
+
     let host_ip = fields.text("host_ip").and_then(|ip| ip.parse().ok());
     Some(PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat })
 }

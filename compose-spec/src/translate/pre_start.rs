@@ -40,6 +40,7 @@ pub fn hook_services(
                 reason,
             ));
         }
+
         let mut depends_on = spec.depends_on.clone();
         depends_on.extend(steps.last().map(|before| (before.key().to_owned(), completed())));
         steps.push(ServiceSpec {
@@ -56,6 +57,7 @@ pub fn hook_services(
         });
         hook.finish(diagnostics);
     }
+
     spec.depends_on.extend(steps.last().map(|last| (last.key().to_owned(), completed())));
     steps
 }
@@ -81,11 +83,13 @@ fn container(
         let hint = "a pre_start hook runs once per service; move per-container setup into the service's command";
         hook.unsupported("per_replica", Some(hint), diagnostics);
     }
+
     // The canonical form fills in the service's image if the hook does not specify one.
     let other_image = hook.text("image").filter(|image| Some(image.as_str()) != service.image());
     let user = hook.text("user").or_else(|| parent.user.clone().filter(|_| other_image.is_none()));
     let mut env = parent.env.clone();
     env.extend(hook.strings("environment"));
+
     let command = hook.texts("command");
     ContainerSpec {
         image: other_image.unwrap_or_else(|| project.image_name(service)),

@@ -84,6 +84,7 @@ pub fn check_provider(service: Service, fields: Fields, diagnostics: &mut Diagno
     for key in ["provider", "depends_on", "profiles", "develop"] {
         fields.take(key);
     }
+
     // The canonical form attaches every service to the default network.
     if service.networks().all(|(name, _)| name == "default") {
         fields.take("networks");
@@ -91,6 +92,7 @@ pub fn check_provider(service: Service, fields: Fields, diagnostics: &mut Diagno
     if service.node.get_path(&["provider", "type"]).and_then(Node::as_str).is_none() {
         fields.invalid("provider", "type is required", diagnostics);
     }
+
     for key in fields.unread() {
         fields.no_effect(key, "a provider service has no containers", diagnostics);
     }
@@ -110,6 +112,7 @@ pub fn dependencies(project: &Project, service: Service) -> BTreeMap<String, Dep
             None => drop(found.insert(name, dependency)),
         }
     }
+
     found.extend(direct_dependencies(service).into_iter().filter(|(name, _)| !has_provider(project, name)));
     found
 }
@@ -177,6 +180,7 @@ pub fn check_models(project: &Project, has_model_runner: bool, diagnostics: &mut
         for key in ["name", "model", "context_size", "runtime_flags"] {
             fields.take(key);
         }
+
         if !has_model_runner {
             diagnostics.push(Error::Unsupported {
                 at: node.key_span.into(),

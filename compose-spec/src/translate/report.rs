@@ -70,6 +70,7 @@ pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) 
     if let Err(error) = build_stack(&mut selected, options, files, &mut found) {
         found.push(error);
     }
+
     let mut problems: BTreeMap<String, Vec<Support>> = BTreeMap::new();
     let mut rows = Vec::new();
     for error in Errors(found.rejected).with_file_names(&project.sources).0 {
@@ -79,9 +80,11 @@ pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) 
             None => rows.push(ReportRow { path: project.name.clone(), support }),
         }
     }
+
     for setting in found.ignored {
         problems.entry(setting.path).or_default().push(Support::NoEffect(setting.reason));
     }
+
     let sections = [
         ("services", &selected.services),
         ("networks", &selected.networks),
@@ -90,11 +93,13 @@ pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) 
         ("configs", &selected.configs),
         ("models", &selected.models),
     ];
+
     for (section, resources) in sections {
         for (name, resource) in resources {
             rows.extend(resource_rows(section, name, resource, &mut problems));
         }
     }
+
     for (path, found) in problems {
         rows.extend(found.into_iter().map(|support| ReportRow { path: path.clone(), support }));
     }
@@ -120,6 +125,7 @@ fn resource_rows(
         });
         taken.collect()
     };
+
     rows.extend(take(&resource_path, false));
     for (key, value) in node.as_map().into_iter().flat_map(Map::iter) {
         if key.starts_with("x-") || value.is_null() {

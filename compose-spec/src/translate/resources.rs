@@ -34,6 +34,7 @@ pub fn translate_resources(
         oom_kill_disable: fields.flag("oom_kill_disable"),
         block_io: block_io(fields, diagnostics),
     };
+
     let mut reservations =
         Reservations { memory: fields.bytes("mem_reservation").unwrap_or(0), ..Reservations::default() };
     let mut requests = Vec::new();
@@ -45,6 +46,7 @@ pub fn translate_resources(
             limits.pids = section.integer("pids").or(limits.pids);
             section.finish(diagnostics);
         }
+
         if let Some(section) = resources.nested("reservations") {
             reservations.memory = section.bytes("memory").unwrap_or(reservations.memory);
             requests = device_requests(&section, "devices", diagnostics);
@@ -58,6 +60,7 @@ pub fn translate_resources(
         }
         resources.finish(diagnostics);
     }
+
     if limits.memory.is_some_and(|limit| reservations.memory > limit) {
         let key = if fields.take("mem_reservation").is_some() { "mem_reservation" } else { "deploy" };
         fields.invalid(key, "the memory reservation is larger than the limit", diagnostics);
@@ -138,6 +141,7 @@ fn block_io(fields: &Fields, diagnostics: &mut Diagnostics) -> BlockIo {
     if section.integer("weight").is_some_and(|weight| weight != 0 && !(10..=1000).contains(&weight)) {
         section.invalid("weight", "must be from 10 to 1000", diagnostics);
     }
+
     section.finish(diagnostics);
     block_io
 }

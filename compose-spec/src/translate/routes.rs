@@ -17,12 +17,14 @@ pub fn apply(project: &Project, fields: &Fields, stack: &Stack, spec: &mut Servi
         return fields.invalid(ROUTES_ATTRIBUTE, reason, diagnostics);
     };
     let path = |index: usize| format!("{}[{index}]", fields.path(ROUTES_ATTRIBUTE));
+
     for (index, item) in items.iter().enumerate() {
         match route(project, item, &path(index)) {
             Ok(route) => spec.routes.push(route),
             Err(error) => diagnostics.push(error),
         }
     }
+
     let reachable =
         spec.check_routes_reachable(|on| stack.networks.iter().any(|it| it.name == on.network && it.bypasses_host()));
     if spec.routes.len() == items.len()
@@ -62,6 +64,7 @@ fn set_keys(
             };
             return Err(Error::invalid(node.key_span, path, format!("unknown key{hint}")));
         };
+
         match (key, node.as_list(), node.as_map()) {
             ("tls", _, Some(map)) if !map.is_empty() => set_keys(project, route, node, &["certificate", "key"], &path)?,
             ("allow", Some([]), _) => return Err(Error::invalid(node.span, path, "expected at least one range")),

@@ -23,6 +23,7 @@ pub fn apply(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, diagnostics
     if !matches!(deploy.text("mode").as_deref(), None | Some("replicated-job" | "global-job")) {
         deploy.invalid("mode", format!("a service with {KEY} must be a replicated-job or a global-job"), diagnostics);
     }
+
     spec.mode = ServiceMode::ReplicatedJob { max_concurrent: replicas.max(1), total_completions: replicas };
     spec.normalize_job_restart();
 }
@@ -34,10 +35,12 @@ fn long_form(fields: Fields, diagnostics: &mut Diagnostics) -> Schedule {
     if let Some(timezone) = text("timezone") {
         schedule.timezone = timezone.into();
     }
+
     match text("overlap").map(str::parse::<model::OverlapPolicy>).transpose() {
         Ok(overlap) => schedule.overlap = overlap.unwrap_or_default(),
         Err(error) => fields.invalid(error.key, error.reason, diagnostics),
     }
+
     schedule.deadline = fields.duration("deadline", diagnostics);
     schedule.timeout = fields.duration("timeout", diagnostics);
     if let Some(node) = fields.take("history") {
@@ -45,6 +48,7 @@ fn long_form(fields: Fields, diagnostics: &mut Diagnostics) -> Schedule {
         let number = node.as_int().or_else(|| node.as_str()?.parse().ok());
         schedule.history = number.and_then(|number| number.try_into().ok()).unwrap_or(0);
     }
+
     schedule.validate().unwrap_or_else(|error| fields.invalid(error.key, error.reason, diagnostics));
     for key in fields.unread() {
         let hint = "the keys are cron, timezone, overlap, deadline, timeout and history";

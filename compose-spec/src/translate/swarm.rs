@@ -20,6 +20,7 @@ pub fn ignore_invalid(project: &mut Project, errors: &[Error]) -> Diagnostics {
             Error::Unsupported { path, .. } => (path, "the value is not supported"),
             _ => continue,
         };
+
         for (name, service) in &mut project.services {
             let Some((parents, key)) = path.strip_prefix(&format!("services.{name}.")).and_then(ignored_setting) else {
                 continue;

@@ -92,6 +92,7 @@ fn translates_complete_project() {
     assert_eq!(stack.services.iter().map(|service| service.name.as_str()).collect::<Vec<_>>(), ["shop-db", "shop-web"]);
     let db = &stack.services[0];
     assert_eq!(db.network, NetworkMode::None);
+
     let web = &stack.services[1];
     assert_eq!(web.mode, ServiceMode::Replicated { replicas: 3 });
     assert_eq!(stack_of(APP, &as_stack()).unwrap().services[1].labels["tier"], "web");
@@ -112,6 +113,7 @@ fn translates_complete_project() {
         }
     );
     assert_eq!(web.ports[1].protocol, Protocol::Udp);
+
     let attachments = web.network.attachments();
     assert_eq!(attachments.iter().map(|a| a.network.as_str()).collect::<Vec<_>>(), ["backbone", "shop_front"]);
     assert_eq!(attachments[1].aliases, ["web", "www"]);
@@ -140,6 +142,7 @@ fn translates_mounts_secrets_and_configs() {
     let web = &stack.services[1].container;
     let [data, conf, anonymous, long_tmpfs, short_tmpfs] = &web.mounts[..] else { panic!("{:?}", web.mounts) };
     assert!(data.read_only);
+
     let MountSource::Volume { name, spec, .. } = &data.source else { panic!("{data:?}") };
     assert_eq!((name.as_deref(), spec.labels["com.docker.compose.volume"].as_str()), (Some("shop_data"), "data"));
     assert_eq!(
@@ -199,22 +202,26 @@ services:
   job: {image: x, deploy: {mode: replicated-job, replicas: 4}}
   other: {image: x, deploy: {rollback_config: {parallelism: 0, delay: 3s, failure_action: continue, order: start-first}}}
 "#;
+
     let stack = stack_of(text, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap();
     let a = &stack.services[0];
     assert_eq!((a.mode, a.placement.max_replicas), (ServiceMode::Global, 2));
     assert_eq!(a.placement.constraints[0].to_string(), "node.role==worker");
     assert_eq!(a.placement.preferences[0].to_string(), "node.labels.rack");
+
     let update = a.update_config().unwrap();
     assert_eq!((update.parallelism, update.max_failure_ratio, update.order.as_str()), (3, 250_000, "start-first"));
     assert_eq!((update.failure_action.as_str(), update.delay.as_secs()), ("rollback", 2));
     assert_eq!(a.rollback, Some(model::UpdateConfig::default()));
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
+
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
     let update = stack.services[2].update_config();
     let rollback = stack.services[2].rollback.unwrap();
     assert_eq!((update, rollback.parallelism, rollback.delay.as_secs()), (Some(model::UpdateConfig::default()), 0, 3));
     assert_eq!((rollback.failure_action.as_str(), rollback.order.as_str()), ("continue", "start-first"));
+
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";
     let error = stack_of(bad, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap_err();
     assert!(error.to_string().contains("must be pause or continue"), "{error}");
@@ -223,6 +230,7 @@ services:
         stack_of(job, &as_stack()).unwrap().services[0].container.restart.condition,
         RestartCondition::OnFailure
     );
+
     let bad = "services: {a: {image: x, deploy: {placement: {constraints: [node.colour==red]}}}}";
     assert!(stack_errors(bad)[0].contains("node.colour"));
 }
@@ -244,6 +252,7 @@ networks:
   six: {enable_ipv4: false, enable_ipv6: true}
 "#,
     );
+
     let dual = &stack.networks[0];
     assert_eq!(dual.subnets, ["10.7.0.0/24".parse().unwrap(), "fd00:7::/64".parse().unwrap()]);
     let expected = Ipam {
@@ -255,6 +264,7 @@ networks:
         options: Default::default(),
     };
     assert_eq!(dual.ipam, expected);
+
     let options = DriverOptions::parse(&dual.driver, &dual.options).unwrap();
     assert_eq!((options.mtu, options.disable_icc), (Some(1400), true));
     assert!(stack.networks[1].ipam.no_ipv4);
@@ -272,11 +282,13 @@ services:
 networks: {front: {}}
 "#,
     );
+
     let web = stack.services.iter().find(|service| service.key() == "web").unwrap();
     for attachment in web.network.attachments() {
         let links: Vec<_> = attachment.links.iter().map(|(alias, name)| format!("{alias}={name}")).collect();
         assert_eq!(links, ["database=db", "db-{{.Task.Slot}}=db", "other=theirs"]);
     }
+
     let found =
         translation_errors("name: p\nservices: {a: {image: a}, b: {image: a, network_mode: host, links: ['a:x']}}\n");
     assert!(found[0].contains("services.b.links") || found[0].contains("links: cannot be combined"), "{found:?}");
@@ -304,11 +316,13 @@ networks: {{front: {{}}, back: {{}}}}
 "#
         )
     };
+
     let stack = stack(text("").leak());
     let [front, rollback] = stack.services[0].network.attachments() else { panic!("{:?}", stack.services) };
     assert_eq!((front.mac_address, rollback.mac_address), (None, Some("02:42:00:00:00:09".parse().unwrap())));
     assert_eq!((rollback.interface_name.as_deref(), rollback.link_local.len()), (Some("lan"), 2));
     assert_eq!(rollback.sysctls, [("net.ipv4.conf.IFNAME.log_martians".to_owned(), "1".to_owned())].into());
+
     for (more, expected) in [
         (
             "        mac_address: 02:42:00:00:00:08",
@@ -339,6 +353,7 @@ networks:
   d: {ipam: {config: [{gateway: 10.7.0.1}]}}
 "#,
     );
+
     for expected in [
         "services.a.networks.b.ipv4_address: 10.6.0.1 is outside the subnets of network shop_b",
         "networks.a.enable_ipv4: a network without IPv4",
@@ -364,6 +379,7 @@ fn translates_isolation_and_resource_settings() {
     assert_eq!((a.runtime.as_deref(), a.device_cgroup_rules), (Some("crun"), vec!["c 189:* rwm".to_owned()]));
     assert_eq!(a.security.seccomp, model::SeccompProfile::Custom("{}".into()));
     assert_eq!((a.security.apparmor.as_deref(), a.security.systempaths_unconfined), (Some("x"), true));
+
     let limits = a.resources.limits;
     assert_eq!((limits.oom_kill_disable, limits.memory_swappiness), (true, Some(10)));
     assert_eq!((limits.cpu_period, limits.cpu_quota, limits.cpu_rt_runtime), (Some(50_000), Some(25_000), Some(400)));
@@ -381,11 +397,13 @@ fn x_orca_keys_configure_load_balancing() {
         );
         &*text.leak()
     };
+
     for (on, text) in [(true, text("snat", "client", "local")), (false, text("client", "none", "any"))] {
         let service = stack_of(text, &as_stack()).unwrap().services.remove(0);
         assert_eq!(service.ports[0].snat, on);
         assert_eq!(service.balancing, model::LoadBalancingPolicy { affinity: on, local_first: on });
     }
+
     let found = stack_errors(text("hidden", "1", "local-first"));
     for expected in [
         "services.a.ports[0].x-orca-source: expected client or snat",
@@ -394,6 +412,7 @@ fn x_orca_keys_configure_load_balancing() {
     ] {
         assert!(found.iter().any(|line| line.contains(expected)), "{expected}: {found:?}");
     }
+
     let unbalanced = "services:\n  a:\n    image: x\n    deploy: {endpoint_mode: dnsrr, x-orca-affinity: client}\n";
     assert!(stack_errors(unbalanced)[0].contains("clients choose"), "{:?}", stack_errors(unbalanced));
 }
@@ -431,10 +450,12 @@ fn applies_service_selection_and_scale() {
         scale: BTreeMap::from([("web".into(), 5)]),
         ..TranslateOptions::default()
     };
+
     let stack = stack_of(APP, &only).unwrap();
     assert_eq!(stack.services.len(), 1);
     assert_eq!(stack.services[0].mode, ServiceMode::Replicated { replicas: 5 });
     assert!(stack.services[0].depends_on.is_empty());
+
     let unknown = TranslateOptions { scale: BTreeMap::from([("nope".into(), 1)]), ..TranslateOptions::default() };
     assert_eq!(stack_of(APP, &unknown).unwrap_err().to_string(), "no such service: nope");
 }
@@ -463,12 +484,14 @@ fn translates_device_requests() {
     };
     let (devices, requests) = of("a");
     assert_eq!(devices.len(), 1);
+
     let rendered = |requests: &[model::DeviceRequest]| -> Vec<(String, i64, String, String)> {
         let one = |request: &model::DeviceRequest| {
             (request.driver.clone(), request.count, request.device_ids.join(","), request.capabilities.join(","))
         };
         requests.iter().map(one).collect()
     };
+
     let text =
         |driver: &str, count, ids: &str, capabilities: &str| (driver.into(), count, ids.into(), capabilities.into());
     assert_eq!(
@@ -490,6 +513,7 @@ fn pre_start_hooks_become_services_that_their_owner_depends_on() {
     );
     let keys: Vec<&str> = stack.services.iter().map(ServiceSpec::key).collect();
     assert_eq!(keys, ["db", "app-pre_start-0", "app-pre_start-1", "app"]);
+
     let [first, second, app] = &stack.services[1..] else { panic!() };
     let waits = |spec: &ServiceSpec| spec.depends_on.keys().cloned().collect::<Vec<_>>();
     assert_eq!(waits(first), ["db"]);
@@ -497,6 +521,7 @@ fn pre_start_hooks_become_services_that_their_owner_depends_on() {
         (waits(second), waits(app)),
         (vec!["app-pre_start-0".into(), "db".into()], vec!["app-pre_start-1".into(), "db".into()])
     );
+
     for (step, image, user) in [(first, "web", Some("7")), (second, "other", None)] {
         assert_eq!((step.container.image.as_str(), step.container.user.as_deref(), step.owner()), (image, user, "app"));
         assert!(step.ports.is_empty());
@@ -508,6 +533,7 @@ fn pre_start_hooks_become_services_that_their_owner_depends_on() {
         assert!(attachment.aliases.is_empty());
         assert!(attachment.ipv4_address.is_none());
     }
+
     assert_eq!((first.container.env["A"].as_str(), first.container.env["B"].as_str()), ("1", "3"));
     assert_eq!((second.container.command.as_ref(), second.container.privileged), (None, true));
     let rendered = translation_errors(

@@ -50,6 +50,7 @@ fn object(node: &mut Node, fields: &'static [(&'static str, Shape)], path: &KeyP
         coerce_node(child, shape, &path.key(name), errors);
         !is_zero(child, shape)
     });
+
     // An absent command becomes null, which selects the image's default.
     for (name, _) in fields.iter().filter(|(_, shape)| matches!(shape, Shape::Command)) {
         map.entry((*name).to_owned()).or_insert_with(|| Node::new(Value::Null, span));

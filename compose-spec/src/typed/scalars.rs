@@ -141,6 +141,7 @@ fn mapping(node: &Node, path: &KeyPath, keep_null: bool) -> Result<Value, Error>
         entry.key_span = spans.0;
         out.insert(key.to_owned(), entry);
     };
+
     match &node.value {
         Value::Map(map) => {
             for (key, value) in map {
@@ -223,6 +224,7 @@ fn hosts(node: &Node, path: &KeyPath) -> Result<Value, Error> {
             }
         }
     }
+
     let mut out = Vec::with_capacity(lines.len());
     for (host, ip, span) in lines {
         if host.is_empty() || host.contains([':', '=']) {
@@ -231,6 +233,7 @@ fn hosts(node: &Node, path: &KeyPath) -> Result<Value, Error> {
         let ip = if ip.len() > 2 && ip.starts_with('[') && ip.ends_with(']') { &ip[1..ip.len() - 1] } else { &ip };
         out.push(Node::string(format!("{host}={ip}"), span));
     }
+
     out.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
     Ok(Value::List(out))
 }

@@ -53,9 +53,11 @@ pub fn split(line: &str) -> Result<Vec<String>, ShellWordsError> {
             (None, _) => word.get_or_insert_default().push(c),
         }
     }
+
     if open.is_some() {
         return Err(invalid());
     }
+
     words.extend(word);
     Ok(words)
 }
@@ -75,6 +77,7 @@ mod tests {
         ] {
             assert_eq!(split(line).unwrap(), expected, "{line}");
         }
+
         for line in ["a 'b", "a \\", "a(b)", "a)", "$(a", "`a"] {
             assert!(split(line).is_err(), "{line}");
         }

@@ -40,6 +40,7 @@ pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), 
         check_mount_targets(service, &mut errors);
         check_attributes(service, &mut errors);
     }
+
     for (name, secret) in &project.secrets {
         let external = secret.get("external").and_then(Node::as_bool) == Some(true);
         if !external && secret.get("file").is_none() && secret.get("environment").is_none() {
@@ -47,6 +48,7 @@ pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), 
             errors.push(Error::invalid(secret.key_span, format!("secrets.{name}"), reason));
         }
     }
+
     Errors(errors).into_result()?;
     graph::check_cycles(project).map_err(Errors::from)
 }
@@ -66,6 +68,7 @@ fn check_build(project: &Project, service: Service, errors: &mut Vec<Error>) {
     if build.get("dockerfile").is_some() && build.get("dockerfile_inline").is_some() {
         errors.push(invalid(service, "build", "mutually exclusive dockerfile and dockerfile_inline"));
     }
+
     for (name, context) in build.get("additional_contexts").and_then(Node::as_map).into_iter().flat_map(Map::iter) {
         let Some(target) = context.as_str().and_then(|context| context.strip_prefix("service:")) else { continue };
         let problem = match project.service(target) {
@@ -79,6 +82,7 @@ fn check_build(project: &Project, service: Service, errors: &mut Vec<Error>) {
             format!("{problem} {target:?}"),
         ));
     }
+
     let platforms = service.list(&["build", "platforms"]);
     if let Some(platform) = service.text("platform")
         && !platforms.is_empty()
@@ -102,6 +106,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
         let name = name.to_owned();
         errors.push(Error::Undefined { at, service, relation, name, hint });
     };
+
     let resources: [(&Map, &str, &'static str, References); 7] = [
         (&project.networks, "networks", "refers to undefined network", service.networks().collect()),
         (&project.volumes, "volumes", "refers to undefined volume", service.volumes().collect()),
@@ -116,6 +121,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
         (&project.configs, "configs", "refers to undefined config", service.sources(&["configs"]).collect()),
         (&project.models, "models", "refers to undefined model", service.map("models").collect()),
     ];
+
     for (known, section, relation, named) in resources {
         for (name, node) in named.into_iter().filter(|(name, _)| !known.contains_key(*name)) {
             let hint = match suggest::closest(name, known.keys().map(String::as_str)) {
@@ -125,6 +131,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
             undefined(node, relation, name, hint);
         }
     }
+
     for ((name, dependency), (_, node)) in service.dependencies().zip(service.map("depends_on")) {
         let is_requested = requested.iter().any(|other| other == name);
         let may_be_disabled = (is_requested || !dependency.required) && project.disabled.contains_key(name);
@@ -132,6 +139,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
             undefined(node, "depends on undefined service", name, missing_service_hint(project, name));
         }
     }
+
     // Normalization turns shared namespaces into dependencies, which were checked above. `network_mode` must be checked
     // even without normalization.
     let shared = service.text("network_mode").and_then(|mode| mode.strip_prefix("service:"));
@@ -162,6 +170,7 @@ fn check_replicas(service: Service, errors: &mut Vec<Error>) {
     {
         errors.push(invalid(service, "scale", "can't set distinct values on 'scale' and 'deploy.replicas'"));
     }
+
     if service.replicas() < 0 {
         errors.push(invalid(
             service,
@@ -169,6 +178,7 @@ fn check_replicas(service: Service, errors: &mut Vec<Error>) {
             "the number of replicas must be greater than or equal to 0",
         ));
     }
+
     if service.replicas() > 1 && service.node.get("container_name").is_some() {
         let key = if scale.is_some() { "scale" } else { "deploy.replicas" };
         errors.push(invalid(
@@ -208,6 +218,7 @@ fn check_mount_targets(service: Service, errors: &mut Vec<Error>) {
     let volumes = service.list(&["volumes"]).iter().enumerate().map(|(index, node)| {
         (node.get("target").and_then(Node::as_str).unwrap_or_default(), format!("volumes[{index}]"), node)
     });
+
     for (target, key, node) in tmpfs.chain(volumes) {
         let path = format!("services.{}.{key}", service.name);
         if let Some(other) = seen.insert(target, path.clone()) {
@@ -220,12 +231,14 @@ fn check_attributes(service: Service, errors: &mut Vec<Error>) {
     if service.node.get("network_mode").is_some() && service.networks().next().is_some() {
         errors.push(invalid(service, "network_mode", "declares mutually exclusive `network_mode` and `networks`"));
     }
+
     if let Some(first) = service.list(&["healthcheck", "test"]).first()
         && !matches!(first.as_str(), Some("CMD" | "CMD-SHELL" | "NONE"))
     {
         let path = format!("services.{}.healthcheck.test", service.name);
         errors.push(Error::invalid(first.span, path, "must start either by \"CMD\", \"CMD-SHELL\" or \"NONE\""));
     }
+
     for watch in service.list(&["develop", "watch"]) {
         let action = watch.get("action").and_then(Node::as_str);
         if watch.get("target").is_none() && !matches!(action, Some("rebuild" | "restart")) {

@@ -53,6 +53,7 @@ fn visit<'a>(
     if marks.contains_key(from) {
         return Ok(());
     }
+
     marks.insert(from, VisitState::InProgress);
     let mut stack = vec![(from, next(from))];
     while let Some((name, pending)) = stack.last_mut() {
@@ -62,6 +63,7 @@ fn visit<'a>(
             stack.pop();
             continue;
         };
+
         match marks.get(child) {
             Some(VisitState::Done) => {}
             Some(VisitState::InProgress) => {

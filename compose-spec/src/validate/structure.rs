@@ -15,12 +15,15 @@ pub fn check_structure(model: &Node) -> Result<(), Errors> {
     for (name, volume) in entries(model, "volumes") {
         check_external(&format!("volumes.{name}"), volume, &mut errors);
     }
+
     for (name, config) in entries(model, "configs") {
         check_single_source(&format!("configs.{name}"), config, &["file", "environment", "content"], &mut errors);
     }
+
     for (name, secret) in entries(model, "secrets") {
         check_single_source(&format!("secrets.{name}"), secret, &["file", "environment"], &mut errors);
     }
+
     for (name, service) in entries(model, "services") {
         self::check_service(&format!("services.{name}"), service, &mut errors);
     }
@@ -35,6 +38,7 @@ fn check_external(path: &str, resource: &Node, errors: &mut Vec<Error>) {
     if resource.get("external").and_then(Node::as_bool) != Some(true) {
         return;
     }
+
     for (key, node) in resource.as_map().into_iter().flat_map(Map::iter) {
         if !matches!(key.as_str(), "name" | "external") && !key.starts_with("x-") {
             errors.push(Error::invalid(
@@ -73,14 +77,17 @@ fn check_service(path: &str, service: &Node, errors: &mut Vec<Error>) {
             }
         }
     }
+
     for key in ["secrets", "configs"] {
         for (index, item) in list(service, &[key]).iter().enumerate().filter(|(_, item)| item.get("source").is_none()) {
             errors.push(Error::invalid(item.span, format!("{path}.{key}[{index}]"), "source is missing"));
         }
     }
+
     for (index, mount) in list(service, &["volumes"]).iter().enumerate() {
         self::check_mount(&format!("{path}.volumes[{index}]"), mount, errors);
     }
+
     for (index, watch) in list(service, &["develop", "watch"]).iter().enumerate() {
         if let Some(watched) = watch.get("path").filter(|node| node.as_str() == Some("")) {
             errors.push(Error::invalid(
@@ -90,6 +97,7 @@ fn check_service(path: &str, service: &Node, errors: &mut Vec<Error>) {
             ));
         }
     }
+
     for keys in [&["gpus"][..], &["deploy", "resources", "reservations", "devices"]] {
         for (index, request) in list(service, keys).iter().enumerate() {
             if request.get("count").is_some() && request.get("device_ids").is_some() {

@@ -123,6 +123,7 @@ impl<'a> TreeBuilder<'a> {
             Some(tag) => scalar::tagged(tag, text)
                 .ok_or_else(|| Self::error(span, format!("cannot read {text:?} as !!{tag}")))?,
         };
+
         if matches!(self.slot(), Slot::Key) {
             if text == "<<" && (is_implicit || properties.core_tag() == Some("merge")) {
                 return self.merge_key(span);
@@ -136,6 +137,7 @@ impl<'a> TreeBuilder<'a> {
             };
             return self.key(key, span);
         }
+
         let directive = properties.directive();
         let value = if directive == Some(Directive::Reset) { Value::Null } else { value };
         if let Value::Float(number) = value
@@ -143,6 +145,7 @@ impl<'a> TreeBuilder<'a> {
         {
             return Err(Self::error(span, format!("{text} is not a finite number; quote it if it is a string")));
         }
+
         let node = Node { directive, ..Node::new(value, span) };
         self.define(properties.anchor, &node)?;
         self.push_value(node)
@@ -173,9 +176,11 @@ impl<'a> TreeBuilder<'a> {
             let key = if matches!(value, Value::Map(_)) { "a mapping" } else { "a list" };
             return Err(Error::NonStringKey { at: span.into(), place: self.location(), key: key.into() });
         }
+
         if self.stack.len() >= DEPTH_LIMIT {
             return Err(Self::error(span, format!("YAML is nested deeper than {DEPTH_LIMIT} levels")));
         }
+
         let node = Node { directive: properties.directive(), ..Node::new(value, span) };
         let anchor = properties.anchor;
         self.anchors.extend(anchor.map(|name| (name, Anchor::Open(self.stack.len()))));
@@ -191,6 +196,7 @@ impl<'a> TreeBuilder<'a> {
                 expand_merge(map, merged)?;
             }
         }
+
         // A node inside the collection may have taken over the anchor's name.
         let is_own =
             |name: &&str| matches!(self.anchors.get(*name), Some(Anchor::Open(depth)) if *depth == self.stack.len());
@@ -211,11 +217,13 @@ impl<'a> TreeBuilder<'a> {
         if self.stack.len() + depth > DEPTH_LIMIT {
             return Err(Self::error(span, format!("aliases nest deeper than {DEPTH_LIMIT} levels")));
         }
+
         self.copied += size;
         let total = self.nodes + self.copied;
         if self.copied > NODE_BUDGET || (total > 1_000 && self.copied * 100 > total * 99) {
             return Err(Self::error(span, "document contains excessive aliasing"));
         }
+
         self.budget.charge_node(target)?;
         if matches!(self.slot(), Slot::Key) {
             let Some(key) = target.as_str().map(str::to_owned) else {
@@ -223,6 +231,7 @@ impl<'a> TreeBuilder<'a> {
             };
             return self.key(key, span);
         }
+
         let target = target.clone();
         self.push_value(target)
     }
@@ -233,6 +242,7 @@ impl<'a> TreeBuilder<'a> {
             self.done.push(node);
             return Ok(());
         };
+
         match &mut frame.node.value {
             Value::List(items) => items.push(node),
             Value::Map(map) => {
@@ -260,6 +270,7 @@ fn expand_merge(map: &mut Map, merged: Node) -> Result<(), Error> {
             return Err(TreeBuilder::error(merged.span, "the YAML merge key << needs a mapping or a list of mappings"));
         }
     };
+
     for source in sources.into_iter().filter(|source| source.directive != Some(Directive::Reset)) {
         let span = source.span;
         let Value::Map(entries) = source.value else {

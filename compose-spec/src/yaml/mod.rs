@@ -48,6 +48,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
         let text = String::from_utf16(&units).ok().filter(|_| units.len() * 2 == bytes.len());
         text.map(Cow::Owned).ok_or((1, "the file is not valid UTF-16"))
     };
+
     let text = match bytes {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
         [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
@@ -55,6 +56,7 @@ fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
             .map(Cow::Borrowed)
             .map_err(|error| (line_after(&bytes[..error.valid_up_to()]), "the file is not valid UTF-8"))?,
     };
+
     match text.bytes().position(|byte| byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) {
         Some(at) => Err((line_after(&text.as_bytes()[..at]), "not valid YAML: control characters are not allowed")),
         None => Ok(text),

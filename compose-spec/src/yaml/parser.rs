@@ -42,10 +42,12 @@ impl<'a> Parser<'a> {
             if self.eat_marker("...") {
                 continue;
             }
+
             let has_directives = self.directives()?;
             if !self.eat_marker("---") && (has_directives || !is_first) {
                 return Err(self.unexpected("expected --- or the end of the file; check the indentation"));
             }
+
             self.block_node(0, false)?;
             is_first = false;
         }
@@ -122,12 +124,14 @@ impl<'a> Parser<'a> {
                 ahead.take_blanks();
             }
         }
+
         match ahead.peek() {
             Some('*') => drop(anchor_name(&mut ahead)),
             Some('"' | '\'') => drop(text::quoted(&mut ahead)),
             _ if text::starts_plain(&ahead) => drop(text::plain(&mut ahead, key_context(context))),
             _ => return false,
         }
+
         ahead.take_blanks();
         let has_colon = ahead.at_indicator(':') || context == Context::Flow && ahead.peek() == Some(':');
         has_colon && ahead.span.line == self.cursor.span.line
@@ -153,10 +157,12 @@ impl<'a> Parser<'a> {
         if is_verbatim {
             return tag[2..].strip_suffix('>').map(str::to_owned).ok_or_else(invalid);
         }
+
         let is_tag_character = |c: char| c.is_ascii_alphanumeric() || "_-;/?:@&=+$.!~*'()%".contains(c);
         if !tag.chars().all(is_tag_character) {
             return Err(invalid());
         }
+
         let name = tag[1..].trim_start_matches(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
         let suffix = name.strip_prefix('!').unwrap_or(&tag[1..]);
         let prefix = match &tag[..tag.len() - suffix.len()] {
@@ -187,12 +193,14 @@ impl<'a> Parser<'a> {
             if self.can_open_block && (self.cursor.at_indicator('?') || self.at_key(context)) {
                 return self.block_mapping(properties);
             }
+
             if at_text {
                 let span = self.cursor.span;
                 let text = text::block(&mut self.cursor, parent)?;
                 self.can_open_block = true;
                 return self.tree.scalar(&text, false, properties, span);
             }
+
             if !self.property(&mut properties)? {
                 return self.content(properties, context);
             }
@@ -241,6 +249,7 @@ impl<'a> Parser<'a> {
                 return Err(self.cursor.error("expected KEY: VALUE, with a space after the colon"));
             }
         }
+
         if !self.is_outdented(column) {
             return Err(
                 self.unexpected(&format!("expected a key in column {column}; check the indentation and quotes"))
@@ -283,6 +292,7 @@ impl<'a> Parser<'a> {
             Some(c) => return Err(self.unexpected(&format!("a value cannot start with {c:?}: quote it"))),
             None => return Err(self.cursor.error("expected a value")),
         }
+
         self.can_open_block = false;
         Ok(())
     }
@@ -300,10 +310,12 @@ impl<'a> Parser<'a> {
             if self.cursor.eat(closing) {
                 return self.tree.close();
             }
+
             if !is_separated {
                 let Span { line, .. } = start.span;
                 return Err(self.cursor.error(&format!("expected , or the closing {closing} for line {line}")));
             }
+
             if closing == '}' {
                 self.flow_pair()?;
             } else if self.cursor.at_indicator('?') || self.at_key(Context::Flow) {
@@ -313,6 +325,7 @@ impl<'a> Parser<'a> {
             } else {
                 self.inline_node(Context::Flow)?;
             }
+
             self.skip_space(Context::Flow)?;
             is_separated = self.cursor.eat(',');
         }
@@ -324,6 +337,7 @@ impl<'a> Parser<'a> {
             self.cursor.bump();
             self.skip_space(Context::Flow)?;
         }
+
         self.inline_node(Context::Flow)?;
         self.skip_space(Context::Flow)?;
         let has_colon = self.cursor.eat(':');

@@ -21,10 +21,12 @@ pub fn resolve(text: &str) -> Value {
         ".nan" | ".NaN" | ".NAN" => return Value::Float(f64::NAN),
         _ => {}
     }
+
     let first = text.as_bytes()[0];
     if !(first.is_ascii_digit() || matches!(first, b'+' | b'-' | b'.')) {
         return Value::String(text.into());
     }
+
     integer(text)
         .or_else(|| float(text))
         .or_else(|| timestamp::parse(text))
@@ -57,6 +59,7 @@ fn integer(text: &str) -> Option<Value> {
         b'+' => (false, &plain[1..]),
         _ => (false, plain.as_str()),
     };
+
     let (radix, digits) = match digits.as_bytes() {
         [b'0', b'x' | b'X', ..] => (16, &digits[2..]),
         [b'0', b'o' | b'O', ..] => (8, &digits[2..]),
@@ -67,6 +70,7 @@ fn integer(text: &str) -> Option<Value> {
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         return None;
     }
+
     let magnitude = i128::from_str_radix(digits, radix).ok()?;
     let value = if negative { -magnitude } else { magnitude };
     let fits = i64::try_from(value).is_ok() || u64::try_from(value).is_ok();

@@ -32,6 +32,7 @@ fn scalars_follow_go_yaml() {
         ("o", timestamp::parse("2024-01-02").unwrap()),
         ("p", Value::String("1.2.3".into())),
     ];
+
     for (key, value) in expected {
         assert_eq!(node.get(key).unwrap().value, value, "{key}");
     }

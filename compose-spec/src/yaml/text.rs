@@ -66,10 +66,12 @@ pub fn plain(cursor: &mut Cursor, context: Context) -> String {
         if is_outside || ahead.at_document_end() || ahead.peek() == Some('#') {
             return text;
         }
+
         let word = plain_word(&mut ahead, context);
         if word.is_empty() {
             return text;
         }
+
         fold(&mut text, space);
         text.push_str(word);
         *cursor = ahead;
@@ -143,10 +145,12 @@ fn block_header(cursor: &mut Cursor) -> Result<BlockHeader, Error> {
         }
         cursor.bump();
     }
+
     cursor.take_blanks();
     if cursor.peek() == Some('#') {
         cursor.take_line();
     }
+
     match cursor.eat_break() || cursor.peek().is_none() {
         true => Ok(header),
         false => Err(cursor.error("the text of a block scalar must start on the next line")),
@@ -178,6 +182,7 @@ pub fn block(cursor: &mut Cursor, parent: u32) -> Result<String, Error> {
     if explicit.is_none() && cursor.peek() == Some('\t') {
         return Err(cursor.error(TAB_INDENTATION));
     }
+
     let column = explicit.unwrap_or(highest.max(parent.saturating_add(1)));
     let mut text = String::new();
     let mut has_break = false;
@@ -193,11 +198,13 @@ pub fn block(cursor: &mut Cursor, parent: u32) -> Result<String, Error> {
         (has_break, can_fold) = (cursor.eat_break(), is_foldable);
         (empty_lines, _) = block_indentation(cursor, column);
     }
+
     let breaks = match header.chomping {
         Some('-') => 0,
         Some(_) => usize::from(has_break) + empty_lines,
         None => usize::from(has_break),
     };
+
     text.extend(std::iter::repeat_n('\n', breaks));
     Ok(text)
 }

@@ -8,6 +8,7 @@ pub fn parse(text: &str) -> Option<Value> {
     if !text.is_ascii() || text.as_bytes().get(4) != Some(&b'-') {
         return None;
     }
+
     let at = text.find(['T', 't', ' ']);
     let (date, clock) = match at {
         Some(at) => (&text[..at], Some((&text[at..=at], &text[at + 1..]))),
@@ -22,6 +23,7 @@ pub fn parse(text: &str) -> Option<Value> {
             (self::clock(&rest[..split])?, zone(&rest[split..])?)
         }
     };
+
     let (colon, plain, name) = match &zone {
         Zone::Utc => ("Z".to_owned(), "+0000".to_owned(), "UTC".to_owned()),
         Zone::Offset(text) => (text.clone(), text.replace(':', ""), text.replace(':', "")),
@@ -70,6 +72,7 @@ fn clock(text: &str) -> Option<String> {
     if hour > 23 || minute > 59 || second > 59 || parts.next().is_some() {
         return None;
     }
+
     let fraction = match fraction {
         None => String::new(),
         Some(part) => {
@@ -110,6 +113,7 @@ mod tests {
             let expected = Timestamp { rfc3339: rfc3339.into(), text: printed.into() };
             assert_eq!(parse(text), Some(Value::Time(Box::new(expected))), "{text}");
         }
+
         for text in
             ["2023-02-29", "2024-13-01", "24-01-02", "2024-01-02T1:2", "2024-01-02 1:2:3 -5", "2024-01-02T1:2:3"]
         {

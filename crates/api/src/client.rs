@@ -119,6 +119,7 @@ fn ssh_args(location: &str) -> Option<Vec<String>> {
             && !text.starts_with('-')
             && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:%/".contains(&b))
     };
+
     if !is_safe(host)
         || host.contains('/')
         || user.is_some_and(|user| !is_safe(user))
@@ -126,6 +127,7 @@ fn ssh_args(location: &str) -> Option<Vec<String>> {
     {
         return None;
     }
+
     let mut args = vec!["-o".to_owned(), "ConnectTimeout=30".to_owned(), "-T".to_owned()];
     args.extend(user.into_iter().flat_map(|user| ["-l".to_owned(), user.to_owned()]));
     args.extend(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
@@ -133,6 +135,7 @@ fn ssh_args(location: &str) -> Option<Vec<String>> {
     if path.len() > 1 {
         args.push(format!("--host=unix://{path}"));
     }
+
     args.extend(["system".to_owned(), "dial-stdio".to_owned()]);
     Some(args)
 }
@@ -168,6 +171,7 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
             Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(stdout, stdin)))
         }
     });
+
     let target = Target::from_static("http://orca.remote");
     let connected = target.connect_with_connector(connector).await;
     connected.map_err(|source| Error::Ssh { host: args.join(" "), source })
@@ -194,6 +198,7 @@ pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
             Ok::<_, std::io::Error>(TokioIo::new(stream))
         }
     });
+
     // HTTP/2 requires an authority. This name is never resolved.
     let target = Target::from_static("http://orca.local")
         .initial_stream_window_size(STREAM_WINDOW)
@@ -245,6 +250,7 @@ pub fn status_message(status: &Status) -> String {
         }
         _ => status.message().to_owned(),
     };
+
     match status.metadata().get(crate::tunnel::NODE_HEADER).and_then(|node| node.to_str().ok()) {
         Some(node) => format!("node {node}: {message}"),
         None => message,
@@ -343,11 +349,13 @@ impl Interceptor for CallPolicy {
         if !self.read_only {
             return Ok(request);
         }
+
         let method = request.extensions().get::<GrpcMethod<'_>>();
         let method = method.map(|method| format!("{}/{}", method.service(), method.method())).unwrap_or_default();
         if READ_ONLY_METHODS.contains(&method.as_str()) {
             return Ok(request);
         }
+
         Err(Status::failed_precondition(format!(
             "this command does not support --dry-run ({method} is not allowed in a dry run)"
         )))
@@ -405,6 +413,7 @@ mod tests {
             request.extensions_mut().insert(GrpcMethod::new(service, method));
             request
         };
+
         let mut policy = CallPolicy { read_only: true, ..Default::default() };
         for (service, method) in [
             ("orca.control.v1.Control", "Plan"),
@@ -416,9 +425,11 @@ mod tests {
         ] {
             assert!(policy.call(request(service, method)).is_ok(), "{method}");
         }
+
         for (service, method) in [("orca.control.v1.Control", "ApplyStack"), ("orca.node.v1.Node", "Exec"), ("", "")] {
             assert!(policy.call(request(service, method)).is_err(), "{method}");
         }
+
         assert!(policy.call(Request::new(())).is_err(), "an unknown method is rejected");
         assert!(CallPolicy::default().call(request("orca.control.v1.Control", "ApplyStack")).is_ok());
     }
@@ -439,6 +450,7 @@ mod tests {
             ("ssh://host/$(x)", "expected ssh://"),
             ("x://y", "expected unix:///PATH"),
         ];
+
         for (address, words) in cases {
             let error = Endpoint::parse(address).unwrap_err().to_string();
             assert!(error.contains(words), "{address}: {error}");

@@ -122,6 +122,7 @@ impl ClientPipes {
                 _ => None,
             }))
         });
+
         let (input, output) = tokio::time::timeout(TIMEOUT, receive).await.ok()?.ok()??;
         Some(Self { ticket, broker, input, output: Receiver::from_owned_fd(output).ok()? })
     }

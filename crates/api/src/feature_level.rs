@@ -116,6 +116,7 @@ fn strip(known: Option<&FieldNumbers>, message: &str, mut bytes: &[u8]) -> Resul
         let inner = field.and_then(|field| field.message).filter(|_| kind == WireType::LengthDelimited);
         let mut content = bytes;
         skip_field(kind, number, &mut bytes, DecodeContext::default())?;
+
         match inner {
             _ if field.is_none() || !is_known => {}
             None => kept.extend(&begin[..begin.len() - bytes.len()]),
@@ -142,11 +143,13 @@ fn find_unknown(known: Option<&FieldNumbers>, message: &str, mut bytes: &[u8]) -
         if known_here.is_some_and(|known| !known.is_some_and(|numbers| numbers.contains(&number))) {
             return Ok(Some(format!("{message}.{}", field.name)));
         }
+
         let Some(inner) = field.message.filter(|_| kind == WireType::LengthDelimited) else {
             skip_field(kind, number, &mut bytes, DecodeContext::default())?;
             continue;
         };
         let length = usize::try_from(decode_varint(&mut bytes)?).unwrap_or(usize::MAX);
+
         // Leave it to the decoder to reject a truncated message.
         let Some((content, rest)) = bytes.split_at_checked(length) else { return Ok(None) };
         if let Some(unknown) = find_unknown(known, inner, content)? {
@@ -204,6 +207,7 @@ mod tests {
             std::fs::create_dir_all(std::path::Path::new(&path).parent().unwrap()).unwrap();
             std::fs::write(&path, &now).unwrap();
         }
+
         if let Ok(released) = std::fs::read_to_string(&path) {
             assert!(
                 released == now,

@@ -37,6 +37,7 @@ impl wire::CreateRequest {
             cluster_subnets,
             ipam_options,
         } = self;
+
         let (texts, owners): (Vec<String>, Vec<String>) = cluster_subnets.into_iter().unzip();
         let used = |(subnet, name)| UsedSubnet { owner: format!("network {name}"), subnet };
         let cluster_subnets = parse_all::<IpSubnet>(&texts, "subnet")?.into_iter().zip(owners).map(used).collect();
@@ -52,6 +53,7 @@ impl wire::CreateRequest {
             auxiliary: auxiliary.into_iter().flatten().collect(),
             options: ipam_options,
         };
+
         let families = Families { ipv4: ipv4.unwrap_or(true), ipv6 };
         Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam, cluster_subnets })
     }

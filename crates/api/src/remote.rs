@@ -71,6 +71,7 @@ pub fn raft_channel(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
+
     let target = Target::from_static("http://orca.manager")
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -133,6 +134,7 @@ async fn connect_as(
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
+
     let target = Target::from_static("http://orca.remote")
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -153,6 +155,7 @@ async fn connect_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
             TcpStream::connect(address).await
         });
     }
+
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the hostname has no addresses");
     while let Some(tried) = attempts.join_next().await {
         match tried.map_err(io::Error::other).and_then(|connected| connected) {
@@ -173,17 +176,20 @@ async fn dial(
         let stream = connect_any(addresses).await?;
         stream.set_nodelay(true)?;
         let mut stream = TlsConnector::from(config.clone()).connect(server.clone(), stream).await?;
+
         // A server that does not speak HTTP/2 would wait for a request while this client waits for its first byte.
         if !matches!(stream.get_ref().1.alpn_protocol(), Some(ALPN_H2 | ALPN_RAFT)) {
             let reason =
                 "the server is not an Orca daemon: start one on that host with `orca daemon -H tcp://… --tlsverify`";
             return Err(io::Error::other(reason));
         }
+
         // In TLS 1.3, the daemon verifies the client certificate after the client has finished the handshake. The first
         // byte of the daemon's unsolicited HTTP/2 SETTINGS frame shows that it accepted the certificate.
         let first = stream.read_u8().await?;
         Ok(PeekedStream { first: Some(first), stream })
     });
+
     let timed_out = |_| {
         let reason = format!(
             "no response within {} s: check that the port is correct and open in the firewall",
@@ -274,10 +280,12 @@ mod tests {
         while let Ok(stream) = tokio::time::timeout(Duration::from_millis(300), TcpStream::connect(stuck)).await {
             waiting.push(stream.unwrap());
         }
+
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let open = listener.local_addr().unwrap();
         let reached = tokio::time::timeout(Duration::from_secs(20), connect_any(&[stuck, open])).await;
         assert_eq!(reached.unwrap().unwrap().peer_addr().unwrap(), open);
+
         let closed = SocketAddr::from(([127, 0, 0, 1], 1));
         assert_eq!(connect_any(&[closed]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         assert!(connect_any(&[]).await.is_err());

@@ -243,6 +243,7 @@ pub fn verify_chain(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
     let clients = clients.map_err(|error| identity_error("CA")(error.to_string()))?;
     clients.verify_client_cert(first, rest, now).map_err(refused)?;
+
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
     let servers = servers.map_err(|error| identity_error("CA")(error.to_string()))?;
     let name = ServerName::try_from(name).map_err(|error| identity_error("certificate")(error.to_string()))?;
@@ -259,6 +260,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
             _ => error.to_string(),
         };
     };
+
     match error {
         rustls::Error::InvalidCertificate(reason) => match reason {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {

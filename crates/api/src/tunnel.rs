@@ -89,6 +89,7 @@ pub fn tunnel<M: Send + 'static>(
             }
         }
     };
+
     let down = async move {
         while let Ok(Some(chunk)) = incoming.message().await {
             if write.write_all(&chunk.data).await.is_err() {
@@ -96,6 +97,7 @@ pub fn tunnel<M: Send + 'static>(
             }
         }
     };
+
     let pump = async move {
         tokio::select! {
             () = up => {}

@@ -79,6 +79,7 @@ mod tests {
         {
             assert_eq!((negotiate(own, other), negotiate(other, own)), (Ok(version), Ok(version)), "{own:?} {other:?}");
         }
+
         let error = negotiate((2, 3), (1, 0)).unwrap_err().to_string();
         assert_eq!(
             error,

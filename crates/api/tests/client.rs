@@ -103,11 +103,13 @@ async fn channel_reconnects_after_daemon_restart() {
     let (_dir, path) = socket();
     let listener = UnixListener::bind(&path).unwrap();
     let channel = client::connect_unix(&path).await.unwrap();
+
     // Simulate a daemon that exits before responding.
     drop(listener.accept().await.unwrap());
     drop(listener);
     let error = session(&channel).await.unwrap_err();
     assert!(matches!(error, Error::Lost { .. }), "{error:?}");
+
     std::fs::remove_file(&path).unwrap();
     let server = serve(&path, 1);
     assert!(session(&channel).await.unwrap().is_some());

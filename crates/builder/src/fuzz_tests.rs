@@ -21,6 +21,7 @@ fn mutated_dockerfiles_never_panic() {
         platform: Platform::host(),
         host: Platform::host(),
     };
+
     for _ in 0..count {
         let text = String::from_utf8_lossy(&random.mutate(file)).into_owned();
         if let Ok(file) = Dockerfile::parse(&text) {

@@ -21,6 +21,7 @@ pub fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<V
         let invalid = |error| Status::invalid_argument(format!("invalid filter 'until={text}': {error}"));
         time_spec::parse(text, now, &TimeZone::system()).map(|at| at.0).map_err(invalid)
     });
+
     // If several times are given, all of them apply.
     let before = filters.values("before").map(|name| reference_time(&images, name)).chain(until);
     let before = before.collect::<Result<Vec<_>, _>>()?;

@@ -56,6 +56,7 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
                 table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
             }
         }
+
         table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
         Ok(table)
     }

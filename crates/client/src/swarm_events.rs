@@ -53,17 +53,20 @@ pub async fn follow_managers(
                     repeated -= 1;
                     continue;
                 }
+
                 let is_late = request.until.is_some_and(|until| entry.at > until);
                 if let Some(event) = audit_event(entry, &filters).filter(|_| !is_late)
                     && sender.send(StreamItem::Event(event)).await.is_err()
                 {
                     break;
                 }
+
                 forwarded = if version == last_version { forwarded + 1 } else { 1 };
                 (last_version, repeated, gap_reported) = (version, 0, false);
             }
             Ok::<_, Status>(())
         };
+
         // At `until`, a slow reader may be behind. The last request fetches the rest and has no time limit.
         let Ok(result) = tokio::time::timeout(if follow { time_left } else { Duration::MAX }, read).await else {
             continue;
@@ -73,6 +76,7 @@ pub async fn follow_managers(
         {
             let _ = sender.send(StreamItem::Missing("the managers".into(), error)).await;
         }
+
         if !follow || sender.is_closed() {
             return;
         }

@@ -19,6 +19,7 @@ pub async fn swarm_info(client: &mut Connection) -> Result<SwarmInfo, Status> {
     if !info.control_available {
         return Ok(info);
     }
+
     // Without a leader the request cannot be served, but the node's local information is still useful.
     let no_leader =
         "the cluster has no leader: more than half of the managers must be running and able to reach each other";

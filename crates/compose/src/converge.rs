@@ -51,6 +51,7 @@ pub fn evaluate(view: &ProjectState, key: &str, condition: WaitCondition) -> Wai
     if service.is_scheduled() {
         return WaitStatus::Reached;
     }
+
     let replicas = view.replicas(service);
     let is_leaving = |task: &&Task| task.desired == TaskState::Remove || task.is_live() && !service.has_slot(task.slot);
     let is_incomplete = replicas.len() < service.spec.mode.slots().unwrap_or(1) as usize
@@ -79,6 +80,7 @@ fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> Wa
     if condition == WaitCondition::Created {
         return if state >= TaskState::Ready { WaitStatus::Reached } else { WaitStatus::Pending };
     }
+
     let Some(container) = task.status.container.as_ref().filter(|_| state >= TaskState::Running) else {
         return WaitStatus::Pending;
     };
@@ -87,6 +89,7 @@ fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> Wa
     let test = task.spec.container.healthcheck.as_ref().and_then(|check| check.test.as_ref());
     let needs_health = condition == WaitCondition::Healthy || test.is_some_and(|test| *test != HealthTest::Disabled);
     let unhealthy = || WaitStatus::Failed(format!("container {name} is unhealthy"));
+
     match (condition, container.phase, container.health) {
         (WaitCondition::Completed, ..) if !has_exited => WaitStatus::Pending,
         (WaitCondition::Completed, ..) if code == 0 => WaitStatus::Reached,
@@ -133,6 +136,7 @@ mod tests {
             finished_at: Timestamp::NEVER,
             attachments: Vec::new(),
         };
+
         Task {
             id: TaskId::from_random(1),
             meta: Meta::default(),

@@ -200,12 +200,14 @@ pub async fn prepare<H: Hooks>(
     if !options.recreate.volumes {
         inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
+
     // Skip the preflight check for images that would be pulled or built first.
     let mut checkable = foreign.without_held_ports(options.checkable(&stack));
     checkable
         .services
         .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
     local_node::preflight(session, app.project, &checkable).await?;
+
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
     let before = before.chain(foreign.steps(Action::Remove));
@@ -231,6 +233,7 @@ async fn bind_to_node(
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(app.unused_networks.iter().cloned());
+
     let mut changes = networks::resolve(session, app.project, stack).await?;
     external::check(session, app.project, stack, options.start).await?;
     if options.no_recreate {
@@ -287,6 +290,7 @@ async fn submit(
         let names: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
         view.tasks.iter().filter(|task| names.contains(task.name.as_str())).cloned().collect()
     };
+
     let removed = planned(PlanAction::Stopped);
     let replaced = planned(PlanAction::Replaced);
     let dependents = planned(PlanAction::Restarted);
@@ -295,15 +299,18 @@ async fn submit(
     for task in view.tasks_of_keys(&keys).filter(|task| unchanged.contains(task.name.as_str())) {
         progress.done(&task.name, "Running");
     }
+
     // A dependent with `restart: true` stays stopped until its new dependency meets the condition.
     if !dependents.is_empty() {
         lifecycle.stop_tasks(&dependents, &mut progress).await?;
         view = session.state(&stack.name).await?;
     }
+
     let baseline = Baseline::new(&view, &keys);
     let startup = Startup::new(graph, &view);
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.stop_within_timeout(&[&removed[..], &replaced].concat()).await?;
+
     // The managers order only the starts of new containers. If an existing container must start too, they would take
     // its previous run for the one that its dependents wait for, so the client starts all containers.
     let no_start = request.no_start || startup.has_stopped_containers(&replaced);
@@ -366,6 +373,7 @@ impl CreateOptions<'_> {
             true => self.force_recreate || recreate_options.volumes,
             false => recreate_options.dependencies,
         };
+
         // `pre_start` hooks run again when their service is recreated.
         let reruns = |spec: &ServiceSpec| spec.step_of.as_deref().is_some_and(|owner| outdated.contains(owner));
         let forced = stack.services.iter().filter(|spec| force(spec.owner()) || reruns(spec));

@@ -46,6 +46,7 @@ impl Deployment {
             };
             keys.iter().map(status).collect()
         });
+
         created.await?;
         Ok(removal::wait_until_unlisted(session.connection(), &self.stack.name, &self.removed).await?)
     }
@@ -63,6 +64,7 @@ impl Deployment {
         if until_serving {
             lifecycle.wait_until_serving(&keys, &mut self.progress).await?;
         }
+
         // Close the progress display, which would otherwise overwrite the URLs.
         drop(self.progress);
         let routed = self.stack.services.iter().filter(|spec| !spec.routes.is_empty());
@@ -70,6 +72,7 @@ impl Deployment {
         if until_serving {
             routes::wait_for_proxies(session, routed.clone()).await;
         }
+
         routes::report_urls(session, routed).await;
         Ok(())
     }

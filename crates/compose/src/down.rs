@@ -40,12 +40,14 @@ impl Data {
             session.reporter().working("Network", &network, "Removing");
             report_removal(session, "Network", &network, networks::remove_one(session, &network, false).await)?;
         }
+
         removal::remove_anonymous(session.connection(), self.anonymous_volumes).await?;
         for volume in self.named_volumes {
             session.reporter().working("Volume", &volume, "Removing");
             let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
             report_removal(session, "Volume", &volume, session.node().remove_volume(request).await.map(drop))?;
         }
+
         for image in self.images {
             session.reporter().working("Image", &image, "Removing");
             let request = RemoveImageRequest { image: image.clone(), force: false, platform: None };
@@ -90,6 +92,7 @@ pub async fn remove_one_offs(
         _ => Ok(()),
     };
     one_offs.iter().for_each(|container| progress.working(&container.name, "Stopping"));
+
     let removals = one_offs.iter().map(|container| async move {
         let mut node = lifecycle.session.node();
         let container = container.id.clone();
@@ -99,6 +102,7 @@ pub async fn remove_one_offs(
             node.remove_container(RemoveContainerRequest { container, force: true, volumes }).await.map(drop),
         )
     });
+
     try_join_all(removals).await?;
     for Container { name, .. } in one_offs {
         progress.done(name, "Stopped");
@@ -185,6 +189,7 @@ pub async fn named_volumes(
                 && volume.get("external").and_then(|node| node.as_bool()) != Some(true)
         })
     };
+
     let mut volumes = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     volumes.retain(|volume| match file {
         Some(file) => declares(file, &volume.name),

@@ -36,6 +36,7 @@ fn missing_networks(project: &Project, stack: &Stack) -> Vec<String> {
                 &format!("network {name} not found; {hint}"),
             );
         }
+
         let reason = format!("network {name} declared as external, but could not be found; {hint}");
         at_resource(project, ResourceKind::Network, name, &reason)
     };
@@ -90,6 +91,7 @@ async fn missing_containers(session: &Session, project: &Project, stack: &Stack,
             if attribute == "network_mode" && !start || stack.services.iter().any(|spec| may_create(spec, name)) {
                 continue;
             }
+
             match session
                 .node()
                 .inspect_container(InspectContainerRequest { container: name.to_owned(), size: false })

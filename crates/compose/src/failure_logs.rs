@@ -73,12 +73,14 @@ mod tests {
             output: output.into(),
             ..HealthcheckResult::default()
         };
+
         let labels = [("com.docker.compose.service".to_owned(), "db".to_owned())].into();
         let health_log = vec![run(1, "starting"), run(1, "a\n\nb\nc\nno table\n"), run(0, "fine")];
         let db = Container { name: "shop-db-1".into(), labels, health_log, ..Container::default() };
         for reason in ["shop-web-1 cannot start: db is unhealthy", "shop-db-1: no such program"] {
             assert!(is_mentioned(&db, reason), "{reason}");
         }
+
         assert!(!is_mentioned(&db, "shop-db-10 exited with code 1"));
         assert_eq!(last_lines(&healthcheck_output(&db)).collect::<Vec<_>>(), ["b", "c", "no table"]);
     }

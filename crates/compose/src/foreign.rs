@@ -141,11 +141,13 @@ impl ForeignReplicas {
             lifecycle.session.report_dry_run(self.steps(action));
             return Ok(());
         }
+
         let mut levels = self.graph().levels();
         let mut progress = Progress::new(lifecycle.session);
         if matches!(action, Action::Stop | Action::Remove) {
             levels.reverse();
         }
+
         for keys in levels {
             let Self(level) = Self::select(&self.0, |service| keys.iter().any(|key| key == service));
             if action == Action::Remove {

@@ -37,6 +37,7 @@ impl ServiceGraph {
             let depends_on = service.dependencies().map(|(key, on)| (key.to_owned(), on)).collect();
             graph.insert(service.name, depends_on);
         }
+
         let declared = graph.clone();
         let is_step = |key: &str| view.service(key).is_some_and(|service| service.spec.step_of.is_some());
         for spec in view.services.iter().map(|service| &service.spec) {
@@ -146,6 +147,7 @@ mod tests {
         graph.insert("api", on("db", true));
         graph.insert("web", on("api", false));
         graph.insert("alone", BTreeMap::new());
+
         let named = |key: &str| [key.to_owned()];
         assert_eq!(graph.levels(), [vec!["alone", "db"], vec!["api"], vec!["web"]]);
         assert_eq!(graph.clone().with_dependencies(&named("web")).keys(&[]), ["api", "db", "web"]);

@@ -31,6 +31,7 @@ pub async fn apply<H: Hooks>(
                 continue;
             };
             let is_generated = source.len() == 64 && source.bytes().all(|byte| byte.is_ascii_hexdigit());
+
             // All replicas have the same spec, so they would share the volume.
             if is_generated && spec.mode.slots().is_some_and(|replicas| replicas > 1) {
                 session.reporter().warn(&format!(
@@ -40,6 +41,7 @@ pub async fn apply<H: Hooks>(
                 ));
                 continue;
             }
+
             let mounts = &mut spec.container.mounts;
             match mounts.iter().position(|new| new.target == old.target) {
                 Some(at) if is_anonymous(&mounts[at]) => mounts[at] = old.clone(),
@@ -48,9 +50,11 @@ pub async fn apply<H: Hooks>(
                 }
                 _ => continue,
             }
+
             if is_generated {
                 continue;
             }
+
             session.reporter().warn(&format!(
                 "service {} keeps {source} at {} from its previous container; use `up --renew-anon-volumes` to get a new volume",
                 spec.key(),

@@ -58,6 +58,7 @@ impl<'a> Lifecycle<'a> {
             if view.version < since {
                 continue;
             }
+
             let requests = match startup.advance(&view, progress) {
                 Ok(requests) => requests,
                 Err(reason) => return Err(self.failure(reason).await),
@@ -69,9 +70,11 @@ impl<'a> Lifecycle<'a> {
             if requests.start.is_empty() && requests.restart.is_empty() {
                 continue;
             }
+
             self.stop_within_timeout(&requests.restart).await?;
             since = since.max(self.request(&requests.start, IntentAction::Start).await?);
             since = since.max(self.request(&requests.restart, IntentAction::Restart).await?);
+
             // An open watch would send nothing if another client has already made the same request.
             watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
         }
@@ -174,6 +177,7 @@ impl<'a> Lifecycle<'a> {
         if tasks.is_empty() {
             return Ok(());
         }
+
         tasks.iter().for_each(|task| progress.working(&task.name, "Stopping"));
         self.stop_within_timeout(tasks).await?;
         let active: Vec<Task> = tasks.iter().filter(|task| !task.status.state.is_terminal()).cloned().collect();
@@ -186,6 +190,7 @@ impl<'a> Lifecycle<'a> {
                 if view.tasks.iter().any(|now| runs(&now)) {
                     return WaitStatus::Pending;
                 }
+
                 let error = view.tasks.iter().find(|now| now.id == task.id).and_then(|now| now.status.error.as_ref());
                 if let Some(error) = error
                     && !task.spec.container.pre_stop.is_empty()
@@ -194,6 +199,7 @@ impl<'a> Lifecycle<'a> {
                 {
                     self.session.reporter().warn(&format!("{}: {error}", task.name));
                 }
+
                 progress.done(&task.name, "Stopped");
                 WaitStatus::Reached
             };

@@ -19,6 +19,7 @@ pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Res
     if !project.named_by_directory || is_remote {
         return Ok(());
     }
+
     if let Some(other) =
         conflicting_directory(&containers::list(session.connection(), name, &[], false).await?, directory)
     {
@@ -54,9 +55,11 @@ mod tests {
         for directory in [&project_dir, &other_one, &moved] {
             std::fs::create_dir_all(directory).unwrap();
         }
+
         for directory in [&project_dir, &other_one] {
             std::fs::write(directory.join("compose.yml"), "").unwrap();
         }
+
         let container = |directory: &Path| {
             let label =
                 |key: &str, path: &Path| (format!("com.docker.compose.project.{key}"), path.display().to_string());

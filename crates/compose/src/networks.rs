@@ -47,6 +47,7 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
     if stack.networks.is_empty() && stack.external_networks.is_empty() {
         return Ok(changes);
     }
+
     let mut existing = list(session).await?;
     // A local network hides one of the swarm that has the same name.
     existing.sort_by_key(|(_, on)| on.stack.is_some());
@@ -60,6 +61,7 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
     for (network, _) in local.iter().filter_map(|name| find(name)) {
         check_addresses(project, stack, network)?;
     }
+
     for mut spec in declared {
         // A single node needs no overlay.
         if spec.driver == OVERLAY && !session.is_in_swarm().await? {
@@ -96,6 +98,7 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
         }
         local.push(name);
     }
+
     mark_local(stack, &local);
     Ok(changes)
 }
@@ -194,6 +197,7 @@ pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<Ne
     if specs.is_empty() {
         return Ok(created);
     }
+
     sort_for_creation(&mut specs);
     let cluster_subnets = cluster_subnets(session).await;
     for spec in specs {

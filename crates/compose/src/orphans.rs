@@ -43,6 +43,7 @@ impl Orphans {
         let is_undefined =
             |it: &&Container| containers::is_foreign(it) && project.any_service(containers::service(it)).is_none();
         let foreign = containers.iter().filter(is_undefined);
+
         Self {
             services: services.map(|spec| spec.key().to_owned()).collect(),
             // A container that was started with `--rm` removes itself.
@@ -61,6 +62,7 @@ impl Orphans {
         if policy == OrphanPolicy::Remove {
             return self;
         }
+
         let replicas = view.tasks_of_keys(&self.services).map(|task| task.name.as_str());
         let names: Vec<&str> = replicas.chain(self.one_offs.iter().map(|container| container.name.as_str())).collect();
         if policy == OrphanPolicy::Warn && !names.is_empty() {

@@ -58,6 +58,7 @@ impl From<PlanStep> for DryRunStep {
             PlanKind::Route => "Route",
             PlanKind::Container => "Container",
         };
+
         let action = match step.action() {
             PlanAction::Unchanged => "Running",
             PlanAction::Created => "Created",

@@ -78,6 +78,7 @@ impl Baseline {
                 }
             }
         }
+
         for task in
             view.tasks_of_keys(keys).filter(|task| task.is_live() && task.predecessor.is_none() && task.run.is_none())
         {

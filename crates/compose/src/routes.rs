@@ -21,6 +21,7 @@ pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, ser
     let Some((spec, route)) = services.iter().find_map(|spec| Some((spec, spec.routes.first()?))) else {
         return Ok(());
     };
+
     // The tasks may run on other nodes, so the service's other settings are not checked.
     let services = vec![ServiceSpec { routes: vec![route.clone()], ..ServiceSpec::default() }.into()];
     let mut findings = match session.node().preflight(PreflightRequest { services }).await {
@@ -28,6 +29,7 @@ pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, ser
         reply => reply?.into_inner().findings,
     };
     findings.retain(|it| it.is_error && Setting::from_name(&it.setting) == Some(Setting::Routes));
+
     let problems = Vec::from_iter(findings.into_iter().map(|finding| match project {
         Some(project) => at_attribute(project, spec.key(), ROUTES_ATTRIBUTE, &route.name(), &finding.reason),
         None => finding.reason,
@@ -61,6 +63,7 @@ pub async fn report_urls(session: &Session, services: Vec<String>) {
     if services.is_empty() {
         return;
     }
+
     let table = match RouteTable::fetch(session.connection(), services).await {
         Ok(table) => table,
         Err(error) => return session.reporter().warn(&format!("cannot list the routes: {error}")),

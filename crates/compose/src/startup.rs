@@ -120,6 +120,7 @@ impl Startup {
                     continue;
                 }
             }
+
             if let Some(Stage::Starting(runs)) = self.stages.get(&key)
                 && have_started(view, service, runs, progress)?
             {
@@ -141,6 +142,7 @@ impl Startup {
         if !self.graph.dependencies(key).all(|(other, _)| self.has_started(other)) {
             return Ok(false);
         }
+
         // If the managers have started the containers, they saw the conditions met, even if that is no longer the case.
         let is_released =
             |task: &&Task| task.desired == TaskState::Running && !task.intent.stopped && !self.old.contains(&task.id);
@@ -151,6 +153,7 @@ impl Startup {
             if self.settled.contains(&edge) {
                 continue;
             }
+
             match check_dependency(view, key, other, dependency, progress) {
                 WaitStatus::Failed(reason) if !dependency.required => requests.warnings.push(reason),
                 WaitStatus::Reached => {}
@@ -177,12 +180,14 @@ impl Startup {
             if phase == Some(ContainerPhase::Paused) && !self.restarts {
                 return Err(format!("cannot start a paused container, try unpause instead: {}", task.name));
             }
+
             let is_held = task.desired == TaskState::Ready;
             let is_requested =
                 task.intent.stopped && !is_old || is_wanted && (self.restarts || is_held || is_down(task));
             if is_old && !is_requested {
                 continue;
             }
+
             // The managers ignore a start request for a container that was stopped without their knowledge.
             let needs_restart = self.restarts || !is_held && !task.intent.stopped && !task.status.state.is_terminal();
             match (is_requested, needs_restart) {
@@ -190,6 +195,7 @@ impl Startup {
                 (true, false) => requests.start.push(task.clone()),
                 (false, _) => {}
             }
+
             progress.working(&task.name, if self.restarts { "Restarting" } else { "Starting" });
             let previous = container.filter(|_| is_requested).map_or(Timestamp::NEVER, |it| it.started_at);
             runs.insert(task.name.clone(), previous);
@@ -227,15 +233,18 @@ fn have_started(
         if let Some(reason) = start_error(task) {
             return Err(reason);
         }
+
         if view.blocked.contains(&task.id) {
             let why = view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
             return Err(format!("{} cannot start: {why}", task.name));
         }
+
         let container = task.status.container.as_ref();
         let is_new_run = container.is_some_and(|it| it.started_at.is_set() && it.started_at != *previous);
         if is_new_run && task.status.is_running_with_error() {
             return Err(format!("{}: {}", task.name, task.status.error.as_deref().unwrap_or_default()));
         }
+
         if is_new_run && task.status.state >= TaskState::Running {
             progress.done(&task.name, "Started");
         } else if !task.intent.stopped {
@@ -258,6 +267,7 @@ fn check_dependency(
         DependencyCondition::ServiceHealthy => WaitCondition::Healthy,
         DependencyCondition::ServiceCompletedSuccessfully => WaitCondition::Completed,
     };
+
     let Some(service) = view.service(other) else {
         return WaitStatus::Failed(format!("{key} is missing dependency {other}"));
     };
@@ -277,6 +287,7 @@ fn check_dependency(
             (reason.clone(), reason)
         }
     };
+
     for task in view.replicas(service) {
         match on.required {
             true => progress.failed(&task.name, &summary),

@@ -43,6 +43,7 @@ impl VolumeChanges {
         if declared.is_empty() {
             return Ok(changes);
         }
+
         let existing = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
         for (name, spec) in declared {
             match existing.iter().find(|volume| volume.name == name) {
@@ -100,6 +101,7 @@ impl VolumeChanges {
                 ));
             }
         }
+
         for (name, spec) in self.missing {
             create(session, name, spec).await?;
         }
@@ -134,6 +136,7 @@ async fn remove(lifecycle: Lifecycle<'_>, stack: &Stack, name: &str) -> Result<(
             users.push(service.key().to_owned());
         }
     }
+
     let view = session.state(&stack.name).await?;
     down::remove_services(lifecycle, &view, &users, &mut Progress::new(session)).await?;
     session.node().remove_volume(RemoveVolumeRequest { volume: name.to_owned(), force: false }).await?;

@@ -15,6 +15,7 @@ pub fn spawn(agent: &Agent, cluster: Arc<ClusterNode>, data_dir: &Path, auto_pru
     if auto_prune {
         tasks.spawn(reclaim_under_pressure(agent.node().clone(), data_dir.to_owned()));
     }
+
     let mut monitor = Monitor::new(agent.node().clone(), agent.current_id(), data_dir.to_owned());
     tasks.spawn(async move {
         loop {

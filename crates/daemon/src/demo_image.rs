@@ -21,6 +21,7 @@ pub fn ensure(store: &Store, program: &Path) -> Result<()> {
     let name = NAME.parse().map_err(failed::<image::Error>(action))?;
     let mut file =
         File::open(program).map_err(|source| Error::File { action: "open", path: program.into(), source })?;
+
     // The modification time cannot identify the binary, because `program` is a copy that each daemon makes.
     let (digest, size) =
         hash_and_rewind(&mut file).map_err(|source| Error::File { action: "read", path: program.into(), source })?;
@@ -30,6 +31,7 @@ pub fn ensure(store: &Store, program: &Path) -> Result<()> {
         cmd: Some(vec!["whoami".into()]),
         ..RunConfig::default()
     };
+
     let now = agent::clock::wall().0 / 1_000_000_000;
     import_static_binary(store, &name, file, size, config, &marker, now).map(drop).map_err(failed(action))
 }

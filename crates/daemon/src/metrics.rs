@@ -76,6 +76,7 @@ impl Metrics {
             Some(latest) => tokio::time::sleep_until(latest.finished + COLLECTION_PAUSE).await,
             None => {}
         }
+
         let started = Instant::now();
         let mut metrics = vec![
             Metric::gauge("orca_build_info", "Version of the Orca binary; always 1.")
@@ -83,9 +84,11 @@ impl Metrics {
             Metric::gauge("orca_session_connected", "Whether the node has a session with a manager.")
                 .with_value(self.cluster.has_session()),
         ];
+
         let manager = self.cluster.manager().await;
         let peers = self.node.networks.known_peers().await;
         metrics.extend(self.node.proxy.metrics().await);
+
         // The closure owns the lock, so a client that disconnects cannot cause a second, concurrent collection.
         let read = move || {
             metrics.extend(process_metrics());
@@ -123,12 +126,14 @@ async fn serve_connection(mut socket: Socket, routes: Router) {
     if !socket.has_data().await {
         return;
     }
+
     let slot = socket.slot().clone();
     slot.enter(Stage::Anonymous);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(slot.clone());
         routes.clone().oneshot(request)
     });
+
     // Disable keep-alive. Each connection is closed at a deadline, so a client that reused one could lose a scrape.
     let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
     if let Err(error) = connection.await {
@@ -151,17 +156,20 @@ fn process_metrics() -> Vec<Metric> {
         let seconds = std::time::Duration::from_millis(milliseconds).as_secs_f64();
         metrics.push(Metric::counter("process_cpu_seconds_total", "CPU time of the daemon.").with_value(seconds));
     }
+
     if let Some(pages) = field(24) {
         let bytes = pages.saturating_mul(rustix::param::page_size() as u64);
         metrics.push(
             Metric::gauge("process_resident_memory_bytes", "Resident memory of the daemon in bytes.").with_value(bytes),
         );
     }
+
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         // Reading the directory opens one descriptor itself.
         let open = open.count().saturating_sub(1);
         metrics.push(Metric::gauge("process_open_fds", "Number of open file descriptors.").with_value(open));
     }
+
     if let Some(limit) = rustix::process::getrlimit(rustix::process::Resource::Nofile).current {
         metrics.push(Metric::gauge("process_max_fds", "Maximum number of open file descriptors.").with_value(limit));
     }

@@ -176,10 +176,12 @@ mod tests {
             let response = router.clone().serve_client(Principal::new("ann", role), request).await;
             Status::from_header_map(response.headers()).is_none().then_some(response)
         };
+
         let mut open = Vec::new();
         for _ in 0..600 {
             open.extend(call(Role::Viewer).await);
         }
+
         assert_eq!(open.len(), 512);
         assert!(call(Role::Admin).await.is_some());
         open.pop();

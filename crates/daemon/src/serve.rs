@@ -51,6 +51,7 @@ pub fn run(config: Config) -> Result<()> {
     let runtime = runtime.map_err(failed("run"))?;
     let data_dir = config.data_dir.clone();
     damage::check(&data_dir)?;
+
     match runtime.block_on(serve(config)).map_err(|error| damage::explain(&data_dir, error))? {
         None => Ok(()),
         Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),

@@ -26,11 +26,13 @@ pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
     let listener = UnixListener::bind(&temp_path).map_err(error)?;
     let mode = if access == Access::Group { 0o660 } else { 0o600 };
     std::fs::set_permissions(&temp_path, std::fs::Permissions::from_mode(mode)).map_err(error)?;
+
     if access == Access::Group
         && let Some(gid) = std::fs::read_to_string("/etc/group").ok().and_then(|text| group_id(&text))
     {
         std::os::unix::fs::chown(&temp_path, None, Some(gid)).map_err(error)?;
     }
+
     sys::fs::rename(&temp_path, path).map_err(error)?;
     Ok(listener)
 }

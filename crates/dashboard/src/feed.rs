@@ -35,6 +35,7 @@ pub fn derived<T: Serialize>(app: &App, mut view: impl FnMut(&Snapshot) -> Resul
         let snapshot = changes.borrow_and_update().clone();
         Some((snapshot, (changes, Instant::now() + MIN_INTERVAL)))
     });
+
     distinct(snapshots.filter_map(move |snapshot| {
         let view = view(&snapshot).and_then(|view| json::encode(&view));
         // Until the first attempt to load the state has ended, the page shows that it is loading.

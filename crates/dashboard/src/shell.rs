@@ -119,12 +119,14 @@ async fn start(mut client: Connection, request: &Request) -> Result<Process> {
     if !args.is_empty() {
         return Ok(exec(&mut client, request, args).await?);
     }
+
     for shell in SHELLS {
         match exec(&mut client, request, vec![shell.to_owned()]).await {
             Err(status) if status.metadata().get(EXIT_CODE_KEY).is_some_and(|code| code == "127") => {}
             result => return Ok(result?),
         }
     }
+
     Err(ApiError::not_found(
         "this container has no shell: neither bash nor sh was found. Enter a command that its image contains.",
     ))
@@ -143,6 +145,7 @@ async fn exec(client: &mut Connection, request: &Request, args: Vec<String>) -> 
         kill_on_disconnect: true,
         ..ExecStart::default()
     };
+
     let (input, inputs) = mpsc::channel(INPUT_CAPACITY);
     let messages = stream::iter([Input::Start(start)]).chain(inputs).map(|input| ExecInput { input: Some(input) });
     Ok(Process { command, input, output: client.node.exec(messages).await?.into_inner() })
@@ -165,6 +168,7 @@ async fn forward_output(
         if is_skipping && *window.borrow() >= OUTPUT_WINDOW {
             continue;
         }
+
         is_skipping = timeout(STALL_TIMEOUT, window.wait_for(|count| *count < OUTPUT_WINDOW)).await.is_err();
         if is_skipping {
             sender.send_json(&Event::Skipping).await?;
@@ -194,6 +198,7 @@ async fn forward_input(
                 Err(error) => return ApiError::bad_request(format!("invalid terminal message: {error}")),
             },
         };
+
         // If the process has exited, its exit code arrives with the output.
         let _ = process.send(input).await;
     }

@@ -81,9 +81,11 @@ impl Upgrade {
                 _ = session.changed() => Err(ApiError::new(StatusCode::UNAUTHORIZED, "the session has ended")),
                 () = &mut transfer => return,
             };
+
             // The connection is dropped whether or not the browser confirms the close frame.
             let _ = timeout(CLOSE_TIMEOUT, futures::future::join(sender.send(close_frame(result)), transfer)).await;
         });
+
         let headers = [
             (header::UPGRADE, "websocket"),
             (header::CONNECTION, "Upgrade"),
@@ -116,6 +118,7 @@ async fn transfer(connection: Upgraded, incoming: mpsc::Sender<Message>, mut out
             }
         }
     };
+
     let send = async {
         let mut pings = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -129,6 +132,7 @@ async fn transfer(connection: Upgraded, incoming: mpsc::Sender<Message>, mut out
             }
         }
     };
+
     tokio::select! {
         () = receive => {}
         () = send => {}

@@ -40,6 +40,7 @@ impl AuthConfig {
         if let Some(token) = self.field("identitytoken") {
             return Some(Credentials { identity_token: Some(token.into()), ..Credentials::default() });
         }
+
         let combined = self.field("auth").and_then(decode);
         let (username, password) = match self.field("username") {
             Some(username) => (username, self.field("password").unwrap_or_default()),

@@ -59,11 +59,13 @@ impl Filters {
         if text.is_empty() {
             return Ok(filters);
         }
+
         let parsed: Option<BTreeMap<String, Option<Values>>> =
             serde_json::from_str(text).map_err(|_| InvalidFilter {
                 filter: text.into(),
                 reason: r#"invalid filter: expected JSON such as {"label":["a=b"]}"#.into(),
             })?;
+
         for (key, values) in parsed.unwrap_or_default() {
             check_key(&key, keys).map_err(|reason| InvalidFilter { filter: key.clone(), reason })?;
             match values {

@@ -63,6 +63,7 @@ pub fn report(service: &Service) -> Option<String> {
             ]));
         }
     }
+
     if matches!(canary.phase, CanaryPhase::Waiting | CanaryPhase::Inconclusive) {
         lines.push(format!("  Run `orca service promote {name}` or `orca service rollback {name}`."));
     }

@@ -26,6 +26,7 @@ pub async fn fetch_progress(client: &Connection, state: &ClusterState, tasks: &[
     if node_ids.is_empty() {
         return BTreeMap::new();
     }
+
     let own = client.clone().node.get_node(GetNodeRequest {}).await.map(|reply| reply.into_inner().id);
     let own = own.unwrap_or_default();
     let query = |node: NodeId| {
@@ -37,6 +38,7 @@ pub async fn fetch_progress(client: &Connection, state: &ClusterState, tasks: &[
             Some((node, response.ok()?.ok()?.into_inner().pulls))
         }
     };
+
     let response: Vec<Option<(NodeId, Vec<ImagePull>)>> =
         futures::stream::iter(node_ids).map(query).buffer_unordered(MAX_CONCURRENT).collect().await;
     let pulls: BTreeMap<NodeId, Vec<ImagePull>> = response.into_iter().flatten().collect();
@@ -61,6 +63,7 @@ fn describe_pull(image: &str, pull: &ImagePull, state: &ClusterState) -> String 
             .find(serves_address)
             .map_or_else(|| host.clone(), |node| format!("node {}", node.description.hostname))
     };
+
     let from: Vec<String> = pull.from.iter().map(source_name).collect();
     let from = if from.is_empty() { "a source not yet chosen".to_owned() } else { from.join(", ") };
     let progress = match (pull.current, pull.total) {
@@ -68,6 +71,7 @@ fn describe_pull(image: &str, pull: &ImagePull, state: &ClusterState) -> String 
         (current, total) if current >= total => "downloaded, extracting, ".to_owned(),
         (current, total) => format!("{} of {}, ", human::size(current), human::size(total)),
     };
+
     let trouble = pull.retry_reason.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
     format!("pulling {image} ({progress}from {from}){trouble}")
 }
@@ -84,6 +88,7 @@ mod tests {
         let images = Some(std::net::SocketAddr::new(address, 2377));
         node.description.mesh =
             Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None, stale_since: None });
+
         let mut state = ClusterState::default();
         state.put_node(node);
         let describe = |current, total, from: &str, retry_reason: Option<&str>| {
@@ -91,10 +96,12 @@ mod tests {
             let retry_reason = retry_reason.map(str::to_owned);
             describe_pull("web:2", &ImagePull { current, total, from, retry_reason, ..ImagePull::default() }, &state)
         };
+
         let size = 200_000_000;
         let registry = "r.example:5000";
         assert_eq!(describe(34_000_000, size, "10.0.0.2:2377", None), "pulling web:2 (34MB of 200MB, from node b)");
         assert_eq!(describe(0, 0, registry, None), "pulling web:2 (from r.example:5000)");
+
         let text = describe(size, size, registry, Some("it stalls; trying again in 4 s"));
         assert_eq!(text, "pulling web:2 (downloaded, extracting, from r.example:5000); it stalls; trying again in 4 s");
     }

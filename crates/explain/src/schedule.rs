@@ -74,6 +74,7 @@ pub fn explain(job: &Service, now: Timestamp) -> Option<Vec<String>> {
     if let Some(run) = runs.in_state(RunState::Queued) {
         lines.push(format!("Run {} is waiting for the tasks of the previous run to end", run.number));
     }
+
     for (dropped, why) in [
         (runs.missed, "missed because of an outage, a clock change or the deadline"),
         (runs.skipped, "skipped because an earlier run was unfinished"),
@@ -82,6 +83,7 @@ pub fn explain(job: &Service, now: Timestamp) -> Option<Vec<String>> {
             lines.push(format!("Occurrences {why}: {}, last at {}", dropped.count, time(job, dropped.last)));
         }
     }
+
     if let Some(period) = runs.handled.iter().find(|period| period.end.since(now) > Duration::from_secs(60)) {
         let [start, end] = [period.start, period.end].map(|at| time(job, at));
         lines.push(format!("The clock was set back, so the occurrences from {start} to {end} will not run again"));

@@ -136,6 +136,7 @@ impl ClusterState {
         if let Some(same) = self.tasks_of(task.service).take(8).find(|other| other.spec == task.spec) {
             task.spec = same.spec.clone();
         }
+
         self.remove_task(task.id);
         self.waiting.extend(waiting.map(|reason| (task.id, reason)));
         let task = Arc::new(task);
@@ -197,6 +198,7 @@ mod tests {
         let pending = task(1, 1, None);
         state.put_task(pending.clone(), Some("no node".into()));
         assert_eq!((state.waiting(pending.id), state.tasks_on(node).count()), (Some("no node"), 0));
+
         state.put_task(task(1, 1, Some(node)), None);
         assert_eq!((state.waiting(pending.id), state.tasks_on(node).count()), (None, 1));
         assert_eq!(state.tasks_of(pending.service).count(), 1);

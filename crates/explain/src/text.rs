@@ -29,6 +29,7 @@ pub fn audit_changes(event: &AuditEvent) -> String {
             listed.push(key);
         }
     }
+
     let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
     let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
     parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));

@@ -97,6 +97,7 @@ impl ClusterVolumes {
         if let Some(node) = nodes().find(|node| node.state == NodeState::Down) {
             return format!("Waiting for {}, which is down", node.name());
         }
+
         let phase = match current.phase {
             MovePhase::Copying => format!("Copying from {source} to {target}"),
             MovePhase::Stopping => "Stopping tasks".to_owned(),
@@ -104,6 +105,7 @@ impl ClusterVolumes {
             MovePhase::Releasing | MovePhase::Activating => format!("Switching to {target}"),
             MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => format!("Deleting the copy on {source}"),
         };
+
         match nodes().find_map(|node| current.report_of(node)) {
             Some(report) if report.outcome == MoveOutcome::Working => format!("{phase}: {}", human::size(report.bytes)),
             Some(report) if report.outcome == MoveOutcome::Retrying => format!("{phase}: retrying: {}", report.error),

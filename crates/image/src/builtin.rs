@@ -42,6 +42,7 @@ pub fn import_static_binary(
     {
         return Ok(present.id);
     }
+
     config.labels.insert(MARKER_LABEL.to_owned(), marker.to_owned());
     store.add_layer_image(
         name,
@@ -68,9 +69,11 @@ fn archive(binary: impl Read, size: u64, writer: impl io::Write) -> io::Result<(
     for (path, mode) in [("data/", 0o755), ("etc/", 0o755), ("tmp/", 0o1777)] {
         tar.append_data(&mut header(EntryType::Directory, mode, 0), path, io::empty())?;
     }
+
     for (path, text) in [("etc/passwd", PASSWD), ("etc/group", GROUP)] {
         tar.append_data(&mut header(EntryType::Regular, 0o644, text.len() as u64), path, text.as_bytes())?;
     }
+
     let mut binary = binary.take(size);
     tar.append_data(&mut header(EntryType::Regular, 0o755, size), "orca", &mut binary)?;
     if binary.limit() > 0 {

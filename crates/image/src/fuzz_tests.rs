@@ -54,12 +54,14 @@ fn hostile_layers_are_rejected_with_specific_errors() {
         Limits::default().entries < 1_000_000,
         "the default limit must reject a million files, as the limit here rejects 1,001"
     );
+
     let limits = Limits { entries: 1000, bytes: 1 << 20 };
     let file = |path: &str| entry(path, Kind::File(1));
     let link = |path: &str, to: &str| entry(path, Kind::Symlink(to.as_bytes().to_vec()));
     let hard = |path: &str, to: &str| entry(path, Kind::HardLink(to.as_bytes().to_vec()));
     let mut fake = file("fake");
     fake.xattrs = vec![(b"trusted.overlay.redirect".to_vec(), b"/etc".to_vec())];
+
     let many: Vec<Entry> = (0..1001).map(|number| entry(&format!("f{number}"), Kind::File(0))).collect();
     let table: Vec<(&str, Vec<Entry>, &str)> = vec![
         ("path traversal", vec![file("../escaped")], ".."),
@@ -80,16 +82,19 @@ fn hostile_layers_are_rejected_with_specific_errors() {
         ("too many entries", many, "entries"),
         ("too many bytes", vec![entry("big", Kind::File(2 << 20))], "bytes"),
     ];
+
     for (what, entries, reason) in table {
         let error = unpack(dir.path(), &archive(&entries), limits).expect_err(what).to_string();
         assert!(error.contains(reason), "{what}: {error}");
     }
+
     // Symlinks that point outside the root are stored unchanged, and nothing is written through them.
     let out = dir.path().join("out");
     std::fs::create_dir(&out).unwrap();
     let through = vec![link("l", out.to_str().unwrap()), file("l/x")];
     assert!(unpack(dir.path(), &archive(&through), limits).is_err());
     assert_eq!(std::fs::read_dir(&out).unwrap().count(), 0);
+
     // The device nodes that distributions put in `/dev` are harmless and are accepted.
     unpack(dir.path(), &archive(&[entry("dev/null", Kind::CharDevice(1, 3))]), limits).unwrap();
 }
@@ -108,6 +113,7 @@ fn corrupt_archives_are_rejected_with_specific_errors() {
         let error = unpack(dir.path(), &bytes, Limits::default()).expect_err(what).to_string();
         assert!(error.contains(reason), "{what}: {error}");
     }
+
     let blob = dir.path().join("blob");
     std::fs::write(&blob, &whole).unwrap();
     for (digest, diff_id) in
@@ -119,10 +125,12 @@ fn corrupt_archives_are_rejected_with_specific_errors() {
         let error = unpack_in_process(&layer, into.path(), Limits::default()).unwrap_err();
         assert!(matches!(error, Error::DigestMismatch { .. }), "{error}");
     }
+
     // An oversized extended header is rejected before it is read.
     let mut huge = entry("huge", Kind::File(0));
     huge.xattrs = vec![(b"user.x".to_vec(), vec![b'x'; 2 << 20])];
     assert!(TarWriter::new(std::io::sink()).entry(&huge).unwrap_err().to_string().contains("1 MiB"));
+
     let mut header = tar::Header::new_ustar();
     header.set_entry_type(tar::EntryType::XHeader);
     header.set_size(1 << 33);
@@ -193,6 +201,7 @@ fn copy_from_a_container_writes_only_the_requested_name() {
     let copy = |extra: Entry| {
         extract_into(dir.path(), &[entry("logs/", Kind::Directory), extra], ResolveMode::NoSymlinks, Some("logs"))
     };
+
     for extra in [
         entry(".profile", Kind::File(1)),
         entry("logs.key", Kind::File(1)),
@@ -201,6 +210,7 @@ fn copy_from_a_container_writes_only_the_requested_name() {
         let error = copy(extra).unwrap_err().to_string();
         assert!(error.contains("only \"logs\" was requested"), "{error}");
     }
+
     copy(entry("logs/today", Kind::File(1))).unwrap();
     assert!(dir.path().join("logs/today").exists());
     assert!(!dir.path().join(".profile").exists());
@@ -235,19 +245,23 @@ fn decompression_bomb_is_rejected_early() {
     header.set_size(10 << 30);
     header.set_mode(0o644);
     header.set_cksum();
+
     let gzip = |bytes: &[u8]| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
         encoder.write_all(bytes).unwrap();
         encoder.finish().unwrap()
     };
+
     let member = gzip(&vec![0; 16 << 20]);
     let bomb = [gzip(header.as_bytes()), member.repeat(640)].concat();
     assert!(bomb.len() < 16 << 20, "{}", bomb.len());
     let error = unpack(dir.path(), &bomb, Limits::default()).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
+
     let store = crate::content::ContentStore::open(dir.path(), &dir.path().join("staging")).unwrap();
     let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a decompression bomb was accepted") };
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
+
     // A copy has no declared size, so extraction stops when the compression ratio gets too high.
     let owner = Owner::Caller;
     let on_conflict = OnConflict::Fail;
@@ -284,6 +298,7 @@ fn mutated_archives_never_panic_or_escape() {
         entry("etc/.wh.gone", Kind::File(0)),
         entry("dev/null", Kind::CharDevice(1, 3)),
     ]);
+
     let outside = dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     let limits = Limits { entries: 200, bytes: 1 << 20 };
@@ -302,6 +317,7 @@ fn mutated_archives_never_panic_or_escape() {
             let _ = extract(bytes.as_slice(), &Root::open(into.path()).unwrap(), b"", options);
         }
     }
+
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     let left: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left.len(), 2, "only the blob and the sibling directory may remain: {left:?}");

@@ -46,6 +46,7 @@ pub fn plan(
     };
     let referenced_blobs = referenced(|image| &image.blobs);
     let referenced_snapshots = referenced(|image| &image.snapshots);
+
     Plan {
         blobs: blobs.difference(&referenced_blobs).copied().collect(),
         snapshots: snapshots

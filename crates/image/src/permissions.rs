@@ -72,6 +72,7 @@ mod tests {
             fs::set_permissions(&data, Permissions::from_mode(0o1777)).unwrap();
             fs::set_permissions(&log, Permissions::from_mode(0o666)).unwrap();
         }
+
         restrict_to_owner(&log).unwrap();
         assert_eq!(mode(&log), 0o600);
         restrict_to_owner(&dir.path().join("missing")).unwrap();

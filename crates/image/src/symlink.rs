@@ -28,21 +28,25 @@ pub fn follow<E>(
         todo.extend(path.rsplit(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b".")).map(<[u8]>::to_vec));
     };
     push(&mut todo, path);
+
     let mut links = 0;
     while let Some(part) = todo.pop() {
         if part == b".." {
             done.pop();
             continue;
         }
+
         done.push(part);
         if todo.is_empty() && !follow_last {
             break;
         }
+
         let Some(target) = read_link(&done.join(&b'/')).map_err(ResolveError::Failed)? else { continue };
         links += 1;
         if links > SYMLINK_LIMIT {
             return Err(ResolveError::TooManyLinks);
         }
+
         if target.starts_with(b"/") {
             done.clear();
         } else {

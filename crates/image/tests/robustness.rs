@@ -42,6 +42,7 @@ fn mutations() -> impl Strategy<Value = Vec<Mutation>> {
         "true",
         "\u{feff}",
     ]);
+
     let mutation = prop_oneof![
         (any::<usize>(), any::<u8>()).prop_map(|(at, byte)| Mutation::Set(at, byte)),
         (any::<usize>(), 1usize..40).prop_map(|(at, count)| Mutation::Remove(at, count)),

@@ -98,11 +98,13 @@ fn many_long_names_do_not_exhaust_child_memory() {
     header.set_entry_type(tar::EntryType::Symlink);
     links.iter().for_each(|link| archive.append_link(&mut header, link, ".").expect("append"));
     header.set_entry_type(tar::EntryType::Directory);
+
     for number in 0..8_000 {
         let parts = (0..36).map(|bit| links[(number >> bit) & 1].as_str());
         let path = parts.chain(["d"]).collect::<Vec<_>>().join("/");
         archive.append_data(&mut header, path, std::io::empty()).expect("append");
     }
+
     let archive = archive.into_inner().and_then(GzEncoder::finish).expect("finish");
     let store = Store::open(dir.path()).expect("open");
     let options = ImportOptions { name: Some("app".parse().expect("name")), ..ImportOptions::default() };

@@ -157,6 +157,7 @@ impl ServiceEndpoint {
             balancing,
             version: _,
         } = self;
+
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && *serving_labels == other.serving_labels
             && *revised_at == other.revised_at
@@ -221,6 +222,7 @@ impl Backend {
         if !matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused) {
             return None;
         }
+
         Some(Self {
             task: task.id,
             name: task.name.clone(),
@@ -278,6 +280,7 @@ impl Assignments {
             hosts,
             proxy_ports,
         } = self;
+
         AssignmentsDiff {
             upserts: Self {
                 tasks: upserts(tasks, &next.tasks),
@@ -331,6 +334,7 @@ impl Assignments {
             removed_images,
             proxy_ports,
         } = diff;
+
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
         apply_changes(&mut self.networks, upserts.networks, &removed_networks);
         apply_changes(&mut self.endpoints, upserts.endpoints, &removed_endpoints);
@@ -343,6 +347,7 @@ impl Assignments {
         if !upserts.images.is_empty() || !removed_images.is_empty() {
             apply_changes(Arc::make_mut(&mut self.images), Arc::unwrap_or_clone(upserts.images), &removed_images);
         }
+
         self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {

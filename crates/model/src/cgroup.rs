@@ -47,6 +47,7 @@ pub fn hierarchies(mountinfo: &str) -> Vec<Hierarchy> {
         if root != "/" && !is_usual || found.iter().any(|known| known.mount_point == point) {
             continue;
         }
+
         let options = match kind.starts_with("2 ") {
             true => Vec::new(),
             false => kind.split(' ').nth(2).unwrap_or_default().split(',').map(str::to_owned).collect(),
@@ -67,6 +68,7 @@ mod tests {
             31 25 0:27 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\
             32 25 0:26 /sub /elsewhere rw - cgroup cgroup rw,cpu,cpuacct\n\
             33 25 0:28 /outer/container /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n";
+
         let [cpu, unified, systemd] = &hierarchies(text)[..] else { panic!("expected three hierarchies") };
         assert!(cpu.has("cpu"));
         assert!(cpu.has("cpuacct"));

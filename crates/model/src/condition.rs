@@ -57,6 +57,7 @@ impl NodeConditions {
             peer_unreachable,
             cloned,
         } = self;
+
         [
             (disk_pressure, "DiskPressure", "the data directory is low on space or inodes; see `orca system df` there"),
             (memory_pressure, "MemoryPressure", "little memory is available; see `orca stats` there"),
@@ -129,6 +130,7 @@ impl Node {
         if self.state != NodeState::Ready {
             return NodeConditions::default();
         }
+
         let mut conditions = NodeConditions { peer_unreachable: false, ..self.description.conditions };
         conditions.raft_stalled &= self.manager.is_some();
         if conditions.mesh_unreachable {

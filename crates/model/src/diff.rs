@@ -43,6 +43,7 @@ impl ServiceSpec {
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
             container, network, placement, balancing, verbatim
         );
+
         words.extend(container(&self.container, &after.container));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
@@ -50,6 +51,7 @@ impl ServiceSpec {
             LoadBalancingPolicy, &self.balancing, &after.balancing,
             affinity: "deploy.x-orca-affinity", local_first: "deploy.x-orca-prefer"
         ));
+
         let mut found: Vec<FieldDiff> = Vec::new();
         for key in words {
             let values = match key {
@@ -73,6 +75,7 @@ fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str>
             .filter(|(key, _)| !key.starts_with(crate::compose_label::PREFIX))
             .collect::<std::collections::BTreeMap<_, _>>()
     };
+
     let mut words = changed_keys!(
         ContainerSpec, before, after,
         image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
@@ -88,6 +91,7 @@ fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str>
         exposed: "expose", init: "init", systemd: "x-orca-systemd", post_start: "post_start",
         pre_stop: "pre_stop"; labels
     );
+
     words.extend((labels(before) != labels(after)).then_some("labels"));
     words
 }
@@ -122,6 +126,7 @@ mod tests {
         after.container.image = "b".into();
         after.mode = ServiceMode::Replicated { replicas: 3 };
         after.placement.max_replicas = 1;
+
         let found = before.differences(&after);
         let keys: Vec<&str> = found.iter().map(|difference| difference.key).collect();
         assert_eq!(keys, ["deploy.replicas", "image", "environment", "deploy.placement"]);

@@ -68,6 +68,7 @@ fn parse_nanos(text: &str, units: Units) -> Result<i64, DurationError> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
     let mut total = 0f64;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(rest.len());
@@ -87,12 +88,15 @@ fn parse_nanos(text: &str, units: Units) -> Result<i64, DurationError> {
             "" => return Err(DurationError::MissingUnit(text.into())),
             _ => return Err(DurationError::UnknownUnit { unit: unit.into(), text: text.into() }),
         };
+
         total += number * nanos;
         rest = tail;
     }
+
     if total >= i64::MAX as f64 {
         return Err(invalid());
     }
+
     let nanos = total.round() as i64;
     Ok(if negative { -nanos } else { nanos })
 }
@@ -105,6 +109,7 @@ pub fn format(nanos: i64) -> String {
         let text = format!("{}.{:0>width$}", value / unit, value % unit, width = unit.ilog10() as usize);
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     };
+
     match nanos {
         0 => "0s".into(),
         1..1_000 => format!("{sign}{nanos}ns"),
@@ -142,6 +147,7 @@ mod tests {
         ] {
             assert_eq!(format(parse_signed_with_days(given).unwrap()), expected, "{given}");
         }
+
         for bad in ["", "10", "1x", "s", "9999999999w", "é"] {
             assert!(parse_signed_with_days(bad).is_err(), "{bad}");
         }

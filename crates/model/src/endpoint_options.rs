@@ -90,6 +90,7 @@ pub fn check_endpoint_sysctl(key: &str, value: &str) -> Result<(), EndpointOptio
     if !valid {
         return Err(EndpointOptionError::SysctlKey(key.to_owned()));
     }
+
     let is_value = !value.is_empty() && value.bytes().all(|b| b.is_ascii_graphic());
     if is_value {
         Ok(())
@@ -130,6 +131,7 @@ mod tests {
         options.set(IFNAME_OPTION, "lan.7").unwrap();
         options.set(SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.log_martians=1,net.ipv6.conf.IFNAME.accept_ra=2").unwrap();
         assert_eq!((options.interface_name.as_deref(), options.sysctls.len()), (Some("lan.7"), 2));
+
         let path = endpoint_sysctl_path("net.ipv4.conf.IFNAME.log_martians", "lan.7");
         assert_eq!(path, "net/ipv4/conf/lan.7/log_martians");
         for (key, value) in [

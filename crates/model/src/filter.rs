@@ -102,6 +102,7 @@ mod tests {
         ] {
             assert_eq!(PruneFilter::parse(text).unwrap().matches(10, &labels), passes, "{text}");
         }
+
         for bad in ["label", "until=soon", "until=1h", "dangling=true", ""] {
             assert!(PruneFilter::parse(bad).is_err(), "{bad}");
         }

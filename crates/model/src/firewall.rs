@@ -125,14 +125,17 @@ mod tests {
         assert!(!admits(&firewall, "198.51.100.7", DB));
         assert!(!admits(&firewall, "2001:db8::1", DB), "an IPv4 allowlist also blocks IPv6 clients");
         assert!(admits(&firewall, "198.51.100.7", WEB), "other ports stay open");
+
         // The longest prefix wins, regardless of insertion order.
         firewall.set(clients("10.1.0.0/16", Some(DB)), Some(FirewallAction::Deny));
         firewall.set(clients("10.1.2.3/32", None), Some(FirewallAction::Allow));
         assert!(!admits(&firewall, "10.1.2.4", DB));
         assert!(admits(&firewall, "10.1.2.3", DB));
+
         firewall.set(clients("", None), Some(FirewallAction::Deny));
         assert!(!admits(&firewall, "198.51.100.7", WEB));
         assert!(admits(&firewall, "10.9.9.9", DB));
+
         // With equal prefix lengths, the rule that specifies the port wins.
         firewall.set(clients("", Some(WEB)), Some(FirewallAction::Allow));
         assert!(admits(&firewall, "198.51.100.7", WEB));

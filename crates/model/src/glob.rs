@@ -24,6 +24,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, GlobError> {
             p += 1;
             continue;
         }
+
         if n < name.len() {
             if let Some((next, length)) = (p < pattern.len()).then(|| match_element(pattern, p, &name[n..])).flatten() {
                 (p, n) = (next, n + length);
@@ -32,6 +33,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, GlobError> {
         } else if p == pattern.len() {
             return Ok(true);
         }
+
         match retry {
             Some((star, from)) if from < name.len() && name[from] != b'/' => {
                 retry = Some((star, from + 1));
@@ -148,6 +150,7 @@ mod tests {
         ] {
             assert!(is_match(pattern, text), "{pattern} {text}");
         }
+
         for (pattern, text) in [("web*", "we"), ("w?b", "wb"), ("[a-c]x", "dx"), ("[", "["), ("", "a"), ("[^b]x", "bx")]
         {
             assert!(!is_match(pattern, text), "{pattern} {text}");

@@ -40,11 +40,13 @@ fn parse_base36(text: &str) -> Option<u128> {
     if text.len() != OBJECT_ID_LEN {
         return None;
     }
+
     let digit = |byte: &u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),
         b'a'..=b'z' => Some(byte - b'a' + 10),
         _ => None,
     };
+
     text.as_bytes().rchunks(12).rev().try_fold(0u128, |value, word| {
         let low = word.iter().try_fold(0, |low: u64, byte| Some(low * 36 + u64::from(digit(byte)?)))?;
         value.checked_mul(WORD)?.checked_add(low.into())

@@ -77,11 +77,13 @@ pub(crate) fn from_base36(text: &str, bytes: &mut [u8]) -> Option<()> {
             b'a'..=b'z' => u32::from(character - b'a') + 10,
             _ => return None,
         };
+
         for byte in bytes.iter_mut().rev() {
             carry += u32::from(*byte) * 36;
             *byte = (carry % 256) as u8;
             carry /= 256;
         }
+
         if carry > 0 {
             return None;
         }
@@ -104,16 +106,19 @@ impl FromStr for JoinToken {
         if text.starts_with("SWMTKN-") {
             return Err(TokenError::Docker);
         }
+
         let rest = text.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('-')).ok_or(TokenError::Malformed)?;
         let (version, rest) = rest.split_once('-').ok_or(TokenError::Malformed)?;
         if version != VERSION {
             return Err(TokenError::Version);
         }
+
         let expected = PREFIX.len() + VERSION.len() + DIGEST_DIGITS + SECRET_DIGITS + 3;
         let (digest, secret) = rest.split_once('-').unwrap_or((rest, ""));
         if (digest.len(), secret.len()) != (DIGEST_DIGITS, SECRET_DIGITS) {
             return Err(TokenError::Length { found: text.chars().count(), expected });
         }
+
         let mut digest_bytes = [0; DIGEST_LEN];
         let mut secret_bytes = [0; SECRET_LEN];
         from_base36(digest, &mut digest_bytes).ok_or(TokenError::InvalidCharacters)?;

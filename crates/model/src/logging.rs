@@ -202,18 +202,21 @@ impl LogOptions {
         if let (Some(size), None) = (set("max-buffer-size"), options.buffer) {
             return reject(size, "requires mode=non-blocking");
         }
+
         let keeps_rotated = options.file.is_some_and(|file| file.max_size > 0 && file.max_files > 1);
         if let (Some(compress), false) =
             (set("compress").filter(|(_, value)| parse_go_bool(value) == Some(true)), keeps_rotated)
         {
             return reject(compress, "requires max-size, and a max-file of at least 2");
         }
+
         if let Some((option, reason)) = options.syslog.find_conflict() {
             return reject(set(option).unwrap_or_default(), reason);
         }
         if config.driver == LogDriver::Gelf {
             options.gelf.check(&config.options)?;
         }
+
         // Docker never rotates these files. The default comes last, so that the checks above match Docker's.
         let is_json = matches!(config.driver, LogDriver::JsonFile | LogDriver::Default);
         if let Some(file) = options.file.as_mut().filter(|_| is_json && set("max-size").is_none()) {
@@ -232,6 +235,7 @@ impl LogOptions {
         if driver == LogDriver::None {
             return Ok(options);
         }
+
         let mut file = options.file.unwrap_or(LOCAL_DEFAULTS);
         let mut write_files = options.file.is_some();
         let mut buffer = DEFAULT_BUFFER_SIZE;
@@ -240,6 +244,7 @@ impl LogOptions {
             if !driver.has_option(option) {
                 return Err(LogError::Option { driver: driver.name(), option: option.clone() });
             }
+
             let reject = |reason: &str| LogError::value(option, value, reason);
             let parse_bool = || parse_go_bool(value).ok_or_else(|| reject("expected true or false"));
             let non_empty = || Some(value.clone()).filter(|value| !value.is_empty());
@@ -276,6 +281,7 @@ impl LogOptions {
                 _ => options.syslog.set(option, value)?,
             }
         }
+
         options.file = write_files.then_some(file);
         options.buffer = non_blocking.then_some(buffer);
         Ok(options)
@@ -291,6 +297,7 @@ impl LogOptions {
             }
             LogDriver::None => None,
         };
+
         Self {
             file,
             buffer: None,

@@ -143,6 +143,7 @@ pub fn exposition(metrics: &[Metric]) -> String {
             MetricKind::Gauge => "gauge",
             MetricKind::Histogram => "histogram",
         };
+
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {} {}\n# TYPE {} {kind}", metric.name, metric.help, metric.name);
         for sample in &metric.samples {
@@ -170,6 +171,7 @@ fn write_labels(text: &mut String, labels: &[(&str, String)]) {
         }
         text.push('"');
     }
+
     if !labels.is_empty() {
         text.push('}');
     }
@@ -189,6 +191,7 @@ mod tests {
             memory,
             Metric::gauge("orca_tasks", "Tasks by state.").with_labeled_values::<u64>("state", []),
         ];
+
         let expected = "# HELP process_cpu_seconds_total CPU time of the daemon.\n\
                         # TYPE process_cpu_seconds_total counter\n\
                         process_cpu_seconds_total 1.25\n\

@@ -49,9 +49,11 @@ mod tests {
         for good in ["web", "web-1", "a.b_c", "0x"] {
             assert_eq!(check_object_name("container", good), Ok(()));
         }
+
         for bad in ["", "x", "-a", "a b", "a/b", "ü1"] {
             assert!(check_object_name("container", bad).is_err(), "{bad}");
         }
+
         assert!(check_object_name("network", "n").is_ok());
         assert!(check_object_name("network", "").is_err());
         assert_eq!(check_object_name("service", "a"), Ok(()));

@@ -180,14 +180,17 @@ impl DriverOptions {
         if driver == "macvlan" {
             parsed.link = NetworkDriver::Macvlan { parent: String::new(), mode: MacvlanMode::default() };
         }
+
         if driver == "ipvlan" {
             let (mode, flag) = Default::default();
             parsed.link = NetworkDriver::Ipvlan { parent: String::new(), mode, flag };
         }
+
         for (key, value) in options {
             let reject = |reason| DriverOptionError { key: key.clone(), value: value.clone(), reason };
             parsed.set_option(key, value).map_err(reject)?;
         }
+
         match &parsed.link {
             link if link.parent() == Some("") => {
                 let reason = "this driver requires a parent interface on the host, such as parent=eth0";
@@ -249,6 +252,7 @@ impl DriverOptions {
             }
             return Ok(());
         }
+
         if let NetworkDriver::Ipvlan { parent, mode, flag } = &mut self.link {
             match (key, value) {
                 (PARENT, _) if is_valid_interface_name(value) => value.clone_into(parent),
@@ -265,6 +269,7 @@ impl DriverOptions {
             }
             return Ok(());
         }
+
         let is_bridge = matches!(self.link, NetworkDriver::Bridge { .. });
         match key {
             GATEWAY_MODE_V4 if is_bridge => self.gateway_mode_v4 = GatewayMode::parse(value)?,
@@ -326,10 +331,12 @@ mod tests {
             ..DriverOptions::default()
         };
         assert_eq!(parsed, Ok(expected));
+
         for encrypted in ["", "true", "false"] {
             let no_op = [(ICC, "true"), (MASQUERADE, "true"), (BRIDGE_NAME, "br7"), (ENCRYPTED, encrypted)];
             assert_eq!(parse("overlay", &no_op), Ok(DriverOptions::default()));
         }
+
         for (key, value) in [(MTU, "7"), (ICC, "yes"), (HOST_BINDING, "::1"), (BRIDGE_NAME, "a bridge")] {
             assert!(parse("", &[(key, value)]).unwrap_err().to_string().contains(key), "{key}");
         }
@@ -358,11 +365,13 @@ mod tests {
         assert_eq!(link("bridge", &[(ICC, "false")]), Ok(NetworkDriver::Bridge { name: None }));
         let named = NetworkDriver::Bridge { name: Some("br7".into()) };
         assert_eq!(link("bridge", &[(BRIDGE_NAME, "br7")]), Ok(named));
+
         let macvlan = |mode| Ok(NetworkDriver::Macvlan { parent: "eth0.7".into(), mode });
         assert_eq!(link("macvlan", &[(PARENT, "eth0.7")]), macvlan(MacvlanMode::Bridge));
         assert_eq!(link("macvlan", &[(PARENT, "eth0.7"), (MACVLAN_MODE, "vepa")]), macvlan(MacvlanMode::Vepa));
         let ipvlan = |mode, flag| Ok(NetworkDriver::Ipvlan { parent: "eth0.7".into(), mode, flag });
         assert_eq!(link("ipvlan", &[(PARENT, "eth0.7")]), ipvlan(IpvlanMode::L2, IpvlanFlag::Bridge));
+
         let options = [(PARENT, "eth0.7"), (IPVLAN_MODE, "l3s"), (IPVLAN_FLAG, "vepa")];
         assert_eq!(link("ipvlan", &options), ipvlan(IpvlanMode::L3s, IpvlanFlag::Vepa));
         for (driver, options, expected_text) in [

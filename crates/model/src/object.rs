@@ -127,6 +127,7 @@ impl Service {
         let volumes_since = 0;
         let removing = false;
         let rebalances = false;
+
         Self {
             id,
             meta,
@@ -392,6 +393,7 @@ impl Cluster {
         let data_path_port = MESH_PORT;
         let level = 0;
         let firewall = Firewall::default();
+
         Self {
             id,
             meta,

@@ -12,6 +12,7 @@ pub fn clean(path: &str) -> String {
             name => parts.push(name),
         }
     }
+
     match (rooted, parts.join("/")) {
         (true, joined) => format!("/{joined}"),
         (false, joined) if joined.is_empty() => ".".into(),

@@ -143,6 +143,7 @@ impl FromStr for Attribute {
         let label = |prefix: &str| {
             lower.strip_prefix(prefix).filter(|key| !key.is_empty()).map(|_| text[prefix.len()..].to_owned())
         };
+
         match lower.as_str() {
             "node.id" => Ok(Self::Id),
             "node.hostname" => Ok(Self::Hostname),
@@ -219,6 +220,7 @@ impl FromStr for Constraint {
             (Some(_), Some(other)) => (false, other),
             (None, None) => return Err(PlacementError::Operator(truncate(text))),
         };
+
         let value = value.trim().to_owned();
         if value.is_empty() {
             return Err(PlacementError::Value(truncate(text)));
@@ -253,6 +255,7 @@ mod tests {
             os: "linux".into(),
             ..NodeDescription::default()
         };
+
         description.labels.insert("disk".into(), "ssd".into());
         let mut node = Node::new(NodeId::from_random(1), Meta::default(), description, NodeState::Ready);
         node.key = vec![1];
@@ -274,6 +277,7 @@ mod tests {
             "node.labels.none!=x",
             "engine.labels.disk == ssd",
         ];
+
         for text in met {
             let constraint: Constraint = text.parse().unwrap();
             assert!(constraint.is_met(&node()), "{text}");
@@ -311,6 +315,7 @@ mod tests {
             let error = text.parse::<Constraint>().unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
+
         let value = "node.labels.a==b!=c".parse::<Constraint>().unwrap();
         assert!(value.equal);
         assert!(value.value == "b!=c");

@@ -68,6 +68,7 @@ impl Limits {
             oom_kill_disable,
             block_io,
         } = change;
+
         set_if_some(&mut self.nano_cpus, nano_cpus);
         set_if_some(&mut self.cpu_shares, cpu_shares);
         set_if_some(&mut self.cpuset, cpuset);
@@ -80,6 +81,7 @@ impl Limits {
         set_if_some(&mut self.cpu_rt_runtime, cpu_rt_runtime);
         set_if_some(&mut self.cpuset_mems, cpuset_mems);
         set_if_some(&mut self.memory_swappiness, memory_swappiness);
+
         // Per-device limits are left unchanged.
         set_if_some(&mut self.block_io.weight, block_io.weight);
         self.oom_kill_disable |= oom_kill_disable;

@@ -96,10 +96,12 @@ fn scan(text: &[u8]) -> Option<Fields> {
         let Some(field) = input.field(separators) else { break };
         *value = field;
     }
+
     let is_complete = text.len() - input.0.len() == "2006-01-02T15:04:05".len();
     let nanos = if input.skip(b".") { input.fraction()? } else { 0 };
     let offset = if input.0.is_empty() { None } else { Some(input.zone()?) };
     let [hour, minute, second] = clock;
+
     // `jiff` has no leap seconds, so second 60 is the start of the next minute.
     let leap = i8::from(second == 60);
     let time = DateTime::new(year, month, day, hour, minute, second - leap, nanos).ok()?;
@@ -210,6 +212,7 @@ mod tests {
         ] {
             assert_eq!(parse(text.as_bytes()), Ok(Timestamp(nanos)), "{text}");
         }
+
         for bad in [
             "",
             "1970-01-01",

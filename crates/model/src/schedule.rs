@@ -112,11 +112,13 @@ impl Schedule {
                 return Err(invalid(key, format!("{key} must be one line of at most {MAX_TEXT} ASCII characters")));
             }
         }
+
         for (key, limit) in [("deadline", self.deadline), ("timeout", self.timeout)] {
             if limit.is_some_and(|limit| limit < Duration::from_secs(1)) {
                 return Err(invalid(key, format!("the {key} must be at least 1s")));
             }
         }
+
         if !(1..=Self::MAX_HISTORY).contains(&self.history) {
             return Err(invalid("history", format!("the history must be from 1 to {} runs", Self::MAX_HISTORY)));
         }
@@ -153,6 +155,7 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
     if text.contains('@') {
         return parser.parse(text).map_err(|_| "the names are @hourly, @daily, @weekly, @monthly and @yearly".into());
     }
+
     match text.split_whitespace().count() {
         5 | 6 => parser.parse(text).map_err(|error| {
             let reason = error.to_string();
@@ -249,6 +252,7 @@ mod tests {
             let error = Schedule::new(cron).validate().unwrap_err();
             assert!(error.reason.contains(reason), "{cron}: {error}");
         }
+
         for cron in ["0 0 29 2 *", "0 0 * 2 MON#5", "0/5 * * * *", "*/2 * * * * *", "0 0 L * *"] {
             assert_eq!(Schedule::new(cron).validate(), Ok(()));
         }

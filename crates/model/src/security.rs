@@ -333,6 +333,7 @@ mod tests {
             let read = |path: &str| if path == "p.json" { Ok("{}".into()) } else { Err(format!("no {path}")) };
             options.iter().try_for_each(|option| security.add(option, read)).map(|()| security)
         };
+
         let all = add(&[
             "no-new-privileges",
             "seccomp=p.json",
@@ -341,6 +342,7 @@ mod tests {
             "systempaths=unconfined",
             "writable-cgroups=true",
         ]);
+
         let expected = SecurityOptions {
             seccomp: SeccompProfile::Custom("{}".into()),
             no_new_privileges: true,
@@ -351,6 +353,7 @@ mod tests {
         };
         assert_eq!(all, Ok(expected));
         assert_eq!(add(&["no-new-privileges=true", "no-new-privileges:false"]), Ok(SecurityOptions::default()));
+
         for bad in [
             "seccomp=other.json",
             "seccomp",

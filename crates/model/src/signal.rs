@@ -92,6 +92,7 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap(), number, "{text}");
         }
+
         for text in ["", "0", "65", "SIGNOPE", "RTMIN+31", "RTMAX-31", "-9"] {
             assert!(parse(text).is_none(), "{text}");
         }

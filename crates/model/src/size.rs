@@ -25,6 +25,7 @@ pub fn parse_signed(text: &str) -> Result<i64, SizeError> {
     if let Ok(bytes) = text.parse::<i64>() {
         return Ok(bytes);
     }
+
     let last = text.rfind(|c: char| c.is_ascii_digit() || matches!(c, '.' | ' ')).ok_or_else(invalid)?;
     let (number, unit) = text.split_at(last + 1);
     let number = number.strip_suffix(' ').unwrap_or(number);
@@ -39,6 +40,7 @@ pub fn parse_signed(text: &str) -> Result<i64, SizeError> {
         "p" | "pb" | "pib" => 5,
         _ => return Err(invalid()),
     };
+
     let bytes = number * 1024f64.powi(power);
     if bytes >= i64::MAX as f64 {
         return Err(invalid());
@@ -64,6 +66,7 @@ mod tests {
         ] {
             assert_eq!(parse_signed(given), Ok(expected), "{given}");
         }
+
         for bad in ["", "m", "1x", "-5m", "99999999p", "é", "1bb", "inf", "NaN"] {
             assert!(parse_signed(bad).is_err(), "{bad}");
         }

@@ -60,12 +60,14 @@ mod tests {
         assert!(!slots.contains(2, 1));
         assert!(slots.contains(2, 3));
         assert!(!slots.contains(2, 4));
+
         slots.scale(2, 3);
         assert_eq!((numbers(&slots, 3), &slots.added), (vec![2, 3, 4], &BTreeSet::from([4])));
         slots.remove(3, 2);
         slots.remove(4, 1);
         slots.scale(1, 2);
         assert_eq!((numbers(&slots, 2), &slots.added), (vec![2, 3], &BTreeSet::from([3])));
+
         slots.scale(2, 0);
         assert_eq!(slots, SlotHistory::default());
     }

@@ -34,6 +34,7 @@ fn desired_and_completed(service: &Service, tasks: &[&Task]) -> (usize, usize) {
         let desired = tasks().filter(|task| task.is_live() && !task.status.state.is_terminal()).count();
         return (desired, tasks().filter(|task| task.status.state == TaskState::Complete).count());
     }
+
     let live = || tasks.iter().filter(|task| task.is_live());
     let current = || live().filter(|task| task.spec_version == service.spec_version);
     let done = current().filter(|task| task.status.state == TaskState::Complete).count();

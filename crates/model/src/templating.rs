@@ -67,6 +67,7 @@ impl TemplateContext {
                 *text = self.expand(text);
             }
         };
+
         container.env.values_mut().chain(&mut container.hostname).for_each(fill);
         for mount in &mut container.mounts {
             fill(&mut mount.target);
@@ -166,6 +167,7 @@ mod tests {
             mounts: vec![mount(volume)],
             ..ContainerSpec::default()
         };
+
         names.expand_spec(&mut container);
         assert_eq!((container.hostname.as_deref(), container.env["SLOT"].as_str()), (Some("web-2"), "2"));
         assert_eq!(container.mounts[0].target, "/2");

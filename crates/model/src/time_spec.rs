@@ -71,12 +71,14 @@ mod tests {
         assert_eq!(parse("10s", now), Ok(Timestamp(990_000_000_000)));
         assert_eq!(parse("5", now), Ok(Timestamp(5_000_000_000)));
         assert_eq!(parse("5.25", now), Ok(Timestamp(5_250_000_000)));
+
         let at = "2026-11-24T12:39:59.999999999Z";
         assert_eq!(parse(at, now).map(Timestamp::to_rfc3339), Ok(at.into()));
         assert_eq!(parse("2026-11-24T13:39:59.999999999+01:00", now), parse(at, now));
         assert_eq!(parse("1970-01-01T02:03", now), Ok(Timestamp(7_380_000_000_000)));
         assert_eq!(parse("1970-01-01T02Z", now), Ok(Timestamp(7_200_000_000_000)));
         assert_eq!(parse("1970-01-02", now), Ok(Timestamp(86_400_000_000_000)));
+
         for bad in ["", "x", "2026-13-01", "2026-02-31", "12:00", "1.0000000001", "2026-11-24T"] {
             assert!(parse(bad, now).is_err(), "{bad}");
         }

@@ -84,12 +84,14 @@ impl FromStr for UnlockKey {
         if text.starts_with("SWMKEY-") {
             return Err(UnlockKeyError::Docker);
         }
+
         let digits = text.strip_prefix(PREFIX).ok_or(UnlockKeyError::Malformed)?;
         let found = digits.chars().count();
         if found != DIGITS {
             let length = |digits| PREFIX.len() + digits;
             return Err(UnlockKeyError::Length { found: length(found), expected: length(DIGITS) });
         }
+
         let mut bytes = [0; UNLOCK_KEY_LEN];
         from_base36(digits, &mut bytes).ok_or(UnlockKeyError::InvalidCharacters)?;
         Ok(Self(bytes))
@@ -107,6 +109,7 @@ mod tests {
             assert_eq!(format!(" {key}\n").parse(), Ok(key.clone()));
             assert_eq!(format!("{key:?}"), "UnlockKey");
         }
+
         let text = UnlockKey::new([7; UNLOCK_KEY_LEN]).to_string();
         let parse = |text: &str| text.parse::<UnlockKey>().unwrap_err();
         assert_eq!(parse(""), UnlockKeyError::Malformed);

@@ -93,10 +93,12 @@ impl UserDatabase {
                 (entry.uid.checked()?, Some(entry))
             }
         };
+
         if !group.is_empty() {
             let gid = self.find_group(group)?;
             return Ok(ExecUser { uid, gid, additional_gids: vec![gid] });
         }
+
         let Some(entry) = entry else { return Ok(ExecUser { uid, gid: 0, additional_gids: vec![0] }) };
         let gid = entry.gid.checked()?;
         let mut additional_gids = vec![gid];

@@ -195,6 +195,7 @@ impl<'a> SlotVolume<'a> {
         if !self.template.contains("{{") {
             return self.template.to_owned();
         }
+
         let context = TemplateContext {
             node_id,
             node_hostname,

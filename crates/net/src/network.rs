@@ -194,6 +194,7 @@ impl Network {
         // next drift check.
         drop(self.monitor());
         netlink::enable_forwarding(Family::V4)?;
+
         let before = netlink::bytes_exchanged();
         let mut report = Report::default();
         // If IPv6 was disabled while networks use it, still apply the rest of the plan.
@@ -202,12 +203,14 @@ impl Network {
         {
             report.failures.push(ItemError { item: "IPv6 forwarding".into(), error });
         }
+
         let is_current = self.loaded.lock().as_ref().is_some_and(|loaded| loaded.current);
         // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
         // first container.
         if !is_current || *self.named_bridges.lock() != plan.named_bridges() {
             self.check_host_firewall(plan, &mut report);
         }
+
         self.ensure_reinjection(plan, &mut report);
         let plan = &*self.effective_plan(plan);
         // Load the rules first. An interface must never be up before the rules that restrict it.
@@ -227,6 +230,7 @@ impl Network {
         };
         let failures = report.failures.len();
         self.configured_links.lock().retain(|id, _| plan.network(*id).is_some());
+
         let mut marked = observed.aliased.clone();
         marked.extend(self.execute_all(&diff(&observed, plan), report));
         // After a failure, read the kernel state again before the next change.
@@ -281,12 +285,14 @@ impl Network {
         *self.ingress_config.lock() = None;
         self.reinject_ready.store(false, Ordering::Relaxed);
         self.invalidate();
+
         let mut report = Report::default();
         self.execute_all(&diff(&netlink::observe(&self.node_key)?, &empty), &mut report);
         *self.loaded.lock() = None;
         for kind in TableFamily::ALL {
             nft::remove(kind, &kind.table(&self.node_key))?;
         }
+
         nft::remove_forwarding_rules(&self.node_key)?;
         Ok(report)
     }
@@ -304,6 +310,7 @@ impl Network {
             let removed = attached.iter().filter(|(device, cached)| is_removed(device, cached));
             removed.map(|(device, (attachment, _))| (device.clone(), attachment.clone())).collect()
         };
+
         for (device, attachment) in removed {
             self.attached.lock().remove(&device);
             report.removed += 1;
@@ -352,6 +359,7 @@ impl Network {
         if plan.ports.is_empty() || self.reinject_ready.load(Ordering::Relaxed) {
             return;
         }
+
         match netlink::ensure_reinject_veth(&self.node_key) {
             Ok(is_new) => {
                 self.reinject_ready.store(true, Ordering::Relaxed);
@@ -424,6 +432,7 @@ impl Network {
         if before.is_some_and(|before| before.is_same(&desired)) {
             return Ok(());
         }
+
         let removed = loaded.as_ref().map(|known| known.guards.removed_tasks(&desired.guards)).unwrap_or_default();
         let known = before.and_then(|before| before.generation);
         let commits = nft::commits();
@@ -432,6 +441,7 @@ impl Network {
         let result = self.commit_rules(before, untouched, &mut desired, &removed, report);
         let ours = first.wrapping_add(nft::commits().wrapping_sub(commits));
         let is_fresh = report.table_replaced && self.firewall_generation.load(Ordering::Relaxed) == first;
+
         // If another process committed a transaction in between, it may have changed these tables.
         let is_sole_writer = known.map_or(is_fresh, |known| known == first) && nft::generation()? == ours;
         desired.generation = is_sole_writer.then_some(ours);
@@ -460,6 +470,7 @@ impl Network {
         for kind in unused_tables.filter(may_exist) {
             nft::remove(kind, &kind.table(&self.node_key))?;
         }
+
         let next = &*desired;
         let changed = before.and_then(|before| before.changes(next));
         if changed.is_none_or(|changes| nft::update_elements(changes).is_err()) {
@@ -467,6 +478,7 @@ impl Network {
             nft::replace(&next.tables.iter().map(|(kind, ruleset)| (known(kind), ruleset)).collect::<Vec<_>>())?;
             report.table_replaced = true;
         }
+
         if !removed.is_empty() || may_have_stale_flows && !desired.guards.is_empty() {
             let local: BTreeSet<_> = netlink::local_addresses()?;
             let families =
@@ -478,6 +490,7 @@ impl Network {
                 }
             }
         }
+
         // Read the chains last, because stale connections are refused until their entries have been deleted.
         if report.table_replaced {
             let chains =
@@ -554,6 +567,7 @@ impl Network {
                 (format!("container {} on network {}", attachment.container.short(), network.name), result)
             }
         };
+
         if let Err(error) = result {
             tracing::warn!(%item, %error, "failed to apply part of the network plan");
             report.failures.push(ItemError { item, error });

@@ -53,9 +53,11 @@ fn send_unfragmented(endpoint: SocketAddr, max_size: u32) -> io::Result<UdpSocke
             48,
         ),
     };
+
     let socket = UdpSocket::bind((any, 0))?;
     set_option(&socket, level, name, probe)?;
     socket.connect(endpoint)?;
+
     // Sending fails immediately if the packet exceeds the local interface's MTU, which the kernel already knows.
     let _ = socket.send(&vec![0; max_size.saturating_sub(headers) as usize]);
     Ok(socket)
@@ -109,12 +111,14 @@ fn echo_family(family: Family, packets: &[Echo], timeout: Duration) -> io::Resul
             // A send error, such as a packet that is too big or a missing route, counts as no reply.
             let _ = socket.send_to(&message, SocketAddr::new(packet.0, 0));
         }
+
         let deadline = Instant::now() + timeout / MAX_ATTEMPTS;
         while answered.len() < packets.len() {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 break;
             }
+
             socket.set_read_timeout(Some(left))?;
             // A receive error refers to a packet that was not delivered.
             let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
@@ -140,6 +144,7 @@ pub fn resolve(server: SocketAddr, name: &str, family: Family, timeout: Duration
     let id = query.metadata.id;
     query.metadata.op_code = OpCode::Query;
     query.metadata.recursion_desired = true;
+
     let kind = if family == Family::V4 { RecordType::A } else { RecordType::AAAA };
     query.add_query(Query::query(name, kind));
     let any = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { IpAddr::from(Ipv6Addr::UNSPECIFIED) };
@@ -147,12 +152,14 @@ pub fn resolve(server: SocketAddr, name: &str, family: Family, timeout: Duration
     socket.set_read_timeout(Some(timeout))?;
     socket.connect(server)?;
     socket.send(&query.to_vec().map_err(io::Error::other)?)?;
+
     let mut buffer = [0; 4096];
     let length = socket.recv(&mut buffer)?;
     let response = Message::from_vec(&buffer[..length]).map_err(io::Error::other)?;
     if response.metadata.id != id {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the DNS response ID does not match the query"));
     }
+
     let address = |data: &RData| match data {
         RData::A(address) => Some(IpAddr::from(address.0)),
         RData::AAAA(address) => Some(IpAddr::from(address.0)),

@@ -60,9 +60,11 @@ fn open(name: &str, kind: Kind) -> Result<File, Error> {
     if name.len() >= request.ifr_name.len() {
         return Err(Error::InterfaceName { name: name.into() });
     }
+
     for (to, from) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *to = from as libc::c_char;
     }
+
     let kind = if kind == Kind::Tun { IFF_TUN } else { IFF_TAP };
     request.ifr_ifru.ifru_flags = kind | IFF_NO_PI | IFF_VNET_HDR | IFF_MULTI_QUEUE;
     // SAFETY: TUNSETIFF takes a `struct ifreq`, which lives until the call returns.

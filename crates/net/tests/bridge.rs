@@ -53,12 +53,14 @@ fn forged_packets_do_not_leave_the_bridge_for_other_networks() {
         // across the bridge. The packets below would be replies in these connections.
         t.within("c", || c.send_to(b"opened", (OUTSIDE.to_ipv6_mapped(), 99)).unwrap());
         assert_eq!(next_datagram(&outside), "opened");
+
         forge(
             t,
             [2, 0x42, 10, 1, 0, 6],
             &["10.2.0.7 10.1.0.5 -", "10.3.0.8 10.1.0.5 -", "10.2.0.7 10.1.0.6 neighbour"],
         );
         assert_eq!(next_datagram(&b), "neighbour", "any address may be used on the bridge");
+
         let packets = [
             "10.1.0.5 10.2.0.7 reply-to-routed",
             "10.1.0.5 10.3.0.8 reply-to-bridged",
@@ -72,6 +74,7 @@ fn forged_packets_do_not_leave_the_bridge_for_other_networks() {
             "127.0.0.1 10.1.0.1 to-host-as-loopback",
             "10.2.0.10 192.0.2.2 out-as-other-network",
         ];
+
         forge(t, gateway_mac(&plan), &packets);
         forge(t, gateway_mac(&plan), &["10.1.0.5 10.1.0.1 end", "10.1.0.5 192.0.2.2 end"]);
         assert_eq!([next_datagram(&host), next_datagram(&outside)], ["end", "end"]);
@@ -205,6 +208,7 @@ fn gateway_modes_open_container_addresses_only_to_other_machines() {
         for port in [80, 81] {
             t.serve("a", Ipv6Addr::UNSPECIFIED, port);
         }
+
         let network = Network::new(key());
         let routed = GatewayMode::Routed;
         let unprotected = GatewayMode::NatUnprotected;
@@ -233,6 +237,7 @@ fn isolated_bridge_has_no_address_and_inhibited_bridge_keeps_the_users() {
         let addresses = || t.sh("host", "ip -o addr show dev br-back | awk '{ print $4 }'");
         assert_eq!(addresses(), "");
         assert_eq!(t.on_host(|| network.find_drift(&plan).unwrap()), []);
+
         t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
         assert_eq!(t.request("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8");
         t.ip("host", "addr add 10.3.0.200/24 dev br-back");

@@ -32,6 +32,7 @@ fn ingress_plan(topology: &mut Topology) -> NodePlan {
         local_backends: local,
     };
     plan.mesh = Some(MeshPlan { mesh, remote_prefixes: BTreeMap::new(), ingress: forwarding });
+
     let backends = remote.to_vec();
     plan.ports.push(net::plan::PortPlan { backends, ..port(Protocol::Tcp, 8090, &[]) });
     plan.ports.push(net::plan::PortPlan { snat: true, ..port(Protocol::Udp, 8091, &[(5, 80)]) });
@@ -45,6 +46,7 @@ fn ingress_routes_are_created_repaired_and_removed() {
     let network = Network::new(key());
     let report = topology.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
+
     for (family, nft_family) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
         let listed = list_table(&topology, nft_family);
         for rule in Ruleset::new(family, &plan).to_text().lines().filter(|line| line.contains("mark set")) {
@@ -53,25 +55,30 @@ fn ingress_routes_are_created_repaired_and_removed() {
             assert!(listed.contains(&what), "{nft_family}: {what} in {listed}");
         }
     }
+
     let ip_rules = |flag: &str| String::from_utf8(topology.run("host", "ip", &[flag, "rule"]).stdout).unwrap();
     let count = |flag: &str| ip_rules(flag).lines().filter(|line| line.contains("fwmark 0x6f72")).count();
     assert_eq!((count("-4"), count("-6")), (2, 2), "{} {}", ip_rules("-4"), ip_rules("-6"));
+
     // Drift repair restores an interface and routing rules that were deleted externally.
     assert!(topology.run("host", "ip", &["link", "del", &key().ingress_device()]).status.success());
     assert!(topology.run("host", "ip", &["-4", "rule", "flush"]).status.success());
     for (table, priority) in [("local", "0"), ("main", "32766"), ("default", "32767")] {
         topology.run("host", "ip", &["-4", "rule", "add", "from", "all", "lookup", table, "pref", priority]);
     }
+
     let report = topology.on_host(|| network.repair_drift(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     assert_eq!((count("-4"), count("-6")), (2, 2));
     let table = format!("{}", plan.mesh.as_ref().unwrap().mesh.peers[0].zone.mark());
     let routes = topology.run("host", "ip", &["route", "show", "table", &table]).stdout;
     assert!(String::from_utf8(routes).unwrap().contains(&format!("dev {}", key().ingress_device())));
+
     // A node that leaves the cluster has no mark-based routing rules.
     let alone = NodePlan { mesh: None, ports: Vec::new(), ..plan };
     topology.on_host(|| network.apply(&alone).unwrap());
     assert_eq!((count("-4"), count("-6")), (0, 0));
+
     topology.on_host(|| network.teardown_all().unwrap());
     assert!(topology.on_host(|| network.is_clean().unwrap()));
 }
@@ -95,11 +102,13 @@ fn containers_cannot_reach_node_tunnel_addresses() {
     let mut plan = dual_stack_plan(&mut t);
     plan.mesh = Some(veth_mesh(&t));
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
+
     // Assign tunnel addresses as on nodes that use kernel WireGuard.
     let [own, other] = [1, 2].map(|node| tunnel_address(NodeId::from_random(node)));
     t.add_address("host", &key().mesh_device(), &own.to_string());
     t.ip("host", &format!("route add {other} dev {}", key().mesh_device()));
     t.add_address("outside", "mesh0", &other.to_string());
+
     let listen = || Ok(UdpSocket::bind((other, 4789)).unwrap());
     let listener = netns::within(&t.path("outside"), listen).unwrap();
     listener.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -107,6 +116,7 @@ fn containers_cannot_reach_node_tunnel_addresses() {
         let send = || Ok(UdpSocket::bind("[::]:0").unwrap().send_to(name.as_bytes(), (other, 4789)).unwrap());
         netns::within(&t.path(name), send).unwrap();
     }
+
     let mut buffer = [0; 9];
     let length = listener.recv(&mut buffer).unwrap();
     assert_eq!(&buffer[..length], b"host", "container a's datagram must be dropped, not masqueraded as this node");
@@ -162,16 +172,19 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
         let part = if next < 3 { "" } else { "1:" };
         topology.ip(name, &format!("addr add 2001:db8:{part}:{next}/64 dev {device} nodad"));
     }
+
     for (name, device, address) in [("outside", "far0", "198.51.100.3"), ("far", "eth0", "198.51.100.4")] {
         topology.ip(name, &format!("addr add {address}/24 dev {device}"));
         topology.ip(name, &format!("link set {device} mtu 1400 up"));
     }
+
     let forward = "echo 1 > /proc/sys/net/ipv4/ip_forward; echo 1 > /proc/sys/net/ipv6/conf/all/forwarding";
     assert!(topology.run("outside", "sh", &["-c", forward]).status.success());
     topology.ip("host", "route add 198.51.100.0/24 via 192.0.2.2");
     topology.ip("host", "-6 route add 2001:db8:1::/64 via 2001:db8::2");
     topology.ip("far", "route add default via 198.51.100.3");
     topology.ip("far", "-6 route add default via 2001:db8:1::3");
+
     let longest = |endpoints: &[&str]| {
         let endpoints = endpoints.iter().map(|endpoint| format!("{endpoint}:2378").parse().unwrap()).collect();
         topology.on_host(|| net::probe::path_mtu(&endpoints, 1500))
@@ -180,6 +193,7 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
     assert_eq!(longest(&["192.0.2.2", "198.51.100.4"]), Some(1400));
     assert_eq!(longest(&["[2001:db8:1::4]"]), Some(1400));
     assert_eq!(longest(&["203.0.113.1"]), None, "there is no route to this address");
+
     // If a router silently drops oversized packets and fragments, the peer reports which probe sizes arrived.
     let endpoints = open_tunnels(&topology, [("host", "192.0.2.1"), ("far", "198.51.100.4")]);
     // Without such a router, oversized packets are fragmented.
@@ -187,6 +201,7 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
     let hole = "table ip hole { chain c { type filter hook prerouting priority -500; ip length > 1400 drop; \
                 ip frag-off & 0x3fff != 0 drop; }; }";
     assert!(topology.run("outside", "nft", &[hole]).status.success());
+
     wait_for_probed_mtu(&endpoints, 1320);
     // A peer's real endpoint differs from the advertised one. The host follows it, and keepalives hold the path open.
     let [host, far] = &endpoints;
@@ -194,11 +209,13 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
     far.ping_peers();
     wait_until("the host learns the peer's real endpoint", || !host.roamed_endpoints().is_empty());
     assert_eq!(host.roamed_endpoints().into_iter().next().unwrap(), (far.key(), "198.51.100.4:2378".parse().unwrap()));
+
     let datagrams = |name: &str| {
         let text = String::from_utf8(topology.run(name, "cat", &["/proc/net/snmp"]).stdout).unwrap();
         let counts = text.lines().filter_map(|line| line.strip_prefix("Udp: ")).nth(1).unwrap();
         counts.split(' ').next().unwrap().parse::<u64>().unwrap()
     };
+
     host.send_keepalives();
     let before = datagrams("host");
     wait_until("the peer sends keepalives to the host", || {

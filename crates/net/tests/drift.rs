@@ -15,10 +15,12 @@ fn inject_drift(t: &Topology, network: &Network, plan: &NodePlan, script: &str) 
     let done = t.run("host", "sh", &["-ec", script]);
     assert!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
     assert!(t.on_host(|| network.may_have_drifted()), "the change was not detected: {script}");
+
     let found = t.on_host(|| network.find_drift(plan).unwrap());
     let report = t.on_host(|| network.repair_drift(plan).unwrap());
     assert!(report.failures.is_empty(), "{script}: {:?}", report.failures);
     assert_eq!(report.drift, found, "{script}");
+
     let after = t.on_host(|| network.repair_drift(plan).unwrap());
     assert_eq!(after.drift, [], "the change was not repaired: {script}");
     // The repair itself also triggers a change notification. Consume that notification.
@@ -59,16 +61,19 @@ fn manual_changes_are_reported_and_repaired() {
     let fewer = NodePlan { attachments: plan.attachments[1..].to_vec(), ..plan.clone() };
     t.on_host(|| network.apply(&fewer).unwrap());
     t.on_host(|| network.may_have_drifted());
+
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     assert!(!t.on_host(|| network.may_have_drifted()), "the node's own changes must not count as drift");
     assert_eq!(t.on_host(|| network.repair_drift(&plan).unwrap()).drift, []);
+
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("outside", OUTSIDE, 99);
     let table = key().table();
     let device = plan.device(&plan.attachments[0]);
     let port = plan.device(&plan.attachments[3]);
     let bridge = "br-shop";
+
     for (script, kind, what) in [
         (format!("nft delete table ip {table}"), DriftKind::Filter, "is missing"),
         (format!("nft flush set ip {table} members"), DriftKind::Filter, "set members"),
@@ -103,6 +108,7 @@ fn manual_changes_are_reported_and_repaired() {
         assert_eq!(t.request("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.6", "after {script}");
         assert_eq!(t.request("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "after {script}");
     }
+
     // Other programs' tables and a container's changes in its own namespace are left alone.
     let own = t.run("host", "nft", &["add", "table", "ip", "mine"]);
     assert!(own.status.success());
@@ -134,6 +140,7 @@ fn routes_to_other_nodes_are_repaired() {
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     assert_eq!(t.on_host(|| network.repair_drift(&plan).unwrap()).drift, []);
+
     t.on_host(|| network.may_have_drifted());
     let mesh = key().mesh_device();
     let ingress = key().ingress_device();
@@ -162,6 +169,7 @@ fn two_nodes(plan: &NodePlan) -> MeshPlan {
         prefixes: remote.iter().copied().collect(),
         zone,
     };
+
     let ingress = Some(net::peers::Ingress { device: key().ingress_device(), node: model::NodeId::from_random(7) });
     let mesh = net::peers::Mesh { device: key().mesh_device(), port: 2378, mtu: 1420, peers: vec![peer], ingress };
     let remote_backends = [("10.1.0.70".parse().unwrap(), [(model::Protocol::Tcp, 8090, zone)].into())].into();
@@ -176,29 +184,35 @@ fn networks_do_not_override_host_routes() {
     let network = Network::new(key());
     let conflicts = || t.on_host(|| network.new_overlaps(&plan.networks).unwrap());
     let host_subnets = || t.on_host(|| network.host_overlaps(&plan.networks).unwrap());
+
     // A broader route through a gateway, such as a corporate network, is not a conflict. It is treated like the default
     // route.
     t.ip("host", "route add 10.0.0.0/8 via 192.0.2.2");
     assert_eq!(conflicts(), []);
+
     t.ip("host", "address add 10.1.0.200/25 dev uplink0");
     let found: Vec<_> = conflicts().iter().map(|it| format!("{} {} {}", it.name, it.host_subnet, it.device)).collect();
     assert_eq!(found, ["net1 10.1.0.128/25 uplink0"]);
     t.ip("host", "address del 10.1.0.200/25 dev uplink0");
+
     // An identical host route is not replaced, and the rest of the plan is still applied.
     t.ip("host", "route add 10.1.0.0/24 via 192.0.2.2");
     let report = t.on_host(|| network.apply(&plan).unwrap());
     let failed: Vec<_> = report.failures.iter().map(|failure| failure.error.to_string()).collect();
     assert!(failed.len() == 1, "{failed:?}");
     assert!(failed[0].contains("10.1.0.0/24 through interface uplink0"), "{failed:?}");
+
     t.serve("outside", OUTSIDE, 99);
     assert_eq!(t.request("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"));
     t.ip("host", "route del 10.1.0.0/24 via 192.0.2.2");
     assert!(t.on_host(|| network.apply(&plan).unwrap()).failures.is_empty());
+
     // An existing network stays when the host later gets an overlapping address.
     t.ip("host", "address add 10.1.0.200/25 dev uplink0");
     assert_eq!(conflicts(), []);
     let (over, rest) = host_subnets();
     assert_eq!(over.iter().map(|it| it.host_subnet.to_string()).collect::<Vec<_>>(), ["10.1.0.128/25"]);
+
     let rest: std::collections::BTreeSet<String> = rest.iter().map(|(subnet, _)| subnet.to_string()).collect();
     assert_eq!(rest, ["192.0.2.0/24", "192.0.2.1/32", "192.0.2.2/32"].map(str::to_owned).into());
 }
@@ -212,6 +226,7 @@ fn incrementally_added_container_is_reachable_and_checked_for_drift() {
     let fewer = NodePlan { attachments: others.to_vec(), ..plan.clone() };
     let join = || t.on_host(|| network.add_containers(plan.networks.clone(), first.to_vec(), Vec::new()));
     assert!(!join().unwrap(), "an incremental update needs a previously applied plan");
+
     t.on_host(|| network.apply(&fewer).unwrap());
     assert!(t.run("host", "nft", &["delete", "table", "ip", &key().table()]).status.success());
     assert!(join().is_err());
@@ -220,12 +235,14 @@ fn incrementally_added_container_is_reachable_and_checked_for_drift() {
         "the device must not be created without its rules"
     );
     assert!(t.on_host(|| network.apply(&fewer).unwrap()).table_replaced);
+
     t.on_host(|| network.may_have_drifted());
     assert!(join().unwrap());
     assert!(!join().unwrap(), "the container is already attached");
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     let ask = || t.request("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80);
     assert_eq!(ask(), "a 10.1.0.6");
+
     let script = format!("ip route delete 10.1.0.5; nft delete element ip {} members {{ 10.1.0.5 }}", key().table());
     let found: Vec<_> = inject_drift(&t, &network, &plan, &script).iter().map(|one| one.kind).collect();
     assert_eq!(found, [DriftKind::Route, DriftKind::Filter]);

@@ -47,10 +47,12 @@ fn bridge_network_containers_share_a_link() {
     plan.networks[0].link = NetworkDriver::Bridge { name: Some("br-shop".into()) };
     plan.networks[2].link = NetworkDriver::Bridge { name: None };
     plan.vips.clear();
+
     let kernel = Network::new(key());
     let report = apply(&t, &kernel, &plan);
     assert_eq!((report.attached, report.adopted), (5, 0));
     assert!(links(&t, "host").contains(": br-shop: "), "{}", links(&t, "host"));
+
     t.serve("a", "10.1.0.5".parse::<Ipv4Addr>().unwrap(), 80);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("d", "10.3.0.8".parse::<Ipv4Addr>().unwrap(), 80);
@@ -68,6 +70,7 @@ fn bridge_network_containers_share_a_link() {
         assert_eq!(t.request("b", "tcp", HOST, 8081), "a 10.1.0.1", "published, to the same link");
         assert_eq!(t.request("a", "tcp", HOST, 8081), "a 10.1.0.1", "published, to itself");
     };
+
     check();
     assert_eq!(apply(&t, &kernel, &plan).netlink_bytes, 0, "an unchanged plan must cause no netlink traffic");
     // Broadcast works only on a shared link.
@@ -75,6 +78,7 @@ fn bridge_network_containers_share_a_link() {
     assert_eq!(broadcast(&t, "a", "10.1.0.255"), "10.1.0.6");
     assert_eq!(broadcast(&t, "d", "10.3.0.255"), "10.3.0.6");
     assert_eq!(broadcast(&t, "c", "10.2.0.255"), "TimeoutError");
+
     // A restarted daemon adopts the bridge. A detached container is removed from the bridge.
     let kernel = Network::new(key());
     assert_eq!(apply(&t, &kernel, &plan).adopted, 5);
@@ -82,6 +86,7 @@ fn bridge_network_containers_share_a_link() {
     plan.attachments.retain(|attached| attached.interface != "eth1");
     assert_eq!(apply(&t, &kernel, &plan).removed, 1);
     assert!(!t.request("d", "tcp", ip("10.3.0.6"), 80).starts_with("b "), "the detached address must be unreachable");
+
     t.on_host(|| kernel.teardown_all().unwrap());
     let left = links(&t, "host");
     assert!(!left.contains("bridge"), "{left}");
@@ -97,6 +102,7 @@ fn macvlan_plan(t: &mut Topology, parent: &str, mode: MacvlanMode) -> NodePlan {
     let mut on_lan = network(9, false);
     (on_lan.subnets, on_lan.link) = (vec![lan], link);
     plan.networks.push(on_lan);
+
     let [m, n] = ["m", "n"].map(|name| t.namespace(name));
     for (path, c) in [(m, 21), (n, 22)] {
         let addresses = vec![IpAddr::from([192, 0, 2, c])];
@@ -113,6 +119,7 @@ fn macvlan_container_joins_the_host_lan() {
     let report = apply(&t, &kernel, &plan);
     assert_eq!(report.attached, 7);
     assert_eq!(apply(&t, &kernel, &plan).netlink_bytes, 0, "an unchanged plan must cause no netlink traffic");
+
     t.serve("outside", OUTSIDE, 99);
     t.serve("n", "192.0.2.22".parse::<Ipv4Addr>().unwrap(), 80);
     let n = IpAddr::from([192, 0, 2, 22]);
@@ -128,12 +135,14 @@ fn macvlan_container_joins_the_host_lan() {
         "ConnectionRefusedError",
         "other networks must be unaffected"
     );
+
     // The interface is adopted, not recreated, so it keeps its index.
     let ifindex = |t: &Topology| String::from_utf8(t.run("m", "cat", &["/sys/class/net/eth0/ifindex"]).stdout).unwrap();
     let before = ifindex(&t);
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     assert_eq!(ifindex(&t), before);
+
     // If a daemon is killed before it detaches a container, the next daemon removes the stale interface. Interfaces
     // that the container created itself are kept.
     let path = plan
@@ -143,6 +152,7 @@ fn macvlan_container_joins_the_host_lan() {
         .unwrap()
         .netns
         .clone();
+
     t.ip("m", "link add own0 type veth peer name own1");
     let prune = |wanted: &[&str]| {
         let wanted = wanted.iter().map(|name| (*name).to_owned()).collect();
@@ -150,11 +160,13 @@ fn macvlan_container_joins_the_host_lan() {
     };
     prune(&["eth0"]);
     assert_eq!(ifindex(&t), before, "a desired interface must be kept");
+
     prune(&[]);
     let left = links(&t, "m");
     assert!(!left.contains("eth0"), "{left}");
     assert!(left.contains("own0"), "{left}");
     assert!(left.contains("lo:"), "{left}");
+
     apply(&t, &Network::new(key()), &plan);
     // Detach a running container.
     plan.attachments.retain(|attached| attached.container != crate::topology::container(21));
@@ -177,6 +189,7 @@ fn vlan_device_is_created_and_removed_with_its_network() {
         assert!(!links(&t, "host").contains("alias orca"));
         return;
     }
+
     t.ip("outside", "addr add 198.51.100.1/24 dev tagged");
     t.ip("outside", "link set tagged up");
     let mut plan = macvlan_plan(&mut t, "uplink0.50", MacvlanMode::Private);
@@ -185,11 +198,13 @@ fn vlan_device_is_created_and_removed_with_its_network() {
     for (attachment, last) in plan.attachments[5..].iter_mut().zip(21..) {
         attachment.addresses = vec![IpAddr::from([198, 51, 100, last])];
     }
+
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     assert!(links(&t, "host").contains("vlan protocol 802.1Q id 50"));
     t.serve("outside", "198.51.100.1".parse::<Ipv4Addr>().unwrap(), 99);
     t.serve("n", Ipv4Addr::UNSPECIFIED, 80);
+
     let gateway = IpAddr::from([198, 51, 100, 1]);
     assert_eq!(t.request("m", "tcp", gateway, 99), "outside 198.51.100.21");
     assert_eq!(
@@ -197,11 +212,13 @@ fn vlan_device_is_created_and_removed_with_its_network() {
         "OSError",
         "private mode must isolate the containers"
     );
+
     plan.networks.pop();
     plan.attachments.truncate(5);
     apply(&t, &kernel, &plan);
     assert!(!links(&t, "host").contains("uplink0.50"), "{}", links(&t, "host"));
     assert!(!links(&t, "m").contains("eth0"), "{}", links(&t, "m"));
+
     // A VLAN interface that already existed is kept.
     t.ip("host", "link add link uplink0 name uplink0.60 type vlan id 60");
     let mut theirs = network(9, false);
@@ -224,6 +241,7 @@ fn ipvlan_network_works_or_fails_with_clear_error() {
         assert!(!links(&t, "host").contains("orcatry"), "{}", links(&t, "host"));
         return;
     }
+
     tried.unwrap();
     t.ip("host", "link del ipv0");
     let mut plan = macvlan_plan(&mut t, "uplink0", MacvlanMode::Bridge);
@@ -231,6 +249,7 @@ fn ipvlan_network_works_or_fails_with_clear_error() {
         .iter_mut()
         .filter(|network| network.link.parent().is_some())
         .for_each(|attached| attached.link = link.clone());
+
     let kernel = Network::new(key());
     apply(&t, &kernel, &plan);
     t.serve("outside", OUTSIDE, 99);
@@ -246,6 +265,7 @@ fn removing_many_interfaces_frees_their_names_and_keeps_the_others() {
     let before = list();
     t.sh("host", "for i in $(seq 70); do echo link add gone$i type veth peer name peer$i; done | ip -batch -");
     assert_ne!(list(), before);
+
     // More than one group, with both ends of one pair, and with `gone0`, which does not exist.
     let names: Vec<String> = (0..=70).map(|number| format!("gone{number}")).collect();
     let names: Vec<&str> = std::iter::once("peer1").chain(names.iter().map(String::as_str)).collect();

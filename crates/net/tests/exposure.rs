@@ -65,6 +65,7 @@ fn loopback_ports_are_unreachable_from_the_lan_and_from_containers() {
             let response = t.request("host", kind, to, port);
             assert!(!response.ends_with("Error"), "the host itself, {kind} {to}:{port}: {response}");
         }
+
         assert_eq!(t.request("host", "udp", Ipv6Addr::LOCALHOST, 2222), "host ::1");
         assert_eq!(t.request_all(attacks), ["TimeoutError"; 26], "{firewall}");
         assert!(t.take_counter("arrived") >= 24);
@@ -83,6 +84,7 @@ fn lan_packet_with_loopback_source_is_dropped() {
     for name in ["host", "outside"] {
         t.sh(name, "cd /proc/sys/net/ipv4/conf; for c in *; do echo 1 >$c/route_localnet; echo 0 >$c/rp_filter; done");
     }
+
     count(&t, "ip saddr 127.0.0.0/8");
     for (listener, to) in
         [(t.listen("a", "0.0.0.0:80"), "192.0.2.1:9001"), (t.listen("host", "0.0.0.0:99"), "192.0.2.1:99")]
@@ -133,6 +135,7 @@ fn direct_routing_to_containers_is_blocked_also_after_a_firewall_reload() {
         assert!(!t.on_host(|| network.repair_drift(&plan).unwrap()).drift.is_empty());
         assert_eq!(t.request_all(attacks), ["TimeoutError"; 14], "{firewall}");
         assert_eq!(t.request("b", "tcp", ip("10.1.0.1"), 9003), "a 10.1.0.6");
+
         for kind in ["tcp", "udp"] {
             assert_eq!(t.request("outside", kind, HOST, 9002), format!("a {OUTSIDE}"));
             assert_eq!(
@@ -152,10 +155,12 @@ fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     plan.networks[1].link = NetworkDriver::Bridge { name: None };
     t.sh("host", "echo 0 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
     apply(&t, &Network::new(key()), &plan);
+
     let listener = t.listen("host", "[::]:99");
     for name in ["a", "c"] {
         assert_eq!(t.sh(name, "ip -6 addr show dev eth0"), "");
     }
+
     // Containers with NET_ADMIN can enable IPv6 on their own interface. The outside machine sends last, as a control:
     // its datagram must be the first to arrive.
     for name in ["a", "c", "outside"] {

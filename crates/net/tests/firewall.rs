@@ -28,11 +28,13 @@ fn firewall_rules_control_access_to_published_ports() {
     let mut plan = dual_stack_plan(&mut t);
     plan.ports = vec![port(Protocol::Tcp, 8080, &[(5, 80)]), port(Protocol::Tcp, 8081, &[(5, 80)])];
     plan.ports[1].backends.push("[fd00:1::5]:80".parse().unwrap());
+
     // The port is published on one host address. A host process listens on the same port of another address.
     plan.ports.push(PortPlan { host_ip: Some(HOST.into()), ..port(Protocol::Tcp, 8082, &[(5, 80)]) });
     let own = Ipv4Addr::new(192, 0, 2, 9);
     t.ip("host", &format!("addr add {own}/24 dev uplink0"));
     t.serve("host", own, 8082);
+
     let network = Network::new(key());
     let apply = |plan: &NodePlan| {
         let report = t.on_host(|| network.apply(plan).unwrap());
@@ -41,6 +43,7 @@ fn firewall_rules_control_access_to_published_ports() {
     apply(&plan);
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("a", "fd00:1::5".parse::<IpAddr>().unwrap(), 80);
+
     // Returns whether an external client reaches 8080, 8081, and 8081 over IPv6. Also checks what must always work: the
     // host reaches 8081 at its address and at 127.0.0.1, containers reach each other, and the external client reaches
     // the host process.
@@ -54,16 +57,19 @@ fn firewall_rules_control_access_to_published_ports() {
             ("b", "tcp", Ipv4Addr::new(10, 1, 0, 5).into(), 80),
             ("outside", "tcp", own.into(), 8082),
         ]);
+
         let [v4, other, v6, rest @ ..] = responses.map(|response| !response.ends_with("Error"));
         assert_eq!(rest, [true; 4]);
         [v4, other, v6]
     };
     assert_eq!(reached(), [true; 3], "open by default");
+
     // Check that a connection from the host works before any rule is added.
     let mut before = t.on_host(|| TcpStream::connect(SocketAddr::new(HOST.into(), 8080)).unwrap());
     let mut response = String::new();
     before.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("a "));
+
     for (rules, expected) in [
         (&["allow 192.0.2.0/24 8081"][..], [true, true, false]),
         (&["allow 192.0.2.0/24 8081", "allow 2001:db8::/64 8081"], [true; 3]),
@@ -75,6 +81,7 @@ fn firewall_rules_control_access_to_published_ports() {
         apply(&plan);
         assert_eq!(reached(), expected, "{rules:?}");
     }
+
     plan.firewall = firewall(&[]);
     apply(&plan);
     assert_eq!(reached(), [true; 3]);
@@ -89,6 +96,7 @@ fn deny_rule_blocks_an_established_connection() {
     const ECHO: &str = "import socket\ns = socket.socket(); s.bind(('10.1.0.5', 80)); s.listen(1); print('ready', flush=True)\n\
                         c, _ = s.accept()\nwhile d := c.recv(9): c.sendall(d)";
     t.spawn("a", ECHO, &[]);
+
     let outside = t.path("outside");
     let connect = || Ok(TcpStream::connect(SocketAddr::new(HOST.into(), 8081)).unwrap());
     let mut stream = net::netlink::netns::within(&outside, connect).unwrap();
@@ -98,6 +106,7 @@ fn deny_rule_blocks_an_established_connection() {
         stream.read_exact(&mut [0]).is_ok()
     };
     assert!(echo());
+
     plan.firewall = firewall(&["deny 192.0.2.2/32 8081"]);
     t.on_host(|| network.apply(&plan).unwrap());
     assert!(!echo(), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
@@ -116,17 +125,20 @@ fn host_firewall_denials_apply_to_published_ports() {
         port(Protocol::Tcp, 8081, &[(5, 80)]),
         port(Protocol::Udp, 8081, &[(5, 80)]),
     ];
+
     plan.ports[1].backends.push("[fd00:1::5]:80".parse().unwrap());
     let network = Network::new(key());
     t.on_host(|| network.apply(&plan).unwrap());
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("a", "fd00:1::5".parse::<IpAddr>().unwrap(), 80);
+
     let host = |script: &str| {
         t.sh("host", script);
         let report = t.on_host(|| network.repair_drift(&plan).unwrap());
         assert!(report.failures.is_empty(), "{script}: {report:?}");
         assert!(report.drift.is_empty(), "{script}: {report:?}");
     };
+
     // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each probe must either time out or reach the
     // container with the client's source address.
     let reached = || {
@@ -136,6 +148,7 @@ fn host_firewall_denials_apply_to_published_ports() {
             ("udp", HOST.into(), 8081),
             ("tcp", HOST6.into(), 8081),
         ];
+
         let responses = t.request_all(request.map(|(kind, to, port)| ("outside", kind, to, port)));
         responses.map(|response| {
             let own = [format!("a {OUTSIDE}"), format!("a {OUTSIDE6}")];
@@ -144,11 +157,13 @@ fn host_firewall_denials_apply_to_published_ports() {
         })
     };
     assert_eq!(reached(), [true; 4]);
+
     host("echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter # as Ubuntu's hosts have it");
     host("nft 'table inet ufw { chain input { type filter hook input priority 0; tcp dport 8081 drop; }; }'");
     assert_eq!(reached(), [true, false, true, false]);
     assert_eq!(t.request("host", "tcp", Ipv4Addr::LOCALHOST, 8081), "a 10.1.0.1", "the host must still reach the port");
     assert!(t.request("b", "tcp", HOST, 8081).starts_with("a "), "local containers must still reach the port");
+
     host("nft 'flush chain inet ufw input; add rule inet ufw input ip saddr 192.0.2.2 udp dport 8081 drop'");
     assert_eq!(reached(), [true, true, false, true]);
     // Deny by default, with one port allowed.
@@ -158,6 +173,7 @@ fn host_firewall_denials_apply_to_published_ports() {
           add rule inet ufw input drop'",
     );
     assert_eq!(reached(), [false, true, false, true]);
+
     host("nft delete table inet ufw");
     assert_eq!(reached(), [true; 4]);
     // The host's forward rules apply too.
@@ -165,6 +181,7 @@ fn host_firewall_denials_apply_to_published_ports() {
         "nft 'table inet admin { chain c { type filter hook forward priority 0; ip saddr 192.0.2.2 tcp dport 80 drop; }; }'",
     );
     assert_eq!(reached(), [false, false, true, true]);
+
     t.on_host(|| network.teardown_all().unwrap());
     let links = String::from_utf8(t.run("host", "ip", &["-o", "link"]).stdout).unwrap();
     assert_eq!(links.lines().count(), 2, "{links}");
@@ -258,17 +275,20 @@ fn ufw_rules_apply_to_published_ports() {
         let fixture = FirewalledHost::new();
         fixture.t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
         let request = || [8080, 8081].map(|port| fixture.t.request("outside", "tcp", HOST, port));
+
         // Equivalent to `ufw default reject incoming`.
         fixture.sh(&format!("{program}-restore {UFW}; {program} -A ufw-reject-input -j REJECT"));
         if program == "iptables-legacy" {
             assert_eq!(fixture.blocking_chains(), ["iptables-legacy FORWARD"]);
             fixture.sh(&format!("for way in i o; do {program} -A FORWARD -$way {devices}+ -j ACCEPT; done"));
         }
+
         assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]), "{program}");
         assert_eq!(request(), ["ConnectionRefusedError".to_owned(), format!("a {OUTSIDE}")], "{program}");
         // `ufw reject from 192.0.2.2`
         fixture.sh(&format!("{program} -I ufw-user-input -s {OUTSIDE} -j REJECT"));
         assert_eq!(request(), ["ConnectionRefusedError"; 2], "{program}");
+
         // `ufw default reject routed`
         fixture.sh(&format!("{program} -A ufw-reject-forward -j REJECT"));
         assert!(!fixture.has_outbound_access()[0]);
@@ -289,6 +309,7 @@ fn iptables_legacy_drop_policies_are_detected() {
         (fixture.blocking_chains(), fixture.has_outbound_access()),
         (vec!["iptables-legacy FORWARD".to_owned()], [false, true])
     );
+
     let devices = key().device_prefix();
     fixture.sh(&format!("for way in i o; do iptables-legacy -A FORWARD -$way {devices}+ -j ACCEPT; done"));
     assert_eq!((fixture.blocking_chains(), fixture.has_outbound_access()), (vec![], [true; 2]));

@@ -24,6 +24,7 @@ fn udp_flow_moves_off_a_removed_backend() {
     apply(&t, &network, &plan);
     t.serve("a", ip("10.1.0.5"), 80);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
+
     // Use one client socket throughout, like a DNS resolver or a game does.
     let client = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
     client.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
@@ -34,10 +35,12 @@ fn udp_flow_moves_off_a_removed_backend() {
         buffer[..length.min(1)].to_vec()
     };
     assert_eq!(request(), b"a");
+
     plan.ports[1] = port(Protocol::Udp, 8080, &[(6, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     assert_eq!(request(), b"a", "the flow must stay while the backend drains");
+
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|attachment| attachment.container != crate::topology::container(5));
     assert!(apply(&t, &network, &plan).flows_deleted >= 1);
@@ -61,6 +64,7 @@ fn connections_survive_default_route_change() {
     plan.attachments.push(AttachmentPlan { addresses, ..crate::topology::attachment(&t.path("c"), 7, 1, "eth1") });
     let network = Network::new(key());
     apply(&t, &network, &plan);
+
     let listener = netns::within(&t.path("outside"), || Ok(TcpListener::bind("[::]:99").unwrap())).unwrap();
     let mut connections = [IpAddr::from(OUTSIDE), OUTSIDE6.into()].map(|to| {
         let client = netns::within(&t.path("c"), || Ok(TcpStream::connect((to, 99)).unwrap())).unwrap();
@@ -68,6 +72,7 @@ fn connections_survive_default_route_change() {
         [&client, &server].into_iter().for_each(|end| end.set_read_timeout(Some(Duration::from_secs(10))).unwrap());
         (client, server)
     });
+
     let assert_default_route = |device: &str| {
         for family in ["-4", "-6"] {
             let routes = String::from_utf8(t.run("c", "ip", &[family, "route", "show", "default"]).stdout).unwrap();
@@ -76,6 +81,7 @@ fn connections_survive_default_route_change() {
         }
     };
     assert_default_route("dev eth0");
+
     let moved = plan.attachments.iter_mut().filter(|attachment| attachment.container == crate::topology::container(7));
     moved.for_each(|attachment| {
         attachment.default_route_families =
@@ -83,6 +89,7 @@ fn connections_survive_default_route_change() {
     });
     apply(&t, &network, &plan);
     assert_default_route("dev eth1");
+
     connections.iter_mut().for_each(exchange_data);
     t.serve("outside", OUTSIDE, 98);
     assert_eq!(t.request("c", "tcp", OUTSIDE, 98), format!("outside {HOST}"), "new connections must work too");
@@ -96,6 +103,7 @@ fn connections_survive_draining_and_reset_on_backend_removal() {
     plan.running = ["10.1.0.6", "fd00:1::6"].map(|address| address.parse().unwrap()).into();
     plan.ports[0].backends = vec![backend("10.1.0.6"), backend("fd00:1::6")];
     plan.vips = vec![vip(&[6])];
+
     let network = Network::new(key());
     apply(&t, &network, &plan);
     let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("[::]:80").unwrap())).unwrap();
@@ -106,21 +114,25 @@ fn connections_survive_draining_and_reset_on_backend_removal() {
         ("a", ip("10.1.0.2").into(), 80),
         ("host", ip("10.1.0.2").into(), 80),
     ];
+
     let mut connections = to.map(|(from, address, port)| {
         let client = netns::within(&t.path(from), || Ok(TcpStream::connect((address, port)).unwrap())).unwrap();
         client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         (client, listener.accept().unwrap().0)
     });
+
     // Another backend takes new connections, while the draining backend keeps serving existing ones.
     plan.ports[0].backends = vec![backend("10.1.0.5"), backend("fd00:1::5")];
     plan.vips = vec![vip(&[5])];
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     connections.iter_mut().for_each(exchange_data);
+
     // The backend disappears without closing its connections. Clients that are only reading must get a reset.
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|attachment| attachment.container != crate::topology::container(6));
     assert!(apply(&t, &network, &plan).flows_deleted >= to.len());
+
     for ((client, _), to) in connections.iter_mut().zip(to) {
         assert_eq!(client.read(&mut [0; 2]).unwrap_err().kind(), ErrorKind::ConnectionReset, "{to:?}");
     }
@@ -151,18 +163,21 @@ fn reconnect_from_same_port_after_reset_reaches_new_backend() {
     let network = Network::new(key());
     apply(&t, &network, &plan);
     t.serve("a", ip("10.1.0.5"), 80);
+
     let listener = netns::within(&t.path("b"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
     let ports = [4000, 4001];
     let mut connections = ports.map(|port| (connect_from(&t, port).unwrap(), listener.accept().unwrap().0));
     plan.ports[0] = port(Protocol::Tcp, 8080, &[(5, 80)]);
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
+
     // A reset that follows unacknowledged data leaves the conntrack entry in the established state.
     (0..20).for_each(|_| exchange_data(&mut connections[1]));
     for (mut client, server) in connections {
         reset(server);
         assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
     }
+
     // Simulate the managers reporting the task as stopped before its container leaves the network.
     (plan.running, plan.draining) = Default::default();
     apply(&t, &network, &plan);
@@ -198,6 +213,7 @@ fn no_connection_is_refused_while_rules_are_replaced() {
     let mut plan = plan(&mut t);
     let network = Network::new(key());
     apply(&t, &network, &plan);
+
     let listener = netns::within(&t.path("a"), || Ok(TcpListener::bind("0.0.0.0:80").unwrap())).unwrap();
     let done = AtomicBool::new(false);
     let connect = || {
@@ -205,6 +221,7 @@ fn no_connection_is_refused_while_rules_are_replaced() {
         listener.accept().map(|_server| reset(client))
     };
     let until_done = || std::iter::repeat_with(connect).take_while(|_| !done.load(Ordering::Relaxed)).collect();
+
     std::thread::scope(|scope| {
         let client = scope.spawn(|| netns::within::<Result<()>>(&t.path("outside"), || Ok(until_done())).unwrap());
         let replace = |_: &usize| {

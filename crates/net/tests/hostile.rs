@@ -66,6 +66,7 @@ fn forged_packets_are_dropped() {
     for name in ["b", "d", "outside"] {
         t.spawn(name, LISTEN, &[log_path(name).to_str().unwrap()]);
     }
+
     // a (10.1.0.5, fd00:1::5) and b are on network 1, c is on network 2, and b and d are on network 3. The host is
     // 10.1.0.1.
     let packets = [
@@ -94,11 +95,13 @@ fn forged_packets_are_dropped() {
         "10.1.0.5 10.1.0.6 end",
         "10.1.0.5 192.0.2.2 end",
     ];
+
     let to = host_side_mac(&t, &plan, 0);
     let mut arguments = vec!["-c", FORGE, to.as_str()];
     arguments.extend(packets);
     let forged = t.run("a", "python3", &arguments);
     assert!(forged.status.success(), "{}", String::from_utf8_lossy(&forged.stderr));
+
     let read = |name: &str| std::fs::read_to_string(log_path(name)).unwrap_or_default();
     let started = std::time::Instant::now();
     while !(read("b").contains("end") && read("outside").contains("end")) {
@@ -143,11 +146,13 @@ fn check_spoofing_fails(link: NetworkDriver) {
     plan.networks[0].link = link;
     let addresses = ["10.1.0.7", "fd00:1::7"].map(|address| address.parse().unwrap()).into();
     plan.attachments.push(AttachmentPlan { addresses, ..crate::topology::attachment(&t.path("c"), 7, 1, "eth1") });
+
     let network = Network::new(key());
     let report = t.on_host(|| network.apply(&plan).unwrap());
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", OUTSIDE, 99);
+
     let v4 = Ipv4Addr::new(10, 1, 0, 6);
     let v6 = "fd00:1::6".parse::<IpAddr>().unwrap();
     t.serve("b", v6, 81);
@@ -158,13 +163,16 @@ fn check_spoofing_fails(link: NetworkDriver) {
         assert_eq!(t.request("c", "tcp", v6, 81), "b fd00:1::7", "{when}");
         assert_eq!(t.request("b", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "{when}");
     };
+
     // Fill the neighbour caches first, because existing entries can be poisoned too.
     check("before");
     let claimed = t.run("a", "python3", &["-c", SPOOF]);
     assert!(claimed.status.success(), "{}", String::from_utf8_lossy(&claimed.stderr));
+
     if !plan.networks[0].is_bridge() {
         check("after");
     }
+
     let routes = String::from_utf8(t.run("host", "ip", &["-6", "route", "show", "table", "all"]).stdout).unwrap();
     assert!(!routes.contains("bad"), "{routes}");
     assert!(!routes.contains("proto ra"), "{routes}");
@@ -180,6 +188,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
         t.add_address("outside", "eth0", &address.to_string());
         t.ip("host", &format!("route add {address} dev uplink0"));
     }
+
     let request_metadata =
         |from: &str| metadata.map(|at| t.request(from, "tcp", at, if at.is_ipv4() { 80 } else { 81 }));
     t.serve("outside", Ipv4Addr::UNSPECIFIED, 80);
@@ -192,6 +201,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
         "the host must reach the metadata endpoints"
     );
     assert_eq!(request_metadata("a"), ["ConnectionRefusedError"; 5]);
+
     // Several clouds serve DNS at their metadata address.
     for address in [metadata[0], metadata[2]] {
         t.serve("outside", address, 53);
@@ -199,18 +209,21 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
             assert_eq!(t.request("a", kind, address, 53), format!("outside {HOST}"), "{kind} {address}");
         }
     }
+
     let own: [IpAddr; 4] = [
         HOST.into(),
         Ipv4Addr::new(10, 1, 0, 1).into(),
         Ipv4Addr::new(169, 254, 1, 1).into(),
         Ipv4Addr::new(10, 2, 0, 1).into(),
     ];
+
     for kind in ["tcp", "udp"] {
         for address in own {
             assert_eq!(t.request("a", kind, address, 2222), "ConnectionRefusedError", "{kind} {address}");
         }
         assert_eq!(t.request("a", kind, HOST6, 2223), "ConnectionRefusedError", "{kind}");
     }
+
     assert_eq!(t.request("host", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.1", "replies to the host must pass");
     assert!(t.run("a", "ping", &["-c", "1", "-W", "5", "10.1.0.1"]).status.success());
     // A port published on one address remains a host port on the other addresses.
@@ -218,6 +231,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
     t.on_host(|| network.apply(&plan).unwrap());
     assert_eq!(t.request("b", "tcp", HOST, 2222), "a 10.1.0.6");
     assert_eq!(t.request("b", "tcp", own[1], 2222), "ConnectionRefusedError");
+
     plan.ports.pop();
     let reach = &mut plan.attachments[0].host_access;
     reach.host = true;

@@ -97,6 +97,7 @@ fn check_rekeying_loses_no_packets(t: &Topology, device: &str) {
     };
     let before = handshake();
     let count = 10 * seconds + 2;
+
     // With a deadline, ping keeps sending while it waits for late replies. So check each reply by its sequence number.
     let times = count.to_string();
     let deadline = (2 * seconds + 10).to_string();
@@ -117,12 +118,14 @@ fn check_receives_while_send_is_blocked(t: &Topology, device: &str) {
             .as_u64()
             .unwrap()
     };
+
     tc("qdisc add dev uplink0 root tbf rate 8kbit burst 128k limit 64m");
     wait_until("the tunnel stops reading from its device", || {
         let before = count("tx");
         flood("host", "10.5.0.2", "5000");
         count("tx") == before
     });
+
     let before = count("rx");
     wait_until("the tunnel still receives packets", || {
         flood("outside", "10.5.0.1", "1");

@@ -67,11 +67,13 @@ fn tables(t: &Topology) -> Tables {
         }
         (NetworkId::from_random(n.into()), zone)
     };
+
     let dns_client = |name: &str, c: u8, networks: &[u8], has_egress| {
         let networks = networks.iter().map(|&n| NetworkId::from_random(n.into())).collect();
         let servers = vec![SocketAddr::from((OUTSIDE, 5300))];
         (container(c), DnsClient { netns: t.path(name), networks, has_egress, servers, ..DnsClient::default() })
     };
+
     let many: Vec<(&str, u8)> = (10..90).map(|c| ("many", c)).collect();
     let mut dns = resolve::Tables {
         zones: [zone(1, &[("web", 2), ("a", 5)]), zone(2, &[("web", 9)]), zone(3, &many)].into(),
@@ -83,6 +85,7 @@ fn tables(t: &Topology) -> Tables {
         ]
         .into(),
     };
+
     if let Some(zone) = dns.zones.get_mut(&NetworkId::from_random(1)) {
         zone.set_reverse(Ipv4Addr::new(10, 1, 0, 2).into(), "web.net1");
         zone.set_reverse(Ipv4Addr::new(10, 1, 0, 5).into(), "a.net1");
@@ -197,10 +200,12 @@ fn dns_forwarding_loop_is_broken() {
     let _ended = NetdGuard(&t);
     t.spawn("a", LOOPING_FORWARDER, &[]);
     t.spawn("outside", UPSTREAM, &[]);
+
     let mut tables = tables(&t);
     if let Some(dns_client) = tables.dns.clients.get_mut(&container(5)) {
         dns_client.servers.insert(0, SocketAddr::from(([10, 1, 0, 5], 5300)));
     }
+
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     assert_eq!(dig(&t, "a", "+time=8 circle.example"), ["198.51.100.1"], "the next upstream server must answer");
     assert_eq!(dig(&t, "a", "count.example"), ["198.51.100.1"], "the looping server must be queried only once");
@@ -223,6 +228,7 @@ fn container_can_run_its_own_dns_server() {
     let plan = plan(&mut t);
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
     let _ended = NetdGuard(&t);
+
     // Both start orders must work: the container's server first, and netd first.
     let own = t.spawn("a", OWN_SERVER, &[]);
     let tables = tables(&t);
@@ -234,16 +240,19 @@ fn container_can_run_its_own_dns_server() {
         assert_eq!(dig(t, "b", "@10.1.0.5 whatever"), ["203.0.113.9"], "query from another container");
         assert_eq!(dig(t, "a", "@10.1.0.5 whatever"), ["203.0.113.9"], "query from the same container");
     };
+
     check(&t);
     t.kill(own);
     t.spawn("a", OWN_SERVER, &[]);
     check(&t);
+
     // After netd is killed, its successor listens on different ports.
     let pid = block_on(async { Client::connect(t.run_dir()).await.unwrap().pid() });
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid as i32), nix::sys::signal::Signal::SIGKILL).unwrap();
     block_on(async { while Client::connect(t.run_dir()).await.is_ok() {} });
     block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     check(&t);
+
     // Connection tracking in the container sees a query and its response as one connection.
     let stateful = "table ip t { chain i { type filter hook input priority 0; policy drop; ct state established accept; ct state new accept; }; \
                     chain o { type filter hook output priority 0; policy drop; ct state new,established accept; }; }";
@@ -264,6 +273,7 @@ fn ports_are_reserved_and_conflict_error_names_port_and_process() {
     assert_eq!(failure.reservation.port, 8081);
     assert!(failure.message.contains("8081/tcp"), "{}", failure.message);
     assert!(failure.message.contains("python3 (pid "), "{}", failure.message);
+
     let taken = |port: u16| t.on_host(|| std::net::TcpListener::bind((HOST, port)).is_err());
     assert!(taken(8080));
     assert!(t.on_host(|| std::net::UdpSocket::bind((HOST, 9000)).is_err()));
@@ -309,11 +319,13 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     for protocol in [Protocol::Tcp, Protocol::Udp] {
         plan.ports.push(PortPlan { backends: vec![v4], ..port(protocol, 8082, &[]) });
     }
+
     plan.ports.push(PortPlan {
         host_ip: Some("::1".parse().unwrap()),
         backends: vec![v6],
         ..port(Protocol::Tcp, 8083, &[])
     });
+
     plan.ports.push(port(Protocol::Tcp, 8084, &[]));
     let echo = SocketAddr::from(([10, 2, 0, 10], 81));
     plan.ports.push(PortPlan { backends: vec![echo], ..port(Protocol::Tcp, 8085, &[]) });
@@ -321,21 +333,25 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     t.serve("f", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("e", v6.ip(), 80);
     t.spawn("f", ECHO, &[]);
+
     let _ended = NetdGuard(&t);
     let tables = Tables::new(resolve::Tables::default(), &plan);
     let report = block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     assert_eq!(report, net::netd::Report::default());
+
     let local = std::net::Ipv6Addr::LOCALHOST;
     // A client accepts replies only from the address that it sent to, even if the host would prefer another source
     // address.
     let other = "2001:db8::3".parse::<std::net::Ipv6Addr>().unwrap();
     t.add_address("host", "uplink0", &format!("{other}/64"));
+
     let check = || {
         for (from, to) in [("host", local), ("outside", HOST6), ("outside", other)] {
             for kind in ["tcp", "udp"] {
                 assert_eq!(t.request(from, kind, to, 8082), "f 10.2.0.1", "{kind} from {from} to {to}");
             }
         }
+
         assert_eq!(t.request("host", "tcp", local, 8083), "e fd00:4::1");
         assert_eq!(t.request("outside", "tcp", HOST6, 8083), "ConnectionRefusedError", "published only on ::1");
         assert_eq!(
@@ -345,12 +361,14 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
         );
         assert_eq!(t.request("host", "tcp", local, 8084), "ConnectionRefusedError");
     };
+
     check();
     // The new netd takes over the listening sockets, and the old netd does not close them. Connections that the old
     // netd is already proxying keep working.
     let connect = || t.on_host(|| std::net::TcpStream::connect((local, 8085)).unwrap());
     let mut connections = [connect(), connect()];
     connections.iter_mut().for_each(assert_echo);
+
     let serving = || block_on(async { Client::connect(t.run_dir()).await.map(|client| client.pid()).ok() });
     let first = serving().unwrap();
     let mut successor = netd(&t).env(TAKEOVER, "1").spawn().unwrap();
@@ -358,6 +376,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     connections.iter_mut().for_each(assert_echo);
     check();
     assert!(is_running(first), "the predecessor must keep running while it has connections");
+
     // A port without backends stays reserved and refuses connections.
     let mut idle = tables;
     idle.proxied_tcp_ports.clear();
@@ -365,6 +384,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     block_on(async { Client::connect(t.run_dir()).await.unwrap().set_tables(&idle).await.unwrap() });
     assert_eq!(t.request("host", "tcp", local, 8082), "ConnectionRefusedError");
     assert!(t.on_host(|| std::net::TcpListener::bind((local, 8082)).is_err()), "still reserved");
+
     let [closed, mut last] = connections;
     drop(closed);
     assert_echo(&mut last);
@@ -421,12 +441,14 @@ fn incremental_update_adds_dns_records_and_clients() {
     let (id, known) = tables.dns.zones.get_key_value(&dns_client.networks[0]).unwrap();
     let mut zone = resolve::Zone::new(known.network.clone());
     zone.add("web", [10, 1, 0, 5].into());
+
     let more = resolve::Tables { zones: [(*id, zone)].into(), clients: [(container(5), dns_client)].into() };
     block_on(async {
         let mut client = start(&t).await;
         client.set_tables(&tables).await.unwrap();
         assert_eq!(client.add(Tables { dns: more, ..Tables::default() }).await.unwrap(), net::netd::Report::default());
     });
+
     let mut found = dig(&t, "a", "web");
     found.sort();
     assert_eq!(found, ["10.1.0.2", "10.1.0.5"]);
@@ -445,6 +467,7 @@ fn incremental_update_reserves_and_proxies_more_ports() {
         Tables::new(resolve::Tables::default(), &plan)
     };
     let bind = |number: u16| t.on_host(|| std::net::TcpListener::bind((HOST, number)));
+
     block_on(async {
         let mut client = start(&t).await;
         client.set_tables(&at(9000)).await.unwrap();
@@ -456,10 +479,12 @@ fn incremental_update_reserves_and_proxies_more_ports() {
                 "the conflict must be reported until the port is reserved"
             );
         }
+
         t.kill(squatter);
         for number in [9003, 9004] {
             assert_eq!(client.add(at(number)).await.unwrap().ports, []);
         }
+
         for number in 9000..=9004 {
             assert!(bind(number).is_err(), "{number}");
             for kind in ["tcp", "udp"] {
@@ -470,6 +495,7 @@ fn incremental_update_reserves_and_proxies_more_ports() {
                 );
             }
         }
+
         client.set_tables(&at(9000)).await.unwrap();
         assert!(bind(9004).is_ok(), "a full update must release incrementally added ports");
     });

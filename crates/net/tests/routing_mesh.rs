@@ -221,6 +221,7 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
     let allowed = "ct state established,related accept; iif lo accept; meta l4proto ipv6-icmp accept; \
                    meta l4proto { tcp, udp } th dport { 2378, 4789, 8081, 8090 } accept";
     cluster.assert_served(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
+
     // Test iptables-legacy last, because its tables cannot be removed again.
     for variant in ["nft", "legacy"] {
         let iptables = format!("iptables-{variant}");
@@ -229,6 +230,7 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
             &format!("{iptables} -A INPUT -s 198.51.100.77 -j DROP; {ip6tables} -A INPUT -p tcp --dport 22 -j DROP"),
             1,
         );
+
         let ufw = format!(
             "{iptables}-restore {UFW}
              for p in tcp udp; do {iptables} -A ufw-user-input -p $p -m multiport --dports 2378,8081,8090 -j ACCEPT; done"

@@ -24,6 +24,7 @@ fn normalize(text: &str) -> Vec<String> {
         .replace("reject with icmpv6 port-unreachable", "reject")
         .replace("dnat ip6 addr . port to", "dnat ip6 to")
         .replace("dnat ip addr . port to", "dnat ip to");
+
     for line in flat.lines() {
         let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
         match line.strip_prefix("elements = { ") {
@@ -35,6 +36,7 @@ fn normalize(text: &str) -> Vec<String> {
             None => lines.push(line),
         }
     }
+
     lines.retain(|line| !line.is_empty());
     lines
 }
@@ -49,11 +51,13 @@ fn kernel_nftables_table_matches_rendered_ruleset() {
         backends: vec![backend],
         ..port(model::Protocol::Tcp, 81, &[])
     });
+
     plan.networks[1].link = model::NetworkDriver::Bridge { name: None };
     let network = Network::new(key());
     apply(&topology, &network, &plan);
     assert_table_matches(&topology, &plan, Family::V4, "ip");
     assert_table_matches(&topology, &plan, Family::V6, "ip6");
+
     plan.vips[0].affinity = true;
     plan.ports.iter_mut().for_each(|port| port.affinity = true);
     apply(&topology, &network, &plan);
@@ -69,9 +73,11 @@ fn assert_table_matches(topology: &Topology, plan: &NodePlan, family: Family, nf
     for line in expected.iter().filter(|line| !listed.contains(line)) {
         println!("missing: {line}");
     }
+
     for line in listed.iter().filter(|line| !expected.contains(line)) {
         println!("unexpected: {line}");
     }
+
     let mut expected = expected;
     let mut listed = listed;
     expected.sort();
@@ -239,11 +245,13 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
     plan.vips = vec![vip(&[6])];
     plan.ports = vec![port(model::Protocol::Sctp, 5060, &[(5, 80)]), port(model::Protocol::Sctp, 5061, &[])];
     plan.running = [ip("10.1.0.5").into()].into();
+
     let network = Network::new(key());
     apply(&t, &network, &plan);
     for name in ["a", "b"] {
         t.spawn(name, SCTP, &["serve", name]);
     }
+
     let request_with_ports = |from: &str, to: Ipv4Addr, ports: &[&str]| {
         let output = t.run(from, "python3", &[&["-c", SCTP, "ask", &to.to_string()], ports].concat());
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
@@ -252,10 +260,12 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
     assert_eq!(request("outside", HOST, "5060"), format!("a {OUTSIDE}"), "published");
     assert_eq!(request("outside", HOST, "5061"), "ConnectionRefusedError", "without a backend");
     assert_eq!(request("a", ip("10.1.0.2"), "80"), "b 10.1.0.5", "through the VIP");
+
     // The port can be reserved if the kernel supports SCTP sockets. Otherwise binding reports that SCTP is unsupported.
     let bound = t.on_host(|| net::netd::can_bind(model::Protocol::Sctp, (HOST, 5060).into()));
     let has_sctp = std::fs::read_to_string("/proc/net/protocols").unwrap().contains("SCTP");
     assert_eq!(bound.map_err(|error| error.kind()), if has_sctp { Ok(()) } else { Err(ErrorKind::Unsupported) });
+
     // Use one client port throughout. The flow moves to the new backend as soon as the old one is removed.
     let again = || request_with_ports("outside", HOST, &["5060", "9999"]);
     assert_eq!(again(), format!("a {OUTSIDE}"));
@@ -263,6 +273,7 @@ fn sctp_is_forwarded_like_tcp_and_udp() {
     plan.draining = plan.running.clone();
     apply(&t, &network, &plan);
     assert_eq!(again(), format!("a {OUTSIDE}"), "the flow must stay while the backend drains");
+
     (plan.running, plan.draining) = Default::default();
     plan.attachments.retain(|attachment| attachment.container != crate::topology::container(5));
     apply(&t, &network, &plan);
@@ -347,12 +358,14 @@ fn restarted_daemon_adopts_devices_and_teardown_removes_everything() {
     apply(&t, &Network::new(key()), &plan);
     let report = apply(&t, &Network::new(key()), &plan);
     assert_eq!((report.attached, report.adopted, report.removed), (0, 5, 0));
+
     let network = Network::new(key());
     plan.attachments.pop();
     plan.networks.pop();
     plan.attachments.retain(|a| plan.networks.iter().any(|n| n.id == a.network));
     let report = apply(&t, &network, &plan);
     assert_eq!((report.adopted, report.removed), (3, 2));
+
     t.on_host(|| network.teardown_all().unwrap());
     let links = String::from_utf8(t.run("host", "ip", &["-o", "link"]).stdout).unwrap();
     assert_eq!(links.lines().count(), 2, "{links}");
@@ -368,15 +381,18 @@ fn a_spoofed_source_is_dropped() {
     apply(&t, &Network::new(key()), &plan);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     assert!(t.run("c", "ip", &["addr", "add", "10.1.0.5/32", "dev", "eth0"]).status.success());
+
     let route = ["route", "add", "10.1.0.6", "via", "169.254.1.1", "dev", "eth0", "onlink", "src", "10.1.0.5"];
     assert!(t.run("c", "ip", &route).status.success());
     assert_eq!(t.request("c", "tcp", ip("10.1.0.6"), 80), "TimeoutError");
+
     // A spoofed packet from outside to a published port does not even create a conntrack entry.
     let conntrack_entries = |source: &str| {
         let found = t.run("host", "conntrack", &["-L", "-p", "udp", "--orig-src", source]);
         assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
         String::from_utf8(found.stdout).unwrap().lines().count()
     };
+
     t.request("outside", "udp", HOST, 8080);
     assert_eq!(conntrack_entries(&OUTSIDE.to_string()), 1);
     t.ip("outside", "addr add 10.1.0.6/32 dev eth0");
@@ -421,6 +437,7 @@ fn check_constant_cost(link: model::NetworkDriver) {
     let network = Network::new(key());
     let mut plan = NodePlan { networks: vec![crate::topology::network(1, false)], ..NodePlan::empty(key()) };
     plan.networks[0].link = link;
+
     let mut costs = Vec::new();
     for c in 2..=CONTAINER_COUNTS[2] + 2 {
         let path = t.namespace(&format!("c{c}"));
@@ -435,17 +452,20 @@ fn check_constant_cost(link: model::NetworkDriver) {
             costs.push(report.netlink_bytes);
         }
     }
+
     assert_eq!(costs.len(), CONTAINER_COUNTS.len());
     assert!(
         costs.iter().all(|cost| *cost == costs[0]),
         "bytes exchanged with {CONTAINER_COUNTS:?} existing containers: {costs:?}"
     );
+
     // The cost of removing a container does not grow either.
     plan.attachments.pop();
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
     assert!(!report.table_replaced, "{report:?}");
     assert!(report.netlink_bytes < costs[0], "{report:?}");
+
     // Consume the change notification that every removal triggers. A drift check that finds nothing must change
     // nothing.
     t.on_host(|| network.may_have_drifted());
@@ -472,12 +492,14 @@ fn host_drop_policy_is_bypassed_but_explicit_denials_apply() {
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     };
+
     shell(DOCKER);
     let before = shell("iptables-nft -S");
     t.serve("outside", OUTSIDE, 9000);
     let network = Network::new(key());
     let opened = |report: net::Report| report.forward_policy.map_or(0, |policy| policy.opened.len());
     assert_eq!(opened(apply(&t, &network, &plan)), 1);
+
     t.serve("a", ip("10.1.0.5"), 80);
     let check = || {
         assert_eq!(t.request("a", "tcp", OUTSIDE, 9000), format!("outside {HOST}"));
@@ -492,23 +514,27 @@ fn host_drop_policy_is_bypassed_but_explicit_denials_apply() {
             "Orca's table must still isolate networks"
         );
     };
+
     check();
     // Rules that other programs append later take precedence, because drift repair moves Orca's rules to the end of the
     // chain.
     shell("iptables-nft -A FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 1);
     assert_eq!(opened(t.on_host(|| network.repair_drift(&plan).unwrap())), 0, "a second audit must change nothing");
+
     let forward = shell("nft list chain ip filter FORWARD");
     let lines: Vec<&str> = forward.lines().filter(|line| line.contains("accept") || line.contains("drop")).collect();
     assert!(lines[lines.len() - 1].contains("comment \"orca "), "{forward}");
     check();
     shell(FIREWALLD);
+
     let report = t.on_host(|| network.repair_drift(&plan).unwrap());
     assert!(report.forward_policy.unwrap().blocking.contains("firewalld filter_FORWARD"));
     // An administrator's rule for Orca's interfaces overrides the reject.
     shell(&format!("nft insert rule inet firewalld filter_FORWARD iifname '\"{}*\"' accept", key().device_prefix()));
     let report = t.on_host(|| network.repair_drift(&plan).unwrap());
     assert!(report.forward_policy.unwrap().blocking.is_empty());
+
     t.on_host(|| network.teardown_all().unwrap());
     shell("iptables-nft -D FORWARD -s 10.1.0.5/32 -p tcp --dport 9001 -j DROP");
     assert_eq!(shell("iptables-nft -S"), before);

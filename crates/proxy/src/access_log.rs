@@ -95,6 +95,7 @@ impl LogBuffer {
             self.started.notify_one();
             Batch { text: Vec::new(), _unwritten: self.queue.unwritten_batches.enter() }
         });
+
         // Writing strings and numbers to a vector cannot fail.
         let _ = serde_json::to_writer(&mut batch.text, entry);
         batch.text.push(b'\n');

@@ -56,12 +56,14 @@ impl Users {
         if source.waiting_logins.get() >= QUEUE_MAX as u64 {
             return Err(Rejection::TooManyLogins);
         }
+
         let _waiting = source.waiting_logins.enter();
         let _login = source.login.lock().await;
         // A browser sends many concurrent requests with the same password.
         if let Some(user) = cached() {
             return Ok(user);
         }
+
         let _queued = self.queue.try_acquire().map_err(|_| Rejection::TooManyLogins)?;
         let _turn = self.turn.acquire().await;
         let users = Arc::clone(self);
@@ -109,6 +111,7 @@ mod tests {
         let mut guesses: Vec<_> = (0..QUEUE_MAX).map(|_| login("ana:guess", &attacker)).collect();
         assert!(guesses.iter_mut().all(|guess| futures::FutureExt::now_or_never(guess).is_none()));
         assert_eq!(login("ana:guess", &attacker).await, Err(Rejection::TooManyLogins));
+
         hashers.add_permits(1);
         // The visitor waits for only one of the guesses.
         assert_eq!(tokio::join!(login("ana:secret", &visitor), &mut guesses[0]).0.unwrap(), "ana");

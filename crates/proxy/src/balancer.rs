@@ -147,6 +147,7 @@ impl Balancer {
         {
             return Some(choice);
         }
+
         // The first attempt stays within its version, so that a dead canary produces the errors that roll it back.
         if failed.is_empty() {
             let version = if self.is_canary_turn() { &self.canary } else { &self.stable };
@@ -154,6 +155,7 @@ impl Balancer {
                 return Some(choice);
             }
         }
+
         let versions = || std::iter::once(&self.stable).chain((self.weight > 0).then_some(&self.canary));
         let healthy = versions().find_map(|version| version.next(is_healthy));
         healthy.or_else(|| versions().find_map(|version| version.next(is_untried)))

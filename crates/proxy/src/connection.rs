@@ -73,6 +73,7 @@ async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxF
         activity: Activity::default(),
         _open: accepted.open,
     };
+
     let mut start = [0; 4];
     if stream.peek(&mut start).await? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -80,12 +81,14 @@ async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxF
     if client.scheme == Scheme::Http {
         return Ok(session(Box::new(stream), client, &start == b"PRI "));
     }
+
     let shared = &client.local.shared;
     let stream = Box::pin(shared.tls.accept(stream)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))?;
     let (_, tls) = stream.get_ref();
     if tls.alpn_protocol() == Some(ALPN_ACME) {
         return Ok(Box::pin(linger(Box::new(stream), Rc::new(client))));
     }
+
     client.server_name = tls.server_name().map(|name| name.trim_end_matches('.').to_owned());
     let is_http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
     Ok(session(Box::new(stream), client, is_http2))
@@ -103,6 +106,7 @@ async fn serve_http1(stream: Box<dyn Stream>, client: Rc<Client>) {
         .max_buf_size(BUFFER_MAX as usize)
         .serve_connection(TokioIo::new(stream), Handler(Rc::clone(&client)))
         .with_upgrades();
+
     // Closing an idle connection would race with the client's next request. During the grace period, that request
     // receives its response with `Connection: close`.
     let grace = Some(client.local.shared.limits.shutdown_grace);
@@ -123,6 +127,7 @@ async fn serve_http2(mut stream: Box<dyn Stream>, client: Rc<Client>) {
         .initial_stream_window_size(2 * BUFFER_MAX)
         .initial_connection_window_size(4 * BUFFER_MAX)
         .serve_connection(TokioIo::new(&mut stream), Handler(Rc::clone(&client)));
+
     let has_ended = supervise(&mut connection, |connection| connection.graceful_shutdown(), &client, None).await;
     drop(connection);
     if has_ended {
@@ -156,6 +161,7 @@ async fn supervise<C: Future + Unpin>(
                 timer.as_mut().reset(Instant::now());
             }
         }
+
         let ended = poll_fn(|context| {
             if client.activity.cancellations.get() > CANCELLATIONS_MAX {
                 return Poll::Ready(false);
@@ -165,6 +171,7 @@ async fn supervise<C: Future + Unpin>(
                 polled => polled.map(|_| true),
             }
         });
+
         // The connection comes last, because a flood of frames uses up the task's cooperative scheduling budget.
         verdict = tokio::select! {
             biased;
@@ -206,11 +213,13 @@ impl Watchdog<'_> {
         let activity = &self.client.activity;
         let limits = &self.client.local.shared.limits;
         let now = Instant::now();
+
         // Requests do not reset the timer, so it must fire before any timeout that starts later could expire.
         let next_check = now + self.idle_timeout.min(limits.stall_timeout);
         if activity.requests.get() > activity.blocked.get() {
             return Verdict::CheckAt(next_check);
         }
+
         let (deadline, verdict) = match (activity.last_progress.get(), &self.phase) {
             (None, _) => (self.client.accepted + limits.header_timeout, Verdict::Abort),
             (Some(last), _) if activity.blocked.get() > 0 => (last + limits.stall_timeout, Verdict::Abort),

@@ -155,6 +155,7 @@ impl Drop for Exchange {
         if is_cancelled {
             self.record(CLIENT_CLOSED_REQUEST);
         }
+
         self.end(if self.is_blocked { End::Delivered } else { End::Abandoned });
         self.set_blocked(false);
         let activity = &self.client.activity;
@@ -204,6 +205,7 @@ impl ResponseBody {
             exchange.release_upstream();
             exchange.end(End::Delivered);
         }
+
         // If the client stops reading now, the buffers before and after this frame fill up too.
         let buffered = match exchange.lease.as_ref().and_then(|lease| lease.upstream.as_ref()) {
             Some(Upstream::Http1(_)) => 3 * bytes,
@@ -225,6 +227,7 @@ impl Body for ResponseBody {
             Content::Text(text) if !text.is_empty() => Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
             Content::Text(_) | Content::Empty => Poll::Ready(None),
         };
+
         match (&polled, &mut body.exchange) {
             (_, None) => {}
             (Poll::Pending, Some(exchange)) => exchange.set_blocked(false),

@@ -56,6 +56,7 @@ pub async fn forward(
     if total.get() >= limit as u64 || exceeds_share(own.get(), total.get(), limit) {
         return Err(Rejection::Overloaded);
     }
+
     let mut forwarder = Forwarder { client: &client, route, request, failed: Vec::new() };
     let mut last_error = Rejection::NoBackend;
     let mut next = route.balancer.choose(forwarder.cookie(), &[], shared.limits.ejection_time);
@@ -127,15 +128,18 @@ impl Forwarder<'_> {
                 Some(upstream) => upstream,
                 None => Box::pin(self.connect(&lease.backend)).await?,
             };
+
             // The lease already counts as in flight, so a drain either sees the request or prevents it here.
             if lease.backend.is_removed() {
                 return Err(Failure::Removed);
             }
+
             let sent = pin!(upstream.send(self.request.request()));
             let result = self.await_response(sent).await;
             if let Some(error) = self.request.upload.as_ref().and_then(|upload| upload.client_error.get()) {
                 return Err(Failure::External(error));
             }
+
             let mut error = match result? {
                 Ok(response) if self.is_valid(&response) => {
                     lease.upstream = Some(upstream);
@@ -144,6 +148,7 @@ impl Forwarder<'_> {
                 Ok(_) => return Err(Failure::Task(Rejection::InvalidResponse)),
                 Err(error) => error,
             };
+
             let is_unsent = error.take_message().map(|unsent| self.request.body = unsent.into_body()).is_some();
             let is_safe = is_unsent || (self.request.is_replayable() && !error.error().is_parse());
             if is_safe && *lease.backend.lost.borrow() {
@@ -224,6 +229,7 @@ impl Forwarder<'_> {
         if !response.body().is_end_stream() {
             response.headers_mut().remove(header::CONTENT_LENGTH);
         }
+
         headers::remove_hop_by_hop(response.headers_mut());
         if let Some(name) = &self.route.spec.sticky_cookie
             && self.cookie() != Some(backend.cookie.as_bytes())

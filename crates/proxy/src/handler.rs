@@ -66,9 +66,11 @@ async fn respond(
             users.authenticate(authorization, &exchange.client.source, &exchange.client.local.shared.hashers).await?,
         );
     }
+
     if let Some(url) = &route.spec.redirect {
         return redirect(format!("{}{}", url.trim_end_matches('/'), outbound::target(&head.uri, &route)?));
     }
+
     let max_size = route.spec.max_body_size.unwrap_or(u64::MAX);
     let body = body.take_if(|body| body.size_hint().lower() <= max_size).ok_or(Rejection::BodyTooLarge)?;
     let mut request = Outbound::new(head, body, authority, &route, &exchange.client)?;
@@ -105,15 +107,18 @@ fn find_route(
     if let Some((_, body)) = host.http_challenge.as_ref().filter(|(path, _)| path == head.uri.path()) {
         return Ok(ControlFlow::Break(text_response(StatusCode::OK, body.clone())));
     }
+
     let route = host.route(head.uri.path())?;
     let has_tls = route.spec.tls != RouteTls::Off;
     if client.scheme == Scheme::Https && !has_tls {
         return Err(Rejection::NoRoute);
     }
+
     exchange.route = Some(Arc::clone(route));
     if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(|range| range.contains(client.address)) {
         return Err(Rejection::Forbidden);
     }
+
     if client.scheme == Scheme::Http && has_tls && !route.spec.allow_http {
         let port = if table.https_port == 443 { String::new() } else { format!(":{}", table.https_port) };
         let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?;
@@ -134,6 +139,7 @@ fn finish(
         tokio::task::spawn_local(tunnel::relay(client, hyper::upgrade::on(&mut response), exchange));
         return response.map(|_| ResponseBody::upgraded());
     }
+
     let is_malformed = matches!(exchange.error, Some(Rejection::TransferEncoding | Rejection::Connect));
     if exchange.version != Version::HTTP_2 && (is_malformed || *exchange.client.local.is_draining.borrow()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -34,6 +34,7 @@ pub fn host_name(authority: &HeaderValue) -> Result<Cow<'_, str>, Rejection> {
     if text.starts_with('[') {
         return Err(Rejection::NoRoute);
     }
+
     let (name, port) = text.split_once(':').unwrap_or((text, ""));
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_valid = (1..=253).contains(&name.len())
@@ -138,11 +139,13 @@ pub fn remove_reserved(headers: &mut HeaderMap) {
         "x-real-ip",
         "x-rewrite-url",
     ];
+
     // CGI, WSGI and PHP give `X_Real_IP` and `X.Real.IP` the same variable name as `X-Real-IP`.
     let is_alias = |name: &str, reserved: &str| {
         name.len() == reserved.len()
             && name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' }).eq(reserved.bytes())
     };
+
     remove_matching(headers, |name| {
         name.get(..PREFIX.len()).is_some_and(|start| is_alias(start, PREFIX))
             || NAMES.iter().any(|reserved| is_alias(name, reserved))

@@ -58,6 +58,7 @@ impl IoThread {
                 Err(error) => _ = report.send(Err(error)),
             }
         })?;
+
         let runtime = started.recv().map_err(io::Error::other)??;
         Ok((Self { commands, runtime, connections: Gauge::default() }, thread))
     }
@@ -112,6 +113,7 @@ async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, thre
         while open_connections(&threads) >= limit as u64 {
             tokio::time::sleep(ACCEPT_PAUSE).await;
         }
+
         match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
                 let Some(thread) = threads.iter().min_by_key(|thread| thread.connections.get()) else { return };

@@ -38,6 +38,7 @@ impl Outbound {
         let is_grpc = headers::is_grpc(head);
         let is_websocket = headers::is_websocket(head) && body.is_end_stream();
         let is_http2 = !is_websocket && (is_grpc || route.spec.protocol == BackendProtocol::H2c);
+
         // A gRPC stream may be silent for any length of time.
         let stall_timeout = (!is_grpc).then_some(client.local.shared.limits.stall_timeout);
         let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout);
@@ -45,6 +46,7 @@ impl Outbound {
         if is_websocket {
             headers::set_websocket_upgrade(&mut headers);
         }
+
         let target = target(&head.uri, route)?;
         let uri = if is_http2 {
             headers.remove(header::HOST);
@@ -54,6 +56,7 @@ impl Outbound {
             headers.insert(header::HOST, authority.clone());
             target.into()
         };
+
         add_forwarding_fields(&mut headers, authority, route, client);
         Ok(Self { method: head.method.clone(), uri, headers, upload: body.progress(), body, is_http2, is_websocket })
     }
@@ -101,6 +104,7 @@ fn sanitize(head: &mut request::Parts, body: &RequestBody) -> HeaderMap {
     if accepts_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
+
     match body.size_hint().exact() {
         Some(0) if !needs_length => None,
         Some(length) => headers.insert(header::CONTENT_LENGTH, length.into()),

@@ -44,9 +44,11 @@ impl LenientPath {
                 segments.filter_map(|segment| segment.split(|byte| b";?#\0".contains(byte)).next()).map(trim);
             Self(segments.filter(|segment| !segment.is_empty()).collect::<Vec<_>>().join(&b'/'))
         };
+
         let servlet = path.contains(';').then(|| {
             new(&path.split('/').filter_map(|segment| segment.split(';').next()).collect::<Vec<_>>().join("/"))
         });
+
         // `new URL(request.url, base)` in Node.js reads `//x/admin` as the host `x` and the path `/admin`.
         let rest = path.trim_start_matches(['/', '\\']);
         let after_host =

@@ -56,6 +56,7 @@ impl Proxy {
             unrouted_requests: Counter::default(),
             retries: Counter::default(),
         });
+
         let started = (0..options.threads.max(1)).map(|_| IoThread::start(Arc::clone(&shared)));
         let (threads, handles) = started.collect::<io::Result<_>>()?;
         Ok(Self { shared, threads, handles, removed: Mutex::default() })
@@ -71,11 +72,13 @@ impl Proxy {
         let previous = std::mem::replace(&mut *self.shared.table.write(), table);
         let table = self.shared.table.read();
         removed.retain(|backend| backend.strong_count() > 0);
+
         for backend in previous.backends.values().filter(|backend| !table.backends.contains_key(&backend.key())) {
             backend.remove();
             removed.push(Arc::downgrade(backend));
             self.threads[0].runtime.spawn(liveness::watch_removed(Arc::clone(backend), self.shared.limits));
         }
+
         self.threads.iter().for_each(|thread| thread.send(Command::Prune));
         warnings
     }

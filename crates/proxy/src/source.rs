@@ -34,10 +34,12 @@ impl Sources {
         if sources.len() as u64 > 2 * open + 1024 {
             sources.retain(|_, source| source.strong_count() > 0);
         }
+
         let entry = sources.entry(key).or_default();
         if exceeds_share(entry.strong_count() as u64, open, limit) {
             return None;
         }
+
         let source = entry.upgrade().unwrap_or_default();
         *entry = Arc::downgrade(&source);
         Some(source)

@@ -68,6 +68,7 @@ impl Upload {
             let stall = self.stall.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
             return stall.as_mut().poll(context).map(|()| Err(Rejection::BodyTimeout));
         };
+
         self.stall = None;
         self.progress.last_frame.set(Some(Instant::now()));
         Poll::Ready(match next {

@@ -105,11 +105,13 @@ impl Bind {
         // Make the mount private first, so that the unmounts below do not propagate to the host.
         let private = libc::mount_attr { propagation: libc::MS_PRIVATE, ..UNCHANGED };
         let mounted = root.open_resolved(&self.target).map_err(io::Error::from);
+
         if let Err(error) = mounted.and_then(|mounted| set_attributes(&mounted, libc::AT_RECURSIVE, private)) {
             // Another mount hides the target, so its propagation does not matter.
             let is_covered = matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOENT | Errno::NOTDIR));
             return if is_covered && self.tree.is_none() { Ok(()) } else { Err(error) };
         }
+
         let replaced = if self.tree.is_some() { std::slice::from_ref(&self.target) } else { &self.submounts[..] };
         replaced.iter().try_for_each(|path| unmount(root, path))?;
         self.tree.iter().try_for_each(|tree| attach(root, tree, &self.target))?;
@@ -174,6 +176,7 @@ fn clone_source(mount: &MountView) -> Result<OwnedFd> {
         set_attributes(&tree, libc::AT_RECURSIVE, libc::mount_attr { propagation, ..UNCHANGED })
             .map_err(ShimError::io("set mount propagation on", &mount.source))?;
     }
+
     for (option, attribute) in ATTRIBUTES {
         for (option, flags) in [(option.to_owned(), 0), (format!("r{option}"), libc::AT_RECURSIVE)] {
             if mount.has_option(&option) {
@@ -192,6 +195,7 @@ fn check_shared(source: &Path) -> Result<()> {
     let status = statx(CWD, source, AtFlags::empty(), StatxFlags::MNT_ID).map_err(ShimError::io("inspect", source))?;
     let table = std::fs::read("/proc/self/mountinfo").map_err(ShimError::io("read", "/proc/self/mountinfo"))?;
     let table = String::from_utf8_lossy(&table);
+
     // ID PARENT DEVICE ROOT MOUNT_POINT OPTIONS [shared:N] [master:N] - … (proc(5))
     let mut mounts = table.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     let id = status.stx_mnt_id.to_string();

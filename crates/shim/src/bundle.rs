@@ -135,6 +135,7 @@ impl Bundle {
         if durable {
             rustix::fs::fdatasync(&file).map_err(ShimError::io("write", &path))?;
         }
+
         renameat(&self.dir, RESERVE_FILE, &self.dir, EXIT_FILE).map_err(ShimError::io("write", &path))?;
         if durable {
             rustix::fs::fsync(&self.dir).map_err(ShimError::io("write", &path))?;

@@ -147,6 +147,7 @@ impl Cgroup {
         if let (CgroupMode::Hybrid, Some(dir)) = (self.mode, self.directory("devices")) {
             devices::deny_console(dir, &resources.devices)?;
         }
+
         match (self.mode, self.directory("memory")) {
             (CgroupMode::Unified, Some(dir)) => devices::apply_filter(dir, &resources.devices),
             (CgroupMode::Hybrid, Some(dir)) if resources.memory.disable_oom_killer == Some(true) => {
@@ -204,6 +205,7 @@ impl Cgroup {
             (CgroupMode::Hybrid, true) => ("freezer.state", "FROZEN", "freezer.state", "FROZEN"),
             (CgroupMode::Hybrid, false) => ("freezer.state", "THAWED", "freezer.state", "THAWED"),
         };
+
         let path = dir.join(file);
         let deadline = Instant::now() + FREEZE_TIMEOUT;
         loop {

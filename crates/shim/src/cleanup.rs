@@ -21,6 +21,7 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
     cgroup.kill(|| {})?;
     cgroup.remove()?;
+
     let state_dir = bundle.path().join(&spec.state_dir);
     let (exit_code, signal) = match std::fs::remove_dir_all(&state_dir) {
         Ok(()) => (137, Some(libc::SIGKILL)),
@@ -28,10 +29,12 @@ pub fn cleanup(path: &Path) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => (255, None),
         Err(error) => return Err(ShimError::io("remove", &state_dir)(error)),
     };
+
     bundle.remove_socket();
     if has_record(&bundle, spec.run_generation) || bundle.has(ERROR_FILE) {
         return Ok(());
     }
+
     let record = ExitRecord {
         version: SPEC_VERSION,
         run_generation: spec.run_generation,

@@ -213,6 +213,7 @@ impl ConfigView {
                 config: self.linux.cgroups_path.display().to_string(),
             });
         }
+
         if self.process.terminal != spec.terminal {
             return Err(ShimError::ConfigMismatch {
                 key: "terminal",
@@ -220,12 +221,14 @@ impl ConfigView {
                 config: self.process.terminal.to_string(),
             });
         }
+
         // cgroup v1 hierarchies are mounted writable in the container regardless of the mount options.
         if host.cgroup_mode != CgroupMode::Unified
             && let Some(mount) = self.mounts.iter().find(|mount| mount.is_of_type("cgroup"))
         {
             return Err(ShimError::CgroupMount(mount.destination.clone()));
         }
+
         match self.process.oom_score_adj {
             Some(requested) if requested < host.oom_score_adj && !host.may_lower_oom_score => {
                 Err(ShimError::OomScore { requested, current: host.oom_score_adj })
@@ -327,11 +330,13 @@ mod tests {
             |config: &Value| serde_json::from_value::<ConfigView>(config.clone()).unwrap().validate(&spec, host);
         let mut config = sample();
         assert!(check(&config).is_ok());
+
         config["process"]["oomScoreAdj"] = json!(-500);
         assert!(matches!(check(&config), Err(ShimError::OomScore { requested: -500, current: 0 })));
         let mut config = sample();
         config["mounts"] = json!([{"destination": "/sys/fs/cgroup", "type": "cgroup"}]);
         assert!(matches!(check(&config), Err(ShimError::CgroupMount(_))));
+
         let mut config = sample();
         config["linux"]["cgroupsPath"] = json!("");
         assert!(matches!(check(&config), Err(ShimError::ConfigMismatch { key: "cgroup", .. })));

@@ -48,12 +48,14 @@ pub fn detach_from_parent() -> Result<()> {
     // setsid(2) fails if the process already leads a session, which is fine.
     let _ = rustix::process::setsid();
     nix::sys::prctl::set_child_subreaper(true).map_err(ShimError::system("become subreaper"))?;
+
     // Processes in a container that the shim joins must not be able to trace the shim or open its file descriptors.
     nix::sys::prctl::set_dumpable(false).map_err(ShimError::system("clear the dumpable flag"))?;
     // Reset the supplementary groups and the umask, so that a container does not inherit them from the daemon.
     nix::unistd::setgroups(&[]).map_err(ShimError::system("drop supplementary groups"))?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     unshare(CloneFlags::CLONE_NEWNS).map_err(ShimError::system("create a mount namespace"))?;
+
     let propagation = MsFlags::MS_REC | MsFlags::MS_SLAVE;
     mount(None::<&str>, "/", None::<&str>, propagation, None::<&str>)
         .map_err(ShimError::system("make mounts private"))?;

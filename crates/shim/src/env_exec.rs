@@ -22,6 +22,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             }
         }
     }
+
     let Some(program) = args.next() else {
         eprintln!("orca env: no command to run");
         return ExitCode::from(125);

@@ -101,6 +101,7 @@ impl Reader {
             };
             Some((class, line[1..].to_owned()))
         });
+
         let events: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix('T')).collect();
         reported.or_else(|| Some((ErrorClass::Runtime, cause::describe(&events)?)))
     }

@@ -24,6 +24,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         eprintln!("orca init: cannot block signals: {}", errno.desc());
         return ExitCode::from(125);
     }
+
     // SAFETY: this process is single-threaded.
     match unsafe { fork() } {
         Ok(ForkResult::Child) => exec_child(program, &argv, &before),
@@ -42,6 +43,7 @@ fn exec_child(program: &CString, argv: &[CString], mask: &SigSet) -> ExitCode {
     // Signals are still blocked, so SIGTTOU cannot stop this background process. ENOTTY means that there is no
     // terminal.
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), getpgrp());
+
     // Rust's runtime ignores SIGPIPE, and an ignored signal stays ignored across execve(2).
     // SAFETY: SIG_DFL installs no handler.
     let _ = unsafe { nix::sys::signal::signal(Signal::SIGPIPE, SigHandler::SigDfl) };
@@ -82,6 +84,7 @@ fn reap(child: Pid) -> Option<u8> {
         if pid <= 0 {
             return code;
         }
+
         if pid == child.as_raw() {
             let value =
                 if libc::WIFSIGNALED(status) { 128 + libc::WTERMSIG(status) } else { libc::WEXITSTATUS(status) };

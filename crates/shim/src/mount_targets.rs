@@ -49,10 +49,12 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
             return Err(ShimError::MountTarget { target: directory.into(), reason });
         }
     }
+
     for mount in view.mounts_mut() {
         let declared = clean_container_path(&mount.destination);
         let rejected = |reason: String| ShimError::MountTarget { target: declared.clone(), reason };
         let resolved = root.resolve(&declared).map_err(|error| rejected(error.to_string()))?;
+
         // Allow symlinks within sysfs, such as /sys/class/net/lo. They are common, and an image could mount on their
         // targets directly anyway.
         let stays_in_sysfs = declared.starts_with("/sys/") && resolved.starts_with("/sys/");
@@ -65,9 +67,11 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
         if let Some(mode) = mount.is_of_type("tmpfs").then(|| directory_mode(root, &resolved)).flatten() {
             mount.set_default_mode(mode);
         }
+
         root.plan_mount(&resolved, mount.is_bind().then_some(mount.source.as_path()));
         mount.destination = resolved;
     }
+
     // A volume mounted at /sys controls what the masked paths below it resolve to.
     for target in view.protected_paths().map(|path| clean_container_path(path)) {
         let reason = match root.resolve(&target) {

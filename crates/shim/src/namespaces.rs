@@ -20,6 +20,7 @@ pub fn unmount_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Pat
     for (path, dir) in joined.filter_map(|path| Some((path, is_in(path)?))) {
         kept.push((path, dir, File::open(path).map_err(ShimError::io("open", path))?));
     }
+
     for (index, dir) in dirs.iter().enumerate() {
         umount2(dir, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).map_err(ShimError::io("unmount", dir))?;
         for (path, _, namespace) in kept.iter().filter(|(_, dir_index, _)| *dir_index == index) {

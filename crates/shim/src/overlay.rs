@@ -33,11 +33,13 @@ pub fn mount_snapshot(
     if snapshot.lower.is_empty() || snapshot.lower.len() > MAX_LAYERS {
         return Err(ShimError::LayerCount(snapshot.lower.len()));
     }
+
     std::fs::create_dir_all(target).map_err(ShimError::io("create", target))?;
     if snapshot.volatile {
         // overlayfs refuses to mount a volatile layer again until this marker from the previous run is removed.
         let _ = std::fs::remove_dir_all(snapshot.work.join("work/incompat/volatile"));
     }
+
     let Some(users) = users else {
         return Layers {
             lower: snapshot.lower.iter().map(|path| open_directory(path)).collect::<Result<_>>()?,
@@ -46,9 +48,11 @@ pub fn mount_snapshot(
         }
         .mount(target, label, snapshot.volatile);
     };
+
     let staging = users.staging_dir().join("layers");
     std::fs::create_dir_all(&staging).map_err(ShimError::io("create", &staging))?;
     let layers = Layers::idmapped(snapshot, users, &staging)?;
+
     // overlayfs creates its internal files with the credentials of the process that mounted it.
     let mounted = users.as_root(|| layers.mount(target, label, snapshot.volatile));
     // overlayfs holds private clones of the layer mounts, so the staged mounts can be removed.
@@ -75,6 +79,7 @@ impl Layers {
                 .map_err(ShimError::io("mount a layer at", staging))?;
             Ok(tree)
         };
+
         let lower = snapshot.lower.iter().map(|path| mapped(path)).collect::<Result<_>>()?;
         // The upper and work directories must be on the same mount.
         let parent = snapshot.upper.parent().filter(|parent| snapshot.work.parent() == Some(parent));
@@ -83,6 +88,7 @@ impl Layers {
             spec: snapshot.upper.display().to_string(),
             config: snapshot.work.display().to_string(),
         })?)?;
+
         let within = |path: &Path| {
             let name = path.file_name().unwrap_or_default();
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -104,10 +110,12 @@ impl Layers {
         if volatile {
             options.push_str(",volatile");
         }
+
         if let Some(label) = label {
             // SELinux labels contain commas, so quote the value.
             options.push_str(&format!(",context=\"{label}\""));
         }
+
         std::env::set_current_dir("/proc/self/fd").map_err(ShimError::io("enter", "/proc/self/fd"))?;
         let number = target_fd.as_raw_fd().to_string();
         let flags = MsFlags::empty();

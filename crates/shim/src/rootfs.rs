@@ -63,6 +63,7 @@ impl Rootfs {
                 resolved.truncate(resolved.rfind('/').unwrap_or(0));
                 continue;
             }
+
             let next = format!("{resolved}/{name}");
             let Some(target) = self.read_link(&next)? else {
                 resolved = next;
@@ -110,6 +111,7 @@ impl Rootfs {
                 }
             }
         };
+
         match found {
             Ok(node) => Ok(Some(node)),
             // A file server with root squashing may deny the shim access that it grants to the container's user.
@@ -211,12 +213,14 @@ mod tests {
         symlink("loop", dir.path().join("loop")).unwrap();
         symlink("/data/link", dir.path().join("into")).unwrap();
         symlink("../../etc/x", volume.path().join("link")).unwrap();
+
         let mut root = Rootfs::open(dir.path()).unwrap();
         root.create_working_directory(&root.resolve("/out/new/deep").unwrap()).unwrap();
         assert!(dir.path().join("new/deep").is_dir());
         assert_eq!(root.resolve("/loop").unwrap_err().raw_os_error(), Some(libc::ELOOP));
         assert_eq!(root.resolve(&"a/../".repeat(600)).unwrap_err().raw_os_error(), Some(libc::ENAMETOOLONG));
         assert_eq!(root.resolve("into/y").unwrap(), "/data/link/y");
+
         root.plan_mount("/data", Some(volume.path()));
         assert_eq!(root.resolve("into/y").unwrap(), "/etc/x/y");
     }

@@ -46,6 +46,7 @@ fn try_run(path: &Path) -> Result<()> {
             return Err(error);
         }
     };
+
     let generation = spec.run_generation;
     let result = run_locked(bundle, spec);
     if let Err(error) = &result {
@@ -60,6 +61,7 @@ fn run_locked(bundle: Bundle, spec: ShimSpec) -> Result<()> {
     for stale in [EXIT_FILE, ERROR_FILE] {
         bundle.remove(stale);
     }
+
     let path = bundle.path().to_owned();
     let generation = spec.run_generation;
     let result = create(bundle, spec);
@@ -89,18 +91,22 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
         oom_score_adj: daemonize::oom_score_adj(),
         may_lower_oom_score: daemonize::may_lower_oom_score(),
     };
+
     view.validate(&spec, host)?;
     if let Some(program) = &spec.runtime {
         external::check_binary(program)?;
     }
+
     let log = Log::open(&spec.log)?;
     let namespace_sources = shared_namespaces::NamespaceSources::open(&spec.namespace_sources)?;
     let mut binds = PendingBinds::capture(&view, &spec)?;
     daemonize::detach_from_parent()?;
+
     // The configuration refers to staged namespaces by their staging path, so add their source paths.
     let staged = spec.users.iter().flat_map(|users| &users.binds).filter(|bind| bind.namespace);
     let joined = view.joined_namespaces().chain(staged.map(|bind| bind.source.as_path()));
     namespaces::unmount_others(&spec.namespace_dirs, joined)?;
+
     // This reads the mount table, so do it only after the other containers' namespace mounts have been removed.
     let cgroup = Cgroup::from_path(&spec.cgroup)?;
     let root = view.root(bundle.path());
@@ -117,6 +123,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     if let (Some(staged), Some(namespace)) = (&spec.users, &users) {
         userns::stage_binds(staged, namespace)?;
     }
+
     let state_dir = bundle.path().join(&spec.state_dir);
     // A killed shim may have left the directory behind.
     let _ = std::fs::remove_dir_all(&state_dir);
@@ -125,11 +132,13 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     mount_targets::resolve(&mut view, &mut rootfs, &spec)?;
     binds.set_targets(view.mounts())?;
     bundle.reserve_exit_record();
+
     let (process_io, shim_io) = create_stdio(spec.terminal, spec.stdin, spec.runtime.as_deref())?;
     let uid = view.uid();
     process_io.chown(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
     let prepared = prepare_runtime(&bundle, &spec, &view, &bytes, rootfs, &cgroup);
     let mut runtime = prepared.inspect_err(|_| drop(cgroup.remove()))?;
+
     // The init process is now in the cgroup and has not run any code from the image. External runtimes apply these
     // settings themselves.
     let complete = |launched: crate::runtime::Launched| match spec.runtime {
@@ -139,6 +148,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
             cgroup.apply_extra_settings(&bytes).map(|()| launched)
         }
     };
+
     let confirm = |launched| namespace_sources.ensure_alive().map(|()| launched);
     let apply_binds = |launched: crate::runtime::Launched| binds.apply(launched.pid).map(|()| launched);
     let delegate = |launched| match view.has_delegated_cgroup(&spec) {
@@ -150,6 +160,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     drop(binds);
     drop(namespace_sources);
     drop(bytes);
+
     let launched = match created {
         Ok(launched) => launched,
         Err(error) => {
@@ -157,6 +168,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
             return Err(error);
         }
     };
+
     let pid = launched.pid;
     let parts = SupervisorParts { bundle, spec, cgroup, runtime, listener, api_socket, log };
     // The supervisor can only fail here if it runs out of file descriptors. The container is then killed.
@@ -180,6 +192,7 @@ fn prepare_runtime(
     // These cgroups must exist before a runtime bind-mounts them.
     let systemd_cgroups = cgroup.create_for_systemd()?;
     let source = bundle.path().join(CONFIG_FILE);
+
     // Parsed as objects, so that indexing by key cannot panic.
     let mut config = Value::Object(parse(bundle, bytes)?);
     if let Some(key) = ["root", "process", "linux"].into_iter().find(|key| !config[key].is_object()) {
@@ -188,11 +201,13 @@ fn prepare_runtime(
             message: format!("{key} in {CONFIG_FILE} is not an object"),
         });
     }
+
     let mut env = view.env().to_vec();
     user_database::ensure_home(&mut env, view.uid(), &rootfs);
     config["process"]["env"] = json!(env);
     config["root"]["path"] = json!(view.root(bundle.path()).to_string_lossy());
     update_mounts(&mut config, view.mounts());
+
     // Hooks receive this directory as the bundle path, which by convention is named after the container.
     let dir = state_dir.join("bundle").join(&spec.container_id);
     let template = ExecTemplate {
@@ -202,6 +217,7 @@ fn prepare_runtime(
         implicit_term: spec.implicit_term,
         parsed: OnceCell::new(),
     };
+
     let runtime: Box<dyn Runtime> = if let Some(program) = &spec.runtime {
         config["process"]["cwd"] = json!(external::check_process(&rootfs, view.cwd(), view.additional_gids())?);
         Box::new(External::new(program, &spec.container_id, &dir, state_dir, template))
@@ -213,6 +229,7 @@ fn prepare_runtime(
             .map_err(|error| ShimError::Json { path: source, source: error })?;
         Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), cgroup.clone(), first, template))
     };
+
     std::fs::create_dir_all(state_dir).map_err(ShimError::io("create", state_dir))?;
     // The environment may hold secrets.
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(ShimError::io("create", &dir))?;

@@ -110,6 +110,7 @@ fn create_memfd() -> Result<Option<OwnedFd>> {
             // SAFETY: the descriptor was just created and has no other owner.
             return Ok(Some(unsafe { OwnedFd::from_raw_fd(fd) }));
         }
+
         match io::Error::last_os_error() {
             // The host has set vm.memfd_noexec=2.
             error if error.raw_os_error() == Some(libc::EACCES) => return Ok(None),

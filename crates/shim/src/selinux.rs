@@ -38,6 +38,7 @@ pub fn label_mqueue(pid: i32, label: &str) -> Result<()> {
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let opened = rustix::fs::open(&root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
     let opened = opened.map_err(ShimError::io("open", &root))?;
+
     // The image controls this path, so its symlinks must resolve inside the rootfs.
     let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let queues = match openat2(
@@ -53,6 +54,7 @@ pub fn label_mqueue(pid: i32, label: &str) -> Result<()> {
     if !is_on_fs(&queues, MQUEUE) {
         return Ok(());
     }
+
     rustix::fs::fsetxattr(&queues, "security.selinux", label.as_bytes(), XattrFlags::empty())
         .map_err(ShimError::io("label", root.join(MQUEUE_DIR)))
 }

@@ -116,6 +116,7 @@ impl Supervisor {
                 .map_err(ShimError::system("create a signalfd"))?;
         let (output, input) = streams::connect(io, launched.terminal, parts.spec.terminal_size)?;
         let lease = parts.spec.lease.clone().map(lease::LeaseWatch::new).transpose()?;
+
         Ok(Self {
             bundle: parts.bundle,
             spec: parts.spec,

@@ -62,6 +62,7 @@ fn open_pidfd(source: &NamespaceSource) -> Result<OwnedFd> {
     let file = openat(&dir, "cgroup", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(|_| source_exited())?;
     let mut groups = String::new();
     let read = File::from(file).take(MAX_CGROUP_FILE_BYTES).read_to_string(&mut groups);
+
     // The cgroup path shows which container the process belongs to.
     if read.is_err() || !groups.contains(&source.container_id) {
         return Err(source_exited());
@@ -115,6 +116,7 @@ mod tests {
         let source = NamespaceSource { pid, container_id: "/".into() };
         let held = NamespaceSources::open(std::slice::from_ref(&source)).unwrap();
         held.ensure_alive().unwrap();
+
         let another = NamespaceSource { container_id: "another".into(), ..source.clone() };
         assert!(NamespaceSources::open(&[another]).is_err());
         child.kill().unwrap();

@@ -62,6 +62,7 @@ pub fn receive_master(socket: impl AsFd, timeout: Duration) -> Result<OwnedFd> {
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(socket, &mut [IoSliceMut::new(&mut name)], &mut control, RecvFlags::CMSG_CLOEXEC)
         .map_err(ShimError::system("receive the terminal"))?;
+
     let received = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
         _ => None,

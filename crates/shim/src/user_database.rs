@@ -41,15 +41,18 @@ fn read_file(root: &Rootfs, path: &str) -> io::Result<String> {
     if is_kernel_file && path != "/dev/null" && !is_within(&path, "/dev/shm") {
         return Err(io::Error::other(format!("it is a symlink to {path:?}")));
     }
+
     let Some(node) = root.lookup(&path)? else { return Ok(String::new()) };
     if is_null_device(&node) {
         return Ok(String::new());
     }
+
     // Checked before opening: the shim is not subject to the container's device rules, and opening a device or reading
     // /proc/kmsg has effects on the host.
     if file_type(&node)? != FileType::RegularFile || is_on_fs(&node, PROCFS) || is_on_fs(&node, SYSFS) {
         return Err(io::Error::other("it is not a regular file"));
     }
+
     // Without O_NONBLOCK, a file lease held by the container would block the shim.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(rustix::fs::open(format!("/proc/self/fd/{}", node.as_raw_fd()), flags, Mode::empty())?);

@@ -136,12 +136,14 @@ fn stage_bind(bind: &StagedBind, namespace: &UserNamespace<'_>) -> Result<()> {
     if let Some(parent) = bind.target.parent() {
         std::fs::create_dir_all(parent).map_err(ShimError::io("create", parent))?;
     }
+
     if bind.namespace {
         File::create(&bind.target).map_err(ShimError::io("create", &bind.target))?;
         let flags = MsFlags::MS_BIND;
         return mount(Some(&bind.source), &bind.target, None::<&str>, flags, None::<&str>)
             .map_err(ShimError::io("bind", &bind.source));
     }
+
     let tree = match bind.idmapped.then(|| namespace.idmapped(&bind.source)) {
         Some(Ok(tree)) => tree,
         None => clone_unmapped(bind)?,

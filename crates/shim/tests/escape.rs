@@ -72,12 +72,14 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
         let own = entries.filter(|entry| entry.file_name() != "0").filter_map(|entry| fs::read_link(entry.path()).ok());
         own.map(|link| link.display().to_string()).collect()
     };
+
     let of_container = links(pid.into());
     let of_shim = links(sandbox.shim_pid().into());
     assert!(of_shim.iter().any(|link| link.starts_with('/')), "{of_shim:?}");
     for link in &of_container {
         assert!(link.starts_with("pipe:") || (link.starts_with("socket:") && !of_shim.contains(link)), "{link}");
     }
+
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     assert!(status.contains("Uid:\t33\t33\t33\t33"), "{status}");
     assert!(status.contains("CapEff:\t00000000a80425fb"), "{status}");
@@ -91,6 +93,7 @@ fn process_entering_a_pid_namespace_cannot_be_inspected() {
     let mut joining = Sandbox::new(&["sleep", "1000"]);
     joining.spec.start_immediately = false;
     joining.config["linux"]["namespaces"][0] = json!({"type": "pid", "path": format!("/proc/{init}/ns/pid")});
+
     let Report::Created { pid, .. } = joining.launch() else { panic!("expected the container to be created") };
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let inner = status.lines().find(|line| line.starts_with("NSpid:")).unwrap().rsplit('\t').next().unwrap();
@@ -99,6 +102,7 @@ fn process_entering_a_pid_namespace_cannot_be_inspected() {
         client.send(&Request::Exec(exec(&["ls", &format!("/proc/{inner}/root/")])));
         client.read_until_exit()
     };
+
     let (_, error, _) = inspect();
     assert!(error.contains("Permission denied"), "{error}");
     assert!(matches!(joining.connect().request(&Request::Start), Reply::Started { .. }));

@@ -68,6 +68,7 @@ fn bundle_files_and_reports_match_golden_files() {
         api_socket: None,
         seccomp_cache: None,
     };
+
     golden("shim", &spec);
     let lease = Lease { file: "/run/orca/lease".into(), grace: std::time::Duration::from_secs(10) };
     golden("shim_leased", &ShimSpec { lease: Some(lease), ..spec });
@@ -100,6 +101,7 @@ fn requests_match_golden_files() {
             kill_on_disconnect: true,
         }),
     );
+
     golden("attach", &Request::Attach { stdin: true, stdout: true, stderr: false, lossless: false });
     golden("resize", &Request::Resize(TerminalSize { rows: 24, cols: 80 }));
     for (name, request) in [
@@ -124,6 +126,7 @@ fn replies_match_golden_files() {
     golden("reply_exec_exit", &Reply::ExecExit { exit_code: 9 });
     golden("reply_attached", &Reply::Attached);
     golden("reply_dropped", &Reply::Dropped { reason: "slow".into() });
+
     let state = State { status: Status::Paused, pid: 7, started_at: Some(10), execs: vec![8], log_lines_lost: 1 };
     golden("reply_state", &Reply::State(state));
     let stats = Stats { read_at: 1, memory_usage: Some(2), pids: Some(3), ..Stats::default() };

@@ -16,11 +16,13 @@ fn exit_keeps_logs_and_exit_code_and_cleans_up() {
     assert_eq!((record.exit_code, record.signal, record.oom_killed, record.run_generation), (37, None, false, 1));
     assert!(record.started_at > 0);
     assert!(record.finished_at >= record.started_at);
+
     let log = sandbox.log();
     assert!(log.contains(&("stdout".into(), "out\n".into())));
     assert!(log.contains(&("stderr".into(), "err\n".into())));
     assert!(log.contains(&("stdout".into(), "tail".into())));
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());
+
     for name in ["state", SOCKET_FILE, ERROR_FILE, SHIM_LOG_FILE, ".exit.json.tmp"] {
         assert!(
             !sandbox.path().join(name).exists(),
@@ -28,6 +30,7 @@ fn exit_keeps_logs_and_exit_code_and_cleans_up() {
             fs::read_to_string(sandbox.path().join(name))
         );
     }
+
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert!(!mounts.contains(&sandbox.id), "the snapshot is mounted in the host's namespace");
 }
@@ -44,6 +47,7 @@ fn created_container_waits_for_start_request() {
         client.request(&Request::Exec(crate::support::exec(&["true"]))),
         Reply::Error(Failure { class: ErrorClass::WrongState, .. })
     ));
+
     let mut waiter = sandbox.connect();
     waiter.send(&Request::Wait);
     assert!(matches!(client.request(&Request::Start), Reply::Started { .. }));
@@ -114,12 +118,14 @@ fn invalid_bundles_are_rejected() {
     sandbox.spec.cgroup = "/".into();
     sandbox.config["linux"]["cgroupsPath"] = json!("");
     assert_invalid_bundle(sandbox, "cgroup");
+
     let mut sandbox = Sandbox::new(&["true"]);
     sandbox.config["mounts"][0] = json!({"destination": "/sys/fs/cgroup", "type": "cgroup", "source": "cgroup"});
     assert_invalid_bundle(sandbox, "/sys/fs/cgroup");
     let mut sandbox = Sandbox::new(&["true"]);
     sandbox.config["process"]["oomScoreAdj"] = json!(-900);
     assert_invalid_bundle(sandbox, "CAP_SYS_RESOURCE");
+
     let mut sandbox = Sandbox::new(&["true"]);
     sandbox.spec.version = 99;
     assert_invalid_bundle(sandbox, "99");
@@ -164,11 +170,13 @@ fn process_in_a_nested_cgroup_is_killed_at_exit() {
     let cgroup = sandbox.container_cgroups().into_iter().find(|dir| dir.join("pids.max").exists()).unwrap();
     let nested = cgroup.join("outer/inner");
     fs::create_dir_all(&nested).unwrap();
+
     // This process is outside the container's PID namespace, so the kernel does not kill it together with init.
     let mut process = std::process::Command::new("sleep").arg("100").spawn().unwrap();
     fs::write(nested.join("cgroup.procs"), process.id().to_string()).unwrap();
     assert_eq!(sandbox.connect().request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
     assert!(!process.wait().unwrap().success());
+
     sandbox.wait();
     assert!(!cgroup.exists());
 }
@@ -188,22 +196,26 @@ fn resource_limits_apply_and_privileges_are_dropped() {
     sandbox.config["linux"]["resources"]["pids"] = json!({"limit": 50});
     sandbox.config["linux"]["resources"]["cpu"] = json!({"quota": 50000, "period": 100_000});
     sandbox.config["process"]["noNewPrivileges"] = json!(true);
+
     let pid = sandbox.start();
     let Reply::Stats(stats) = sandbox.connect().request(&Request::Stats) else { panic!() };
     assert_eq!((stats.memory_limit, stats.pids_limit, stats.pids), (Some(64 << 20), Some(50), Some(1)));
     assert!(stats.cpu_total.is_some());
     assert!(stats.memory_usage.is_some());
+
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned();
     assert_eq!(field("NoNewPrivs:"), "1");
     assert_eq!(field("CapEff:"), "00000000a80425fb");
     assert_eq!((field("CapInh:"), field("CapAmb:")), ("0000000000000000".into(), "0000000000000000".into()));
     assert_eq!((field("SigBlk:"), field("SigIgn:")), ("0000000000000000".into(), "0000000000000000".into()));
+
     for dir in sandbox.container_cgroups() {
         if dir.join("cpu.cfs_quota_us").exists() {
             assert_eq!(fs::read_to_string(dir.join("cpu.cfs_quota_us")).unwrap().trim(), "50000");
         }
     }
+
     sandbox.connect().request(&Request::Kill { signal: 9, all: true });
     sandbox.wait();
 }
@@ -228,6 +240,7 @@ fn shim_is_single_threaded_and_outlives_its_parent() {
         .process_group_zero()
         .spawn()
         .unwrap();
+
     let report = sandbox.path().join("report");
     wait_until("the shim writes its report", || fs::read_to_string(&report).is_ok_and(|text| text.ends_with('\n')));
     let shim = fs::read_dir("/proc")
@@ -240,6 +253,7 @@ fn shim_is_single_threaded_and_outlives_its_parent() {
         })
         .unwrap()
         .path();
+
     let status = fs::read_to_string(shim.join("status")).unwrap();
     assert!(status.lines().any(|line| line == "Threads:\t1"), "{status}");
     // SAFETY: kill(2) takes plain integers. It targets the process group of this test's child.
@@ -268,19 +282,23 @@ fn container_is_killed_when_node_lease_expires() {
     sandbox.spec.lease = Some(Lease { file: file.clone(), grace });
     renew(boottime(Duration::from_millis(200)));
     sandbox.start();
+
     // A timely renewal keeps the container running. With no agent in this test, only the shim can kill it.
     let until = boottime(Duration::from_secs(2));
     renew(until);
     assert_eq!(sandbox.wait(), 0);
+
     let end = boottime(Duration::ZERO);
     assert_eq!((sandbox.exit_record().exit_code, sandbox.output().as_str()), (137, "began\n"));
     assert!(end >= until + grace, "the container was killed {:?} too early", until + grace - end);
+
     // Without a lease, the container does not start.
     fs::remove_file(&file).unwrap();
     sandbox.spec.start_immediately = false;
     sandbox.launch();
     let reply = sandbox.connect().request(&Request::Start);
     assert!(matches!(&reply, Reply::Error(failure) if failure.message.contains("no lease")), "{reply:?}");
+
     sandbox.wait();
     assert_eq!(sandbox.output(), "began\n");
 }
@@ -296,12 +314,14 @@ fn cleanup_removes_container_of_killed_shim() {
             .output()
             .unwrap()
     };
+
     let refused = cleanup(&sandbox);
     assert!(!refused.status.success());
     assert!(String::from_utf8_lossy(&refused.stderr).contains("running shim"));
     sandbox.kill_shim();
     let done = cleanup(&sandbox);
     assert!(done.status.success(), "{done:?}");
+
     let record = sandbox.exit_record();
     assert_eq!((record.exit_code, record.reason.as_deref()), (137, Some("shim died")));
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());

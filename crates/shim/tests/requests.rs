@@ -31,11 +31,13 @@ fn exec_runs_in_the_container_with_its_limits() {
     assert_eq!(err, "err\n");
     assert!(out.contains("\n/\n"), "{out}");
     assert!(out.contains("CapEff:\t00000000a80425fb"), "{out}");
+
     let mut request = exec(&["sh", "-c", "id -u; id -G; echo $A $HOME; pwd"]);
     request.user = Some("web".into());
     request.env = vec!["A=b".into()];
     request.cwd = Some("/tmp".into());
     assert_eq!(run(&sandbox, request).0, "33\n34 44\nb /tmp\n/tmp\n");
+
     let mut request = exec(&["grep", "CapEff", "/proc/self/status"]);
     request.capabilities = Some(vec!["CAP_CHOWN".into()]);
     assert_eq!(run(&sandbox, request).0, "CapEff:\t0000000000000001\n");
@@ -52,11 +54,13 @@ fn exec_inherits_seccomp_filter_and_oom_score() {
     sandbox.config["process"]["oomScoreAdj"] = json!(77);
     sandbox.start();
     assert_eq!(run(&sandbox, exec(&["cat", "/proc/self/oom_score_adj"])).0, "77\n");
+
     let (_, err, last) = run(&sandbox, exec(&["mkdir", "/tmp/x"]));
     assert_eq!(last, Reply::ExecExit { exit_code: 1 });
     assert!(err.contains("not permitted"), "{err}");
     let mut privileged = exec(&["mkdir", "/tmp/x"]);
     privileged.privileged = true;
+
     // As in Docker, a privileged exec only has more capabilities.
     assert_eq!(run(&sandbox, privileged).2, Reply::ExecExit { exit_code: 1 });
 }
@@ -72,11 +76,13 @@ fn failed_execs_are_classified_and_reaped() {
         let (_, _, last) = run(&sandbox, exec(args));
         assert!(matches!(&last, Reply::Error(failure) if failure.class == class), "{args:?}: {last:?}");
     }
+
     let (_, error, last) = run(&sandbox, exec(&["garbage"]));
     assert_eq!((error.as_str(), last), ("exec /bin/garbage: exec format error\n", Reply::ExecExit { exit_code: 1 }));
     let mut request = exec(&["true"]);
     request.cwd = Some("/not/there".into());
     assert!(matches!(run(&sandbox, request).2, Reply::Error(Failure { class: ErrorClass::BadWorkingDirectory, .. })));
+
     let mut request = exec(&["true"]);
     request.user = Some("stranger".into());
     assert!(matches!(run(&sandbox, request).2, Reply::Error(Failure { class: ErrorClass::UnknownUser, .. })));
@@ -85,6 +91,7 @@ fn failed_execs_are_classified_and_reaped() {
         "no exec is left",
         || matches!(client.request(&Request::State), Reply::State(state) if state.execs.is_empty()),
     );
+
     let shim = sandbox.shim_pid();
     let children = fs::read_to_string(format!("/proc/{shim}/task/{shim}/children")).unwrap();
     assert_eq!(children.split_whitespace().count(), 1, "zombies: {children}");
@@ -100,6 +107,7 @@ fn exec_supports_stdin_terminal_and_signals() {
     client.send_frame(Kind::Stdin, b"through");
     client.send(&Request::CloseStdin);
     assert_eq!(client.read_until_exit(), ("through".into(), String::new(), Reply::ExecExit { exit_code: 0 }));
+
     let mut request = exec(&["sh", "-c", "tty; stty size"]);
     request.terminal = true;
     request.stdin = true;
@@ -108,6 +116,7 @@ fn exec_supports_stdin_terminal_and_signals() {
     assert_eq!(last, Reply::ExecExit { exit_code: 0 });
     assert!(out.contains("/dev/pts/"), "{out}");
     assert!(out.contains("11 22"), "{out}");
+
     let mut client = sandbox.connect();
     assert!(matches!(client.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     client.send(&Request::Kill { signal: 15, all: false });
@@ -134,11 +143,13 @@ fn exec_is_killed_on_disconnect_only_if_requested() {
     };
     let mut killed = exec(&["sleep", "1000"]);
     killed.kill_on_disconnect = true;
+
     let mut client = sandbox.connect();
     assert!(matches!(client.request(&Request::Exec(killed)), Reply::ExecStarted { .. }));
     let mut other = sandbox.connect();
     assert!(matches!(other.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     assert_eq!(execs(), 2);
+
     drop((client, other));
     wait_until("the exec with kill_on_disconnect is killed", || execs() == 1);
     std::thread::sleep(Duration::from_millis(100));
@@ -168,11 +179,13 @@ fn paused_container_can_be_resumed_or_killed() {
         client.request(&Request::Exec(exec(&["true"]))),
         Reply::Error(Failure { class: ErrorClass::WrongState, .. })
     ));
+
     std::thread::sleep(Duration::from_millis(100));
     let before = sandbox.output();
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(sandbox.output(), before);
     assert_eq!(client.request(&Request::Resume), Reply::Ok);
+
     wait_until("the output resumes", || sandbox.output().len() > before.len());
     assert_eq!(client.request(&Request::Pause), Reply::Ok);
     assert_eq!(client.request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
@@ -213,11 +226,13 @@ fn malformed_requests_get_errors_without_affecting_container() {
     assert!(failure.message.contains("77"), "{failure:?}");
     assert!(failure.message.contains(&PROTOCOL_VERSION.to_string()), "{failure:?}");
     assert!(client.frame().is_none());
+
     let mut client = sandbox.connect_raw();
     assert!(matches!(client.request(&Request::State), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
     let mut client = sandbox.connect();
     client.send_frame(Kind::Control, b"{\"request\":\"dance\"}");
     assert!(matches!(client.reply(), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));
+
     let mut client = sandbox.connect();
     std::io::Write::write_all(&mut client.stream, &[0xff; 64]).unwrap();
     assert!(matches!(client.reply(), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));

@@ -47,6 +47,7 @@ fn full_disk_drops_log_lines_but_container_keeps_running() {
     fs::create_dir(&disk).unwrap();
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=128k", "tmpfs"]).arg(&disk).status().unwrap();
     assert!(mounted.success());
+
     sandbox.spec.log.path = disk.join("c.log");
     let record = sandbox.run();
     let lines = sandbox.log().len() as u64;
@@ -68,6 +69,7 @@ fn standard_input_reaches_the_container() {
         client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
+
     let text: Vec<u8> = (0..200_000u32).flat_map(|number| format!("{number}\n").into_bytes()).collect();
     let mut writer = client.stream.try_clone().unwrap();
     let sent = text.clone();
@@ -82,6 +84,7 @@ fn standard_input_reaches_the_container() {
         frame::encode(Kind::Control, &serde_json::to_vec(&Request::CloseStdin).unwrap(), &mut out).unwrap();
         writer.write_all(&out).unwrap();
     });
+
     let (out, _, last) = client.read_until_exit();
     sending.join().unwrap();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 0, .. })), "{last:?}");
@@ -110,6 +113,7 @@ fn slow_client_in_lossless_mode_receives_all_output() {
     let mut client = sandbox.connect();
     let attach = Request::Attach { stdin: false, stdout: true, stderr: true, lossless: true };
     assert_eq!(client.request(&attach), Reply::Attached);
+
     // Long enough for the container to write everything if there were no backpressure.
     std::thread::sleep(Duration::from_millis(1500));
     let (out, _, last) = client.read_until_exit();
@@ -130,11 +134,13 @@ fn terminal_is_allocated_sized_and_resized() {
         client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
+
     let mut control = sandbox.connect();
     assert!(matches!(control.request(&Request::Start), Reply::Started { .. }));
     wait_until("the terminal's first size is printed", || sandbox.output().contains("30 90"));
     client.send(&Request::Resize(TerminalSize { rows: 31, cols: 91 }));
     client.send_frame(Kind::Stdin, b"word\n");
+
     let (out, _, last) = client.read_until_exit();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 0, .. })), "{last:?}");
     for text in ["/dev/pts/0", "30 90", "31 91", "got word"] {
@@ -164,10 +170,12 @@ fn idle_shim_uses_little_memory() {
         fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#)
     });
     std::thread::sleep(Duration::from_secs(1));
+
     let rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", sandbox.shim_pid())).unwrap();
     let private = |name: &str| -> u64 {
         rollup.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
     };
+
     // All shims share the executable's pages, so only private memory counts.
     let private_kib = private("Private_Dirty:");
     assert!(private_kib <= 1024, "the shim uses {private_kib} KiB of private memory: {rollup}");

@@ -19,6 +19,7 @@ pub fn call(name: &str, args: &[Value]) -> Result<Value, CallError> {
         }
         return Ok(Value::Bool(false));
     }
+
     let [second] = rest else { return Err(arg_count_error(name, args)) };
     let result = match name {
         "ne" => !equal(first, second)?,

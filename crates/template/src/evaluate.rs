@@ -39,6 +39,7 @@ pub fn execute<'a>(
         result_bytes: 0,
         copied_bytes: 0,
     };
+
     evaluator.variables.push(("$".into(), data.clone()));
     evaluator.list(blocks.get("").map_or(&[][..], Vec::as_slice), data)?;
     evaluator.check_limits(0)?;
@@ -156,16 +157,19 @@ impl<'a> Evaluator<'a> {
                 return self.error(branch.pipe.at, &branch.pipe.to_string(), &reason);
             }
         };
+
         if items.is_empty() {
             let flow = self.list(&branch.else_list, dot);
             self.variables.truncate(scope);
             return flow;
         }
+
         for (key, item) in items {
             if self.iteration(branch, scope, key, item)? == Flow::Break {
                 break;
             }
         }
+
         self.variables.truncate(scope);
         Ok(Flow::Next)
     }
@@ -177,11 +181,13 @@ impl<'a> Evaluator<'a> {
             self.variables.truncate(scope);
             return flow;
         }
+
         for number in (0..count).map(Value::Integer) {
             if self.iteration(branch, scope, number.clone(), number)? == Flow::Break {
                 break;
             }
         }
+
         self.variables.truncate(scope);
         Ok(Flow::Next)
     }
@@ -198,9 +204,11 @@ impl<'a> Evaluator<'a> {
         if !pipe.assigns {
             self.variables.truncate(scope);
         }
+
         for (name, value) in pipe.variables.iter().zip(values) {
             self.bind(name, value, pipe.assigns);
         }
+
         let inner = self.variables.len();
         let flow = self.list(&branch.list, &item)?;
         self.variables.truncate(inner);
@@ -216,6 +224,7 @@ impl<'a> Evaluator<'a> {
         if self.depth >= DEPTH_MAX {
             return self.error(at, &call(), &format!("exceeded maximum template depth ({DEPTH_MAX})"));
         }
+
         let dot = pipe.map_or(Ok(Value::None), |pipe| self.pipe(pipe, dot))?;
         let outer = std::mem::replace(&mut self.variables, vec![("$".into(), dot.clone())]);
         let before = std::mem::replace(&mut self.name, name);
@@ -239,6 +248,7 @@ impl<'a> Evaluator<'a> {
             let result = self.command(command, dot, value)?;
             value = Some(self.count_copy(result)?);
         }
+
         let value = value.unwrap_or(Value::None);
         // A `range` binds its variables separately in each iteration.
         if let [name] = pipe.variables.as_slice() {
@@ -320,6 +330,7 @@ impl<'a> Evaluator<'a> {
         if name == "and" || name == "or" {
             return self.and_or(name == "or", args, dot, last);
         }
+
         let mut values = Vec::new();
         let mut arg_bytes = 0;
         for (index, arg) in args.iter().enumerate() {
@@ -334,10 +345,12 @@ impl<'a> Evaluator<'a> {
             self.check_limits(arg_bytes)?;
             values.push(value);
         }
+
         if let Some(value) = last {
             self.check_argument(name, args.len(), &value, None, word)?;
             values.push(value);
         }
+
         let value = functions::call(name, &values, self.functions).or_else(|reason| {
             self.error(command.at, &command.to_string(), &format!("error calling {name}: {reason}"))
         })?;
@@ -392,6 +405,7 @@ impl<'a> Evaluator<'a> {
         for name in before {
             value = self.field(operand, value, name, false)?;
         }
+
         if let Value::Struct(record) = &value
             && (record.labels.is_some() || record.is_header)
             && final_name == "Label"

@@ -126,11 +126,13 @@ impl Parameter {
             Self::Integer => matches!(value, Value::Integer(_)),
             Self::TextList => value.type_name() == "[]string",
         };
+
         let (short, long) = match self {
             Self::Any | Self::Text => ("string", "string"),
             Self::Integer => ("int", "integer"),
             Self::TextList => ("[]string", "[]string"),
         };
+
         match (fits, value, constant) {
             (true, ..) => Ok(()),
             (false, _, Some("nil")) => Err(format!("cannot assign nil to {short}").into()),
@@ -272,6 +274,7 @@ fn slice(value: &Value, bounds: &[Value]) -> Result<Value, CallError> {
         Value::None | Value::Null(_) => return Err("slice of untyped nil".into()),
         other => return Err(format!("can't slice item of type {}", other.type_name()).into()),
     };
+
     let max = if matches!(value, Value::Text(_)) { 2 } else { 3 };
     if bounds.len() > max {
         return Err(match max {
@@ -279,11 +282,13 @@ fn slice(value: &Value, bounds: &[Value]) -> Result<Value, CallError> {
             _ => format!("too many slice indexes: {}", bounds.len()).into(),
         });
     }
+
     let start = bounds.first().map_or(Ok(0), |bound| position(bound, length))?;
     let end = bounds.get(1).map_or(Ok(length), |bound| position(bound, length))?;
     if start > end {
         return Err(format!("invalid slice index: {start} > {end}").into());
     }
+
     Ok(match value {
         Value::Text(text) => Value::Text(String::from_utf8_lossy(&text.as_bytes()[start..end]).into_owned()),
         Value::List(items) => Value::List(items[start..end].to_vec()),

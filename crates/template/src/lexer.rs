@@ -114,6 +114,7 @@ impl<'a> Lexer<'a> {
             if !text.is_empty() {
                 self.tokens.push(Token { kind: TokenKind::Text, at: self.at, text: text.to_owned() });
             }
+
             self.at += length;
             if after.is_empty() {
                 return Ok(());
@@ -131,6 +132,7 @@ impl<'a> Lexer<'a> {
         if comment.starts_with("/*") && (skipped == 0 || open > OPEN.len()) {
             return self.comment(open + skipped);
         }
+
         self.push(TokenKind::Open, open);
         loop {
             let rest = self.rest();

@@ -20,10 +20,12 @@ pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>
         ranges: 0,
         depth: 0,
     };
+
     let (nodes, end) = parser.list()?;
     if let Some(end) = end {
         return parser.error(&format!("unexpected {}", end.tag()));
     }
+
     let mut blocks = parser.blocks;
     blocks.insert(String::new(), nodes);
     Ok(blocks)
@@ -128,6 +130,7 @@ impl Parser<'_> {
                 nodes.push(Node::Text(token.text));
                 continue;
             }
+
             self.skip_space();
             let word = self.peek().filter(|token| token.kind == TokenKind::Identifier).map(|token| token.text.clone());
             let end = match word.as_deref() {
@@ -135,6 +138,7 @@ impl Parser<'_> {
                 Some("else") => Some(Terminator::Else),
                 _ => None,
             };
+
             if end.is_some() {
                 self.next += 1;
                 self.depth -= 1;
@@ -142,6 +146,7 @@ impl Parser<'_> {
             }
             nodes.extend(self.action(word.as_deref().unwrap_or_default())?);
         }
+
         self.depth -= 1;
         Ok((nodes, None))
     }
@@ -184,6 +189,7 @@ impl Parser<'_> {
             }
             Some(Terminator::Else) => self.else_branch(word)?,
         };
+
         self.variables.truncate(scope);
         Ok(Branch { pipe, list, else_list })
     }
@@ -198,6 +204,7 @@ impl Parser<'_> {
             self.depth -= 1;
             return Ok(vec![if word == "if" { Node::If(branch) } else { Node::With(branch) }]);
         }
+
         self.expect_close("else")?;
         match self.list()? {
             (nodes, Some(Terminator::End)) => {
@@ -255,6 +262,7 @@ impl Parser<'_> {
             Some(Terminator::Else) => return self.error("unexpected {{else}} in define clause"),
             None => return self.error("unexpected EOF"),
         }
+
         self.variables = variables;
         self.ranges = ranges;
         self.blocks.insert(name.to_owned(), nodes);
@@ -289,15 +297,18 @@ impl Parser<'_> {
                 Some(_) => pipe.commands.push(self.command(end)?),
             }
         }
+
         if pipe.commands.is_empty() {
             return self.error(&format!("missing value for {context}"));
         }
+
         for (index, command) in pipe.commands.iter().enumerate().skip(1) {
             let first = command.args.first().map(|arg| &arg.kind);
             if matches!(first, Some(OperandKind::Constant(..) | OperandKind::Dot | OperandKind::Nil)) {
                 return self.error(&format!("non executable command in pipeline stage {}", index + 1));
             }
         }
+
         pipe.len = self.at().saturating_sub(pipe.at);
         self.depth -= 1;
         Ok(pipe)
@@ -318,6 +329,7 @@ impl Parser<'_> {
                     {
                         return self.error(&format!("undefined variable {}", quote(name)));
                     }
+
                     self.next += 1;
                     if !pipe.assigns {
                         self.variables.extend(names.iter().cloned());
@@ -325,6 +337,7 @@ impl Parser<'_> {
                     if self.variables.len() > VARIABLES_MAX {
                         return self.error(&format!("more than {VARIABLES_MAX} variables"));
                     }
+
                     pipe.variables = names;
                     return Ok(());
                 }
@@ -336,6 +349,7 @@ impl Parser<'_> {
                 _ => break,
             }
         }
+
         self.next = start;
         Ok(())
     }
@@ -372,11 +386,13 @@ impl Parser<'_> {
         if self.peek_kind() != Some(TokenKind::Field) {
             return Ok(Some(term));
         }
+
         let at = self.at();
         let mut names = Vec::new();
         while self.peek_kind() == Some(TokenKind::Field) {
             names.push(self.take().map(|token| token.text[1..].to_owned()).unwrap_or_default());
         }
+
         let kind = match term.kind {
             OperandKind::Field(mut first) => {
                 first.extend(names);
@@ -464,6 +480,7 @@ fn number(text: &str) -> Option<Value> {
     if let Some(integer) = integer {
         return Some(Value::Integer(signed(integer, negative)));
     }
+
     let float: f64 = lower.parse().ok().filter(|_| lower.starts_with(|c: char| c.is_ascii_digit() || c == '.'))?;
     let float = if negative { -float } else { float };
     Some(Value::Float(float))

@@ -57,6 +57,7 @@ pub fn printf(format: &str, args: &[Value]) -> String {
     let mut out = String::new();
     let mut rest = format;
     let mut args = args.iter();
+
     // Stop once the output exceeds the limit, because the caller rejects it anyway.
     while let Some(at) = rest.find('%').filter(|_| out.len() <= VALUES_MAX) {
         out.push_str(&rest[..at]);
@@ -68,6 +69,7 @@ pub fn printf(format: &str, args: &[Value]) -> String {
                 Flags::default()
             }
         };
+
         match chars.next() {
             None => out.push_str("%!(NOVERB)"),
             Some('%') => out.push('%'),
@@ -81,6 +83,7 @@ pub fn printf(format: &str, args: &[Value]) -> String {
         }
         rest = chars.as_str();
     }
+
     out.push_str(rest);
     let extra: Vec<String> = args.map(|arg| format!("{}={}", arg.type_name(), format_default(arg))).collect();
     if !extra.is_empty() {
@@ -105,6 +108,7 @@ fn flags<'a>(
         }
         chars.next();
     }
+
     flags.width = size(chars, args, "%!(BADWIDTH)")?;
     if chars.as_str().starts_with('.') {
         chars.next();
@@ -126,6 +130,7 @@ fn size<'a>(
             _ => Err(bad),
         };
     }
+
     let text = chars.as_str();
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     *chars = text[digits..].chars();
@@ -175,6 +180,7 @@ fn format_value(verb: char, value: &Value, flags: Flags) -> String {
     if !matches!(verb, 'v' | 'T') && matches!(value, Value::List(_) | Value::Map(_) | Value::Struct(_)) {
         return text;
     }
+
     let number = match value {
         // For an integer, an explicit precision determines the zero padding, so the `0` flag does not apply.
         Value::Integer(_) => flags.precision.is_none() && !matches!(verb, 'c' | 'q' | 'U' | 'T'),
@@ -202,6 +208,7 @@ fn integer(n: i64, verb: char, flags: Flags) -> String {
         'b' => ("0b", format!("{size:b}")),
         _ => ("", size.to_string()),
     };
+
     let zeros = "0".repeat(flags.precision.unwrap_or(0).saturating_sub(digits.len()));
     let prefix = if flags.sharp || verb == 'O' { prefix } else { "" };
     format!("{}{prefix}{zeros}{digits}", sign(n < 0, flags))
@@ -245,6 +252,7 @@ fn format_general(size: f64, precision: Option<usize>) -> String {
         false => text.to_owned(),
     };
     let most = i32::try_from(digits).unwrap_or(i32::MAX);
+
     if power < -4 || power >= most {
         let (mantissa, power) = scientific.split_once('e').unwrap_or((&scientific, "0"));
         return go_exponent(&format!("{}e{power}", trim(mantissa)));

@@ -42,6 +42,7 @@ pub fn unquote(text: &str) -> Option<String> {
     if text.starts_with('`') {
         return Some(inner.replace('\r', ""));
     }
+
     let mut bytes = Vec::new();
     let mut chars = inner.chars();
     while let Some(c) = chars.next() {
@@ -71,6 +72,7 @@ fn parse_escape(chars: &mut Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
         'U' => digits(chars, "", 8, 16)?,
         _ => return None,
     };
+
     bytes.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes());
     Some(())
 }

@@ -48,6 +48,7 @@ fn output_matches_go_golden_file() {
         }
         count += 1;
     }
+
     assert!(wrong.is_empty(), "{} of {count}:\n{}", wrong.len(), wrong.join("\n"));
     assert!(count > 200, "{count}");
 }
@@ -135,6 +136,7 @@ fn recursive_templates_terminate() {
     assert!(run(twice, &data(), MissingField::Key).starts_with("ERROR"));
     let wide = "{{define \"b\"}}x{{end}}{{range $i, $e := .Mounts}}{{template \"b\"}}{{end}}";
     assert_eq!(run(wide, &data(), MissingField::Key), "xx");
+
     let mut doubling = String::from("{{define \"t0\"}}x{{end}}");
     for level in 1..60 {
         let below = level - 1;
@@ -142,6 +144,7 @@ fn recursive_templates_terminate() {
             "{{{{define \"t{level}\"}}}}{{{{template \"t{below}\"}}}}{{{{template \"t{below}\"}}}}{{{{end}}}}"
         );
     }
+
     let error = run(&(doubling + "{{template \"t59\"}}"), &data(), MissingField::Key);
     assert!(error.contains("exceeded maximum work"), "{error}");
 }
@@ -169,6 +172,7 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
         assert!(output.starts_with("ERROR"), "{expected}: {}", &output[..output.len().min(300)]);
         assert!(output.contains(expected), "{expected}: {}", &output[..output.len().min(300)]);
     }
+
     let wide = format!("{{{{printf \"%999999s\" (split \"{}\" \",\")}}}}", ",".repeat(1000));
     assert_eq!(run(&wide, &data(), MissingField::Key), "%!(BADWIDTH)");
 }

@@ -50,6 +50,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     if claimants.peek().is_none() {
         return;
     }
+
     let mut taken = InUse::from_state(state);
     for service in claimants {
         let endpoint =
@@ -104,6 +105,7 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
         };
         [true, false].into_iter().any(|is_ipv4| !has(is_ipv4) && vip_blocks(network, is_ipv4).next().is_some())
     };
+
     let attachments = service.spec.network.attachments().iter().filter(|on| !on.local && on.network != BRIDGE);
     let lacking = attachments.filter_map(|on| state.network_named(&on.network)).find(lacks)?;
     let is_new = || {
@@ -134,6 +136,7 @@ fn vip(network: &Network, is_ipv4: bool, service: &Service, taken: &mut InUse) -
     if let Some(vip) = service.endpoint.vips.iter().find(stays) {
         return Some(*vip);
     }
+
     let address = parts().find_map(|part| free_address(network.id, part, taken, is_reserved))?;
     taken.addresses.insert(address);
     Some(Vip { network: network.id, address })
@@ -172,6 +175,7 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
         if port.published.is_some() {
             return port.clone();
         }
+
         let stays = |held: &&PortSpec| {
             let is_free = port_key(held).is_some_and(|number| !taken.fixed_ports.contains(&number));
             is_free && PortSpec { published: None, ..(*held).clone() } == *port
@@ -179,6 +183,7 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
         if let Some(index) = held.iter().position(stays) {
             return held.remove(index).clone();
         }
+
         let is_free = |number: &(Protocol, u16)| !taken.ports.contains(number) && !taken.fixed_ports.contains(number);
         let mut range = port.choose_from.map_or(DYNAMIC_PORTS, |range| range.first..=range.last);
         let given = range.find(|number| is_free(&(port.protocol, *number))).map(|number| (port.protocol, number));

@@ -38,6 +38,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
             needs.entry((network.id, node)).or_default();
         }
     }
+
     // A service pinned to a node may run one-off containers there, even when it has no tasks.
     for service in scope.services(state).filter(|service| !service.removing) {
         let Some(node) = service.spec.placement.node.filter(|node| state.nodes.contains_key(node)) else { continue };
@@ -47,11 +48,13 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
             }
         }
     }
+
     needs.retain(|(network, node), _| state.networks.get(network).is_some_and(|it| state.may_hold_lease(it, *node)));
     release(state, scope, commands);
     if needs.is_empty() {
         return;
     }
+
     let fixed: BTreeSet<IpAddr> = fixed_addresses(state).collect();
     let mut grown: BTreeMap<NetworkId, BTreeSet<IpSubnet>> = BTreeMap::new();
     // A subnet that has no block left for one node has none for the remaining nodes either.
@@ -62,6 +65,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
         let mut blocks = network.leases.get(&node).cloned().unwrap_or_default();
         let before = blocks.len();
         let reserved = fixed.iter().copied().chain(network.spec.ipam.reserved()).collect();
+
         for &subnet in &network.subnets {
             // The node itself uses the first address of its first block.
             let spare = SPARE_ADDRESSES.min(network.spec.ipam.range_of(subnet).size() / 64);
@@ -78,6 +82,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
                 blocks.push(block);
             }
         }
+
         if blocks.len() > before {
             commands.push(Command::SetLease {
                 network: network.id,

@@ -24,10 +24,12 @@ pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     let Some(cluster) = &state.cluster else { return };
     let mut lacking =
         state.networks.values().filter(|network| !network.spec.has_required_subnets(&network.subnets)).peekable();
+
     // Wait for the first node to report its local subnets before choosing any.
     if lacking.peek().is_none() || state.nodes.is_empty() {
         return;
     }
+
     let mut taken = used_subnets(state);
     let mut forbidden = trusted_used_subnets(state);
     for network in lacking {
@@ -36,10 +38,12 @@ pub fn allocate(state: &State, commands: &mut Vec<Command>) {
             let free = |used| cluster.address_pools.iter().find_map(|pool| first_free(pool.base, pool.prefix, used));
             subnets.extend(free(&taken).or_else(|| free(&forbidden)));
         }
+
         if network.spec.ipam.ipv6 && subnets.iter().all(IpSubnet::is_ipv4) {
             let free = |used| ula_prefix(cluster.id).and_then(|base| first_free(base, PREFIXES_V6.1, used));
             subnets.extend(free(&taken).or_else(|| free(&forbidden)));
         }
+
         if subnets != network.subnets {
             taken.extend(subnets.iter().copied());
             forbidden.extend(subnets.iter().copied());
@@ -75,6 +79,7 @@ pub fn exhausted_pools(state: &State) -> Option<String> {
         let (node, (subnet, holder)) = all.find(|(_, (subnet, _))| subnet.overlaps(&base))?;
         Some(format!(", where node {} uses {subnet} for {holder}", node.name()))
     };
+
     let named = pools.iter().map(|pool| {
         format!("{} split into /{} subnets{}", pool.base, pool.prefix, holder(pool.base).unwrap_or_default())
     });

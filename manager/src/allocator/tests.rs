@@ -43,6 +43,7 @@ fn networks_get_first_free_subnets_from_pool() {
     let web = ServiceSpec { network: NetworkMode::Networks(names), ..service("web") };
     world.up(Stack { networks: nets.to_vec(), ..stack([web]) }).unwrap();
     world.reconcile();
+
     let subnets = |name: &str| net(&world, name).subnets.clone();
     assert_eq!(subnets("shop_mine"), [subnet("10.128.16.0/20")]);
     let given: BTreeSet<IpSubnet> = ["bridge", "shop_a", "shop_b"].into_iter().flat_map(subnets).collect();
@@ -56,6 +57,7 @@ fn exhausted_pool_leaves_tasks_pending() {
     let mut world = TestCluster::new(1);
     world.reconcile();
     assert_eq!(net(&world, "bridge").subnets, [subnet("10.128.0.0/20")]);
+
     // Use up the whole pool except the `bridge` subnet, by repeatedly taking the upper half of what remains.
     let half = |prefix: u8| IpSubnet::new([10, 128, 0, 0].into(), prefix - 1).unwrap().block(prefix, 1).unwrap();
     let rest = NetworkSpec { subnets: (10..=20).map(half).collect(), ..network("shop_rest", &[]) };
@@ -64,6 +66,7 @@ fn exhausted_pool_leaves_tasks_pending() {
     world.up(Stack { networks: vec![rest, network(NET, &[])], ..stack([web]) }).unwrap();
     world.reconcile();
     assert!(net(&world, NET).subnets.is_empty());
+
     let task = world.task("web");
     assert_eq!(task.node, None);
     let refused = scheduler::schedule(&world.state).unschedulable;
@@ -79,16 +82,19 @@ fn leases_grow_with_task_count() {
         web.placement.node = Some(node(1));
         stack([web])
     };
+
     world.up(app(1)).unwrap();
     world.converge();
     let first = net(&world, NET).leases.clone();
     assert_eq!(first.keys().copied().collect::<Vec<_>>(), [node(1)]);
     assert_eq!(first[&node(1)].len(), 1);
     assert!(net(&world, "bridge").leases.is_empty(), "each node has its own default bridge");
+
     world.up(app(100)).unwrap();
     world.converge();
     let grown = net(&world, NET).leases[&node(1)].clone();
     assert_eq!(grown[0], first[&node(1)][0]);
+
     let sizes: Vec<u128> = grown.iter().map(IpSubnet::size).collect();
     assert_eq!(sizes, [16, 64, 16, 16], "the shortfall is covered with few blocks");
     world.up(app(1)).unwrap();
@@ -120,11 +126,13 @@ fn new_service_stays_pending_without_free_vip() {
     world.reconcile();
     world.up(in_subnet("10.1.0.0/29", [service("d")])).unwrap();
     world.reconcile();
+
     let task = world.task("d");
     assert_eq!(task.node, None);
     let refused = scheduler::schedule(&world.state).unschedulable;
     let why = "network shop_default has no address left for the service: ";
     assert!(refused[&task.id].starts_with(why), "{}", refused[&task.id]);
+
     let dnsrr = ServiceSpec { endpoint_mode: EndpointMode::Dnsrr, ..service("d") };
     world.up(in_subnet("10.1.0.0/29", [dnsrr])).unwrap();
     world.reconcile();
@@ -146,9 +154,11 @@ fn allocated_subnets_avoid_node_local_subnets() {
     report_subnets(&mut world, 2, &[("10.128.18.7/32", "device eth0"), ("172.30.0.0/16", "network bridge")]);
     world.up(stack([service("web")])).unwrap();
     world.reconcile();
+
     let given: BTreeSet<IpSubnet> =
         ["bridge", NET].into_iter().flat_map(|name| net(&world, name).subnets.clone()).collect();
     assert_eq!(given, ["10.128.32.0/20", "10.128.48.0/20"].map(subnet).into());
+
     // A user-defined subnet that overlaps is rejected with the node's name, unless the service is pinned to another
     // node.
     let refused = |world: &mut TestCluster, pinned: Option<u128>| {
@@ -156,6 +166,7 @@ fn allocated_subnets_avoid_node_local_subnets() {
         web.placement.node = pinned.map(node);
         world.up(in_subnet("172.30.7.0/24", [web])).map_err(|refusal| refusal.to_string())
     };
+
     let why = "network shop_default: subnet 172.30.7.0/24 overlaps with 172.30.0.0/16, which is in use on node host2 \
                (network bridge); choose another subnet, or omit it";
     assert_eq!(refused(&mut world, None).unwrap_err(), why);
@@ -173,6 +184,7 @@ fn scheduler_skips_node_with_overlapping_subnet() {
     world.up(stack([ServiceSpec { mode: replicas(4), ..service("late") }])).unwrap();
     world.reconcile();
     assert!(world.tasks("late").iter().all(|task| task.node == Some(node(2))));
+
     report_subnets(&mut world, 2, &[(&taken.to_string(), "device eth1")]);
     world.up(stack([service("last")])).unwrap();
     world.reconcile();
@@ -207,6 +219,7 @@ fn vip_is_stable_when_other_services_change() {
     world.converge();
     let before = [vip(&world, "a"), vip(&world, "c")];
     assert_eq!(BTreeSet::from([before[0], before[1], vip(&world, "b")]).len(), 3);
+
     world.up_with(stack([service("a"), service("c"), service("d")]), |apply| apply.remove_orphans = true).unwrap();
     world.converge();
     assert_eq!([vip(&world, "a"), vip(&world, "c")], before);
@@ -239,6 +252,7 @@ fn blocks_with_static_addresses_are_leased_last() {
         spec.placement.node = Some(node(id));
         spec
     };
+
     let app = [fixed("x", "10.1.0.70"), fixed("y", "10.1.0.80"), pinned("a", 1)];
     world.up(in_subnet("10.1.0.0/24", app)).unwrap();
     world.reconcile();
@@ -260,6 +274,7 @@ fn dynamic_ports_are_unique_and_stable() {
     world.up(stack([with("a", &[port(Some(30_001))]), with("b", &[any(1), any(2)])])).unwrap();
     world.reconcile();
     assert_eq!((chosen(&world, "a"), chosen(&world, "b")), (vec![30_001], vec![30_000, 30_002]));
+
     let udp = PortSpec { protocol: Protocol::Udp, ..any(9) };
     world.up(stack([with("b", &[udp, any(2), any(3)])])).unwrap();
     world.reconcile();
@@ -268,6 +283,7 @@ fn dynamic_ports_are_unique_and_stable() {
         [30_000, 30_002, 30_003],
         "UDP ports are allocated separately, and target 2 keeps its port"
     );
+
     world.reconcile();
     assert_eq!(allocate(&world.state, &DirtySet::everything()), Vec::<Command>::new());
     let range = |target| PortSpec { choose_from: Some(model::PortRange { first: 8000, last: 8001 }), ..any(target) };
@@ -296,12 +312,14 @@ fn dual_stack_allocation_respects_ipam_options() {
         auxiliary: [("router".to_owned(), "10.1.0.130".parse().unwrap())].into(),
         ..Ipam::default()
     };
+
     let dual = NetworkSpec { ipam, ..network(NET, &["10.1.0.0/24"]) };
     let six = NetworkSpec { ipam: Ipam { no_ipv4: true, ipv6: true, ..Ipam::default() }, ..network("shop_six", &[]) };
     let both = NetworkMode::Networks(vec![on(NET), on("shop_six")]);
     let app = ServiceSpec { network: both, mode: replicas(4), ..service("web") };
     world.up(Stack { networks: vec![dual, six], ..stack([app]) }).unwrap();
     world.converge();
+
     let dual = net(&world, NET);
     assert_eq!(dual.subnets[0], subnet("10.1.0.0/24"));
     let six = &net(&world, "shop_six").subnets;
@@ -309,6 +327,7 @@ fn dual_stack_allocation_respects_ipam_options() {
     assert!(six[0].prefix() == 64);
     assert!(six[0].to_string().starts_with("fd"));
     assert!(six[0] != dual.subnets[1]);
+
     for (node, blocks) in &dual.leases {
         for v4 in [true, false] {
             assert!(blocks.iter().any(|block| block.is_ipv4() == v4), "{node} has {blocks:?}");
@@ -316,10 +335,12 @@ fn dual_stack_allocation_respects_ipam_options() {
         let range = subnet("10.1.0.128/25");
         assert!(blocks.iter().filter(|block| block.is_ipv4()).all(|block| range.contains(block.network())));
     }
+
     let vips = &world.service("web").endpoint.vips;
     let four: Vec<String> =
         vips.iter().map(|vip| vip.address.to_string()).filter(|address| !address.contains(':')).collect();
     assert_eq!(four, ["10.1.0.131"], "the VIP is inside the range and not reserved");
+
     for network in [net(&world, NET), net(&world, "shop_six")] {
         let six: Vec<IpAddr> = vips
             .iter()
@@ -333,6 +354,7 @@ fn dual_stack_allocation_respects_ipam_options() {
             "the VIP is outside all node blocks"
         );
     }
+
     assert_eq!(allocate(&world.state, &DirtySet::everything()), []);
     // Changing the IPAM options reallocates the network.
     let plain = network(NET, &["10.1.0.0/24"]);

@@ -69,6 +69,7 @@ impl Changes {
         if self.everything {
             return;
         }
+
         let Self { everything, tasks: _, services, networks, hosts, volumes, containers, images } = &affected.changes;
         self.tasks.extend(of_node(&affected.tasks, node));
         self.networks.extend(of_node(&affected.leases, node));
@@ -110,24 +111,30 @@ impl AffectedNodes {
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
         }
+
         for (old, new) in before.services.diff(&after.services).map(old_and_new) {
             affected.add_service(before, old, after, new);
         }
+
         for (old, new) in before.networks.diff(&after.networks).map(old_and_new) {
             affected.add_network(after, old, new);
         }
+
         for (old, new) in before.nodes.diff(&after.nodes).map(old_and_new) {
             affected.add_node(after, old, new);
             affected.add_node_volumes(before, old, after, new);
         }
+
         // A move that has changed is last in the list.
         for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
             affected.direct.extend([changed.source, changed.target]);
             affected.changes.everything = true;
         }
+
         for (name, node) in before.volumes.changes(&after.volumes) {
             affected.add_volume(name, node);
         }
+
         affected.add_credentials(before, after);
         affected.add_images(before, after);
         affected.finish(after);
@@ -144,6 +151,7 @@ impl AffectedNodes {
         self.tables.extend(self.changes.services.iter().copied().map(TableId::Endpoint));
         self.tables.extend(self.changes.networks.iter().copied().map(TableId::Prefixes));
         self.changes.collapse_if_large();
+
         if !self.all_nodes {
             let networks = self.networks.iter().filter_map(|id| state.networks.get(id));
             let holders = networks.flat_map(|network| network.leases.keys());
@@ -251,16 +259,19 @@ impl AffectedNodes {
             let changed = leases.filter(|(node, blocks)| other.and_then(|it| it.leases.get(*node)) != Some(*blocks));
             self.leases.extend(changed.map(|(node, _)| (*node, network.id)));
         }
+
         let [was, is] = [old, new].map(|network| network.map(|it| (&it.spec, &it.subnets, &it.claims)));
         if was != is {
             self.changes.networks.insert(network.id);
         }
+
         if was != is || !is_per_node(network) {
             self.networks.insert(network.id);
             self.tables.insert(TableId::Prefixes(network.id));
             // A standalone container is visible only while its node owns its address.
             self.changes.containers |= network.spec.attachable;
         }
+
         if old.map(|network| &network.spec) != new.map(|network| &network.spec) {
             for service in state.services_on(&network.spec.name) {
                 self.changes.services.insert(service.id);
@@ -278,11 +289,13 @@ impl AffectedNodes {
             // Managers serve images only to the peers that they know, and a new node may need one immediately.
             self.direct.extend(state.nodes.raft_members().map(|manager| manager.id));
         }
+
         // The cluster view lists the managers.
         let manager = |node: &Node| Some((node.manager.clone()?, node.spec.role));
         self.all_nodes |= old.and_then(manager) != new.and_then(manager);
         let before = visible_containers(old);
         let now = visible_containers(new);
+
         if before != now {
             self.changes.containers = true;
             self.networks.extend(before.iter().chain(now).map(|attached| attached.network));
@@ -309,6 +322,7 @@ impl AffectedNodes {
         for host in certified.filter(|host| before.host_credentials(host) != after.host_credentials(host)) {
             self.add_host(host);
         }
+
         let secrets =
             before.secrets.diff(&after.secrets).map(old_and_new).flat_map(|(old, new)| old.into_iter().chain(new));
         let names: BTreeSet<&str> = secrets.map(|secret| secret.spec.name.as_str()).collect();
@@ -332,6 +346,7 @@ impl AffectedNodes {
             differs(|node| node.description.conditions.mesh_unreachable) || differs(Node::has_failed_disk);
         let down_changed = differs(|node| node.state == NodeState::Down);
         let is_renamed = old.map(|node| &node.description.hostname) != new.map(|node| &node.description.hostname);
+
         // A task's hostname can contain that of its node. Orphaned tasks' addresses are distributed only while their
         // node is down, and tasks that are tied to the node lose their traffic meanwhile.
         let tasks = old.or(new).into_iter().flat_map(|node| state.tasks_on(node.id)).filter(|task| {
@@ -339,6 +354,7 @@ impl AffectedNodes {
                 || is_renamed && task.spec.container.hostname.is_some()
                 || down_changed && (task.status.state == TaskState::Orphaned || task.is_tied_to_node())
         });
+
         for service in tasks.filter_map(|task| state.services.get(&task.service)) {
             self.changes.services.insert(service.id);
             self.add_backends(state, service);
@@ -351,11 +367,13 @@ impl AffectedNodes {
         let both = old.into_iter().chain(new);
         self.changes.add_static_address_networks(after, both.flat_map(|task| task.spec.network.attachments()));
         let addressed = |task: &Task| task.spec.network.attachments().iter().any(has_static_address);
+
         // A task affects other nodes only as a backend, as an orphan, or through a static address.
         let serves_as_before = old.and_then(Backend::from_task) == new.and_then(Backend::from_task);
         let orphaned_ips = |state: &'a State, task: Option<&'a Task>| {
             task.into_iter().flat_map(move |task| orphaned_addresses(state, task))
         };
+
         if serves_as_before
             && old.is_some_and(|task| routes::is_unready(before, task))
                 == new.is_some_and(|task| routes::is_unready(after, task))
@@ -366,6 +384,7 @@ impl AffectedNodes {
         {
             return;
         }
+
         for task in old.into_iter().chain(new) {
             if let Some(service) = after.services.get(&task.service) {
                 self.add_backends(after, service);

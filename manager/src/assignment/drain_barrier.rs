@@ -162,6 +162,7 @@ impl DrainBarrier {
             // Sessions are woken in ID order, so the highest ID tends to acknowledge last.
             _ => balancing_nodes(state, service).filter(blocks).max(),
         };
+
         self.blockers.insert(key, blocker);
         self.awaited.extend(blocker);
         blocker.is_some()
@@ -251,6 +252,7 @@ mod tests {
             balancers.step(node(id), 1, Event::Started);
             balancers.step(node(id), 1, Event::Unchanged { version: world.state.version });
         }
+
         let task = world.task("web");
         world.apply([Command::SetDesired {
             task: task.id,
@@ -338,6 +340,7 @@ mod tests {
             !poll_shutdown(&world, &mut balancers.clone(), 0).0,
             "the affected nodes of this version are not known yet"
         );
+
         let mut own = balancers.clone();
         own.record_affected(&AffectedNodes::default(), version);
         assert!(poll_shutdown(&world, &mut own, 0).0);
@@ -346,6 +349,7 @@ mod tests {
         alone.cluster = None;
         all.record_affected(&AffectedNodes::between(&alone, &world.state), version);
         assert!(!poll_shutdown(&world, &mut all, 0).0);
+
         balancers.step(node(2), 2, Event::Started);
         balancers.record_affected(&AffectedNodes::default(), version);
         assert!(!poll_shutdown(&world, &mut balancers, 0).0, "a new session's progress is unknown");
@@ -371,10 +375,12 @@ mod tests {
         acknowledge(&world, &mut balancers, 1, 1);
         acknowledge(&world, &mut balancers, 2, 1);
         assert_eq!(poll_shutdown(&world, &mut balancers, 0), (false, Some(5)));
+
         let mut down = world.clone();
         down.apply([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
         assert!(poll_shutdown(&down, &mut balancers.clone(), 0).0);
         assert!(poll_shutdown(&world, &mut balancers, 5).0);
+
         // The next shutdown does not wait for the late node. Once the node catches up, shutdowns wait for it again.
         world.finish();
         let next = world.live("web")[0].clone();
@@ -383,12 +389,14 @@ mod tests {
             desired: TaskState::Shutdown,
             expected_version: next.meta.version,
         }]);
+
         let held = |balancers: &mut DrainBarrier| {
             let mut assigned = assignments(&world.state, next.node.unwrap());
             balancers.delay_shutdowns(&world.state, &mut assigned, Duration::from_secs(6)).is_some()
         };
         (1..=2).for_each(|id| acknowledge(&world, &mut balancers, id, 2));
         assert!(!held(&mut balancers.clone()));
+
         balancers.step(node(3), 1, Event::Sent { sequence: 1, version: 1 });
         balancers.step(node(3), 1, Event::Acknowledged { sequence: 1 });
         assert!(held(&mut balancers));

@@ -62,10 +62,12 @@ mod tests {
         let mut shared = SharedTables::default();
         tracker.update(&before, &mut shared, node(2), &Changes::everything(), |_| ());
         change(world);
+
         let affected = AffectedNodes::between(&before, &world.state);
         due.merge(&affected, node(2));
         assert!(affected.contains(node(2)));
         assert!(!due.everything);
+
         shared.invalidate(&affected);
         tracker.update(&world.state, &mut shared, node(2), &due, |_| ());
         assert!(tracker.complete(node(2)).diff(&assignments(&world.state, node(2))).is_empty());

@@ -161,6 +161,7 @@ mod tests {
             |it| it.conditions.disk_failed = true,
             |_| (),
         ];
+
         for edit in edits {
             for number in [1, NODES] {
                 world.apply([register(number, edit)]);

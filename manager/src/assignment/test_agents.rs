@@ -41,10 +41,12 @@ impl TestAgents {
                 due.merge(&affected, *node);
                 diff = tracker.update(state, &mut self.shared, *node, &due, |_| ());
             }
+
             for message in sender.update(tracker.tables()) {
                 bytes += message.encoded_len();
                 receiver.stage(message).unwrap();
             }
+
             let received = receiver.apply(*node, diff, before.cluster.is_none()).unwrap();
             let unknown = received.diff(&assignments(state, *node));
             assert!(unknown.is_empty(), "node {node} is missing assignment changes: {unknown:?}");

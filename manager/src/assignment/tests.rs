@@ -24,12 +24,14 @@ fn isolated_services() -> TestCluster {
         spec.container.configs = vec![config_file(&format!("{key}_conf"))];
         spec
     };
+
     let app = Stack {
         networks: vec![network("shop_a", &[]), network("shop_b", &[])],
         secrets: vec![secret("a_key", "a"), secret("b_key", "b")],
         configs: vec![config("a_conf", "a"), config("b_conf", "b")],
         ..stack([spec("a", 1), spec("b", 2)])
     };
+
     let mut world = TestCluster::new(3);
     world.up(app).unwrap();
     world.converge();
@@ -43,11 +45,13 @@ fn node_receives_only_what_its_tasks_need() {
     assert_eq!(result.tasks.keys().copied().collect::<Vec<_>>(), [world.task("a").id]);
     assert_eq!(result.secrets.values().map(model::SecretData::reveal).collect::<Vec<_>>(), [b"a"]);
     assert_eq!(result.configs.values().collect::<Vec<_>>(), [b"a"]);
+
     let mut networks: Vec<&str> = result.networks.values().map(|network| network.name.as_str()).collect();
     networks.sort_unstable();
     assert_eq!(networks, ["shop_a"]);
     assert!(result.networks.values().all(|network| !network.blocks.is_empty() && !network.subnets.is_empty()));
     assert_eq!(result.endpoints.keys().copied().collect::<Vec<_>>(), [world.service("a").id]);
+
     let idle = assignments(&world.state, node(3));
     assert!(idle.tasks.is_empty());
     assert!(idle.secrets.is_empty());
@@ -115,6 +119,7 @@ fn ingress_ports_are_sent_to_all_nodes() {
     own.placement.node = Some(node(2));
     world.up(stack([web, own])).unwrap();
     world.converge();
+
     let mode = |id, name| {
         let endpoints = assignments(&world.state, node(id)).endpoints;
         endpoints[&world.service(name).id].ports[0].mode
@@ -133,6 +138,7 @@ fn host_ports_are_sent_only_to_task_nodes() {
     let own = NetworkMode::Networks(vec![AttachmentSpec { local: true, ..on("lan") }]);
     world.up(stack([ServiceSpec { ports: vec![host], network: own, ..service("web") }])).unwrap();
     world.converge();
+
     let task = world.task("web");
     let before = world.state.clone();
     world.run(&task, Health::Unhealthy);
@@ -153,6 +159,7 @@ fn endpoints_include_vips_and_aliases_per_network() {
     let names = ServiceSpec { endpoint_mode: model::EndpointMode::Dnsrr, ..service("names") };
     world.up(stack([web, names])).unwrap();
     world.converge();
+
     let result = assignments(&world.state, node(1)).endpoints;
     let web = world.service("web");
     let endpoint = &result[&web.id];
@@ -171,21 +178,25 @@ fn backends_must_be_running_and_serve_only_when_healthy() {
         endpoint.backends.into_iter().map(|backend| backend.is_serving).collect::<Vec<_>>()
     };
     assert!(serving(&world).is_empty());
+
     let tasks = world.tasks("web");
     world.run(&tasks[0], Health::Starting);
     assert_eq!(serving(&world), [false]);
     world.run(&tasks[0], Health::Healthy);
     assert_eq!(serving(&world), [true]);
+
     world.run(&tasks[0], Health::Unhealthy);
     world.run(&tasks[1], Health::None);
     let mut both = serving(&world);
     both.sort_unstable();
     assert_eq!(both, [false, true]);
+
     for (phase, expected) in [(model::ContainerPhase::Paused, false), (model::ContainerPhase::Running, true)] {
         world.report(&tasks[1], TaskState::Running, |status| status.container = Some(container(phase, Health::None)));
         let serves = serving(&world);
         assert_eq!((serves.len(), serves.contains(&true)), (2, expected), "a paused container keeps its connections");
     }
+
     let ids = world.ids;
     world.apply([Command::SetIntent { tasks: vec![tasks[1].id], action: IntentAction::Stop, ids }]);
     assert_eq!(serving(&world), [false, false], "a stopping container gets no new traffic");
@@ -204,21 +215,25 @@ fn orphaned_addresses_are_sent_until_node_returns() {
     let task = world.task("web");
     let address = "10.0.0.7".parse().unwrap();
     let at = task.node.unwrap();
+
     world.report(&task, TaskState::Running, |status| {
         let attachments = &mut status.container.as_mut().unwrap().attachments;
         attachments[0].addresses = vec![address];
         let network = model::NetworkId::from_random(77);
         attachments.push(model::Attachment { network, addresses: vec![[8, 8, 8, 8].into()] });
     });
+
     let lost =
         |world: &TestCluster| assignments(&world.state, node(1)).endpoints[&task.service].orphaned_addresses.clone();
     world.apply([Command::SetNodeState { node: at, state: model::NodeState::Down }]);
     assert!(lost(&world).is_empty(), "the task is not orphaned yet");
+
     world.finish();
     assert_eq!(lost(&world), [address], "only addresses on cluster networks count");
     let before = world.state.clone();
     world.apply([Command::SetNodeState { node: at, state: model::NodeState::Ready }]);
     assert!(lost(&world).is_empty());
+
     let result = AffectedNodes::between(&before, &world.state);
     assert!((1..=2).all(|id| result.contains(node(id))));
 }
@@ -232,6 +247,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
         spec.placement.node = Some(node(id));
         spec
     };
+
     let app = [pinned("a", 1, on("shop_lan")), pinned("b", 2, on("shop_lan")), pinned("c", 2, fixed)];
     world.up(Stack { networks: vec![network("shop_lan", &["10.9.0.0/24"])], ..stack(app) }).unwrap();
     world.converge();
@@ -246,6 +262,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
         BTreeMap::from([(node(1), lan.leases[&node(1)].clone())])
     );
     assert!(!result(&world, 3).networks.contains_key(&lan.id), "node 3 has no task on the network");
+
     // Before `swarm init` a node has no peers.
     assert_eq!((result(&world, 1).data_path_port, result(&world, 1).peers.len()), (None, 0));
     let mut state = world.state.clone();
@@ -255,6 +272,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     let ca_key = secret();
     let worker_secret = secret();
     let manager_secret = secret();
+
     cluster.identity = Some(RootCa {
         ca,
         ca_key,
@@ -264,6 +282,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
         unlock_key: secret(),
         next: None,
     });
+
     for byte in 1..=3 {
         let end = WireGuardEndpoint {
             key: MeshKey::new([byte; 32]),
@@ -277,11 +296,13 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
             (node.key, node.description.mesh) = (vec![byte], Some(end));
         });
     }
+
     // Node 3 has left the cluster.
     state.nodes.modify(node(3), |it| it.key.clear());
     let first = assignments(&state, node(1));
     assert_eq!(first.data_path_port, Some(2378));
     assert_eq!(first.peers, BTreeMap::from([(node(2), state.nodes[&node(2)].description.mesh.unwrap())]));
+
     // A node receives the standalone containers on its networks, as long as their node is up.
     state.networks.get_mut(&lan.id).unwrap().spec.attachable = true;
     let [own, other] = [2, 1].map(|id| lan.leases[&node(id)][0].nth(5).unwrap());
@@ -293,6 +314,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     });
     assert_eq!(assignments(&state, node(1)).peer_endpoints, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
     assert!(assignments(&state, node(2)).peer_endpoints.is_empty(), "a node does not receive its own containers");
+
     let result = AffectedNodes::between(&before, &state);
     assert!(result.contains(node(1)));
     assert!(!result.contains(node(3)));

@@ -68,15 +68,18 @@ impl AssignmentTracker {
             services.extend(&due.services);
             (Some(before), next, services)
         };
+
         hold(&mut next);
         let held = next.tasks.iter().filter(|(id, task)| state.tasks.get(id) != Some(task));
         self.withheld = held.map(|(id, _)| *id).collect();
         let diff = before.as_ref().unwrap_or(&self.own).diff(&next);
         self.own.apply(diff.clone());
+
         if due.images || due.everything {
             // The content is equal, but all sessions share this copy.
             self.own.images = next.images;
         }
+
         self.update_views(state, node, services);
         self.update_tables(state, shared);
         diff
@@ -99,22 +102,26 @@ impl AssignmentTracker {
             before.tasks.extend(was.map(|task| (*id, task.clone())));
             next.tasks.extend(is.map(|task| (*id, task.clone())));
         }
+
         before.networks = pick(&sent.networks, &due.networks);
         next.networks = network_assignments(state, due.networks.iter().filter_map(|id| state.networks.get(id)), node);
         before.volumes = pick(&sent.volumes, &due.volumes);
         next.volumes = volumes::bindings(state, node, &due.volumes);
         before.hosts = pick(&sent.hosts, &due.hosts);
         next.hosts = routes::credentials(state, due.hosts.iter().map(String::as_str));
+
         if secret_and_config_ids(&before.tasks) != secret_and_config_ids(&next.tasks) {
             let all = sent.tasks.iter().filter(|(id, _)| !before.tasks.contains_key(id)).chain(&next.tasks);
             let all: Tasks = all.map(|(id, task)| (*id, task.clone())).collect();
             (before.secrets, before.configs) = (sent.secrets.clone(), sent.configs.clone());
             (next.secrets, next.configs) = secrets_and_configs(state, &all);
         }
+
         if due.images {
             before.images = sent.images.clone();
             next.images = shared.images(state);
         }
+
         if due.containers || !due.networks.is_empty() {
             before.peer_endpoints = sent.peer_endpoints.clone();
             next.peer_endpoints = peer_containers(state, shared, node);

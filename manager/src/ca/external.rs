@@ -83,12 +83,14 @@ pub async fn issue(
     if url.is_empty() {
         return ca::issue(identity, requested, now);
     }
+
     if csr.is_empty() {
         return Err(external_ca_error(
             url,
             "this node's release does not support external CAs: upgrade the node first",
         ));
     }
+
     let Request { node, role, cluster, public_key, .. } = requested;
     let subject = [node.to_string(), format!("orca-{role}"), cluster.to_string()];
     let signing_request = SigningRequest {
@@ -99,6 +101,7 @@ pub async fn issue(
         subject,
         profile: "",
     };
+
     let chain = request_signature(signers, signing_request).await?;
     let key = ca::public_key_info(public_key)?;
     let expires_at =
@@ -122,6 +125,7 @@ fn verify_issued(
     if subject_peer.key != key {
         return Err("the issued certificate is for another key".into());
     }
+
     let requested = names(node, role, cluster);
     let found = dns_names(&own);
     if found != requested || common_name(&own).is_some_and(|name| name != node.to_string()) {
@@ -131,6 +135,7 @@ fn verify_issued(
             requested.join(", ")
         ));
     }
+
     verify_chain(ca, chain, &requested[0])
         .map_err(|error| format!("the issued certificate is not valid for a node: {error}"))?;
     not_after(&own).ok_or_else(|| "cannot read the expiry time of the issued certificate".into())
@@ -165,12 +170,14 @@ pub async fn prepare_rotation(
         (true, "") => rotate_to_builtin(signers, identity, cluster, now).await?,
         _ => rotate_to_external(identity, url, other)?,
     };
+
     // Issue a test certificate now, so that nodes do not wait for certificates that the new CA cannot issue.
     let key = NodeKey::generate().map_err(ca_error)?;
     let rotating = RootCa { next: Some(next.clone()), ..identity.clone() };
     let requested = Request { node, role: NodeRole::Manager, cluster, public_key: &key.public, validity: EXPIRY_MIN };
     let issued = issue(signers, &rotating, requested, &key.csr().map_err(ca_error)?, now).await?;
     let tried = verify_chain(&identity.ca, &issued.chain, MANAGER_NAME);
+
     tried.map_err(|error| match is_external && url.is_empty() {
         true => external_ca_error(
             &identity.signer,
@@ -251,6 +258,7 @@ mod tests {
                 let requested = Request { node, role, cluster: self.cluster, public_key: &key.public, validity };
                 return Ok(ca::issue(&self.external, requested, crate::store::now()).unwrap().chain);
             }
+
             let lines = signing_request.csr.lines().filter(|line| !line.starts_with('-'));
             let csr = api::identity::from_base64(&lines.collect::<String>()).unwrap();
             // The public key is a BIT STRING of 65 bytes with no unused bits (X.690, 8.6).
@@ -260,6 +268,7 @@ mod tests {
             let role = labels.next().unwrap().parse().unwrap();
             let mut fields = CertFields { node, role, key: csr[at..at + 65].to_vec() };
             (self.tamper)(&mut fields);
+
             let CertFields { node, role, key } = fields;
             let requested = Request { node, role, cluster: self.cluster, public_key: &key, validity: 2 * EXPIRY_MIN };
             let issued = ca::issue(&self.external, requested, crate::store::now())
@@ -285,6 +294,7 @@ mod tests {
         let next = prepare_rotation(&server(|_| ()), &identity, at, (node, cluster), now).await.unwrap();
         assert!(next.ca_key.reveal().is_empty());
         assert!(next.signer == at.0);
+
         let rotating = RootCa { next: Some(next), ..identity.clone() };
         let key = NodeKey::generate().unwrap();
         let request_cert = async |tamper: Tamper, role, csr: &str| {
@@ -293,26 +303,31 @@ mod tests {
         };
         let csr = key.csr().unwrap();
         let issued = request_cert(|_| (), NodeRole::Worker, &csr).await.unwrap();
+
         // The server decides the validity period.
         let life = issued.expires_at.since(now);
         assert!(life > Duration::from_secs(7100), "{life:?}");
         assert!(life <= Duration::from_secs(7201), "{life:?}");
+
         let tampers: [(Tamper, &str); 3] = [
             (|fields| fields.key = NodeKey::generate().unwrap().public, "is for another key"),
             (|fields| fields.role = NodeRole::Manager, "manager.orca, and not for"),
             (|fields| fields.node = NodeId::from_random(3), "and not for"),
         ];
+
         for (tamper, expected) in tampers {
             let error = request_cert(tamper, NodeRole::Worker, &csr).await.unwrap_err();
             assert!(error.contains(expected), "{error}");
             assert!(error.contains("https://ca/sign"), "{error}");
         }
+
         assert!(request_cert(|_| (), NodeRole::Worker, "").await.unwrap_err().contains("upgrade the node"));
         // The server signs with a different CA than the one specified.
         let other = ca::new_identity(cluster, now).unwrap();
         let at = (at.0, other.ca.as_str());
         let error = super::prepare_rotation(&server(|_| ()), &identity, at, (node, cluster), now).await.unwrap_err();
         assert!(error.to_string().contains("not valid for a node"), "{error}");
+
         // An external CA cannot cross-sign another external CA, and cross-signs a built-in CA only through its server.
         let moved = RootCa { ca: external.ca.clone(), signer: at.0.into(), next: None, ..identity };
         let refused = async |at| {
@@ -320,6 +335,7 @@ mod tests {
         };
         assert!(refused(at).await.contains("cannot cross-sign"));
         assert!(refused(("", "")).await.contains("needs the profile \"CA\""));
+
         let same = super::prepare_rotation(&server(|_| ()), &moved, ("https://new/sign", ""), (node, cluster), now)
             .await
             .unwrap();

@@ -214,6 +214,7 @@ pub fn issue(identity: &RootCa, request: Request<'_>, now: Timestamp) -> Result<
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.serial_number = Some(serial_number()?);
+
     let validity = validity.max(EXPIRY_MIN);
     set_validity(&mut params, now, validity);
     // Sign with a throwaway issuer first. `sign` then replaces the issuer and signature, copying the name exactly from
@@ -222,12 +223,14 @@ pub fn issue(identity: &RootCa, request: Request<'_>, now: Timestamp) -> Result<
         Issuer::new(CertificateParams::default(), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(ca_error)?);
     let draft = params.signed_by(&P256PublicKey(public_key), &draft).map_err(ca_error)?;
     let issued = sign(ca, ca_key, &draft.pem())?;
+
     // Never return a certificate that does not parse back to the same node, role and key.
     if peer(&certificate(&issued).map_err(ca_error)?)
         .is_none_or(|peer| (peer.node, peer.role, &peer.key) != (node, role, &key))
     {
         return Err(Error::PublicKey);
     }
+
     // During a CA rotation, append the cross-signed certificate for peers that trust only the old CA, and both roots
     // for peers that only have a digest.
     let cross = identity.next.as_ref().map_or("", |next| &next.cross);
@@ -247,6 +250,7 @@ mod tests {
         let now = Timestamp(1_800_000_000_000_000_000);
         let identity = new_identity(cluster, now).unwrap();
         let key = NodeKey::generate().unwrap();
+
         for role in [NodeRole::Worker, NodeRole::Manager] {
             let validity = Duration::from_secs(7200);
             let request = Request { node, role, cluster, public_key: &key.public, validity };
@@ -257,6 +261,7 @@ mod tests {
             assert!(tls.server(ClientAuth::Optional).is_ok());
             assert_eq!(tls.names(), names(node, role, cluster));
         }
+
         let request = |public_key| Request { node, role: NodeRole::Worker, cluster, public_key, validity: EXPIRY_MIN };
         assert!(matches!(issue(&identity, request(b"x"), now), Err(Error::PublicKey)));
         assert!(!format!("{identity:?}").contains("PRIVATE"));
@@ -294,6 +299,7 @@ mod tests {
             let chain = issue(identity, request, now).unwrap().chain;
             Identity { ca: identity.trust_bundle(), cert: chain, key: key.pem.clone() }
         };
+
         let before = certificate(&identity);
         let next = new_cross_signed_ca(&identity, cluster, now).unwrap();
         identity.next = Some(next.clone());
@@ -301,11 +307,13 @@ mod tests {
         let done = RootCa { ca: next.ca, ca_key: next.ca_key, next: None, ..identity.clone() };
         let after = certificate(&done);
         assert_ne!(issuer_digest(&done).unwrap(), issuer_digest(&RootCa { next: None, ..identity }).unwrap());
+
         let trusts =
             |one: &Identity, other: &Identity| api::tls::verify_chain(&one.ca, &other.cert, MANAGER_NAME).is_ok();
         for (one, other) in [(&before, &between), (&between, &before), (&between, &after), (&after, &between)] {
             assert!(trusts(one, other), "{} {}", one.cert, other.cert);
         }
+
         assert!(!trusts(&before, &after));
         assert!(!trusts(&after, &before));
     }

@@ -21,6 +21,7 @@ pub async fn prepare(order: &mut Order, host: &str, prefers_tls_alpn: bool) -> R
         Failure::rejected("the ACME server offers neither HTTP-01 nor TLS-ALPN-01: use a certificate from secrets")
     })?;
     let proof = challenge.key_authorization();
+
     Ok(Some(match uses_tls {
         true => AcmeChallenge::TlsAlpn(alpn_certificate(host, proof.digest().as_ref())?),
         false => AcmeChallenge::Http { token: challenge.token.clone(), key_authorization: proof.as_str().to_owned() },

@@ -63,6 +63,7 @@ fn check(mut response: Response<Bytes>, is_directory: bool) -> Result<Response<B
         let kind = FailureKind::Unavailable { retry_after: retry_after.unwrap_or_default() };
         return Err(Failure::Acme(kind, format!("{what}: {why}")));
     }
+
     if is_directory {
         let directory: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
         if directory["newNonce"].as_str().is_none_or(|url| url.parse::<Uri>().is_err()) {
@@ -70,6 +71,7 @@ fn check(mut response: Response<Bytes>, is_directory: bool) -> Result<Response<B
             return Err(Failure::unavailable(reason));
         }
     }
+
     if let Some(delay) = retry_after {
         response.headers_mut().insert(RETRY_AFTER, delay.as_secs().clamp(1, POLL_SECONDS_MAX).into());
     }

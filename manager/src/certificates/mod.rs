@@ -73,17 +73,20 @@ async fn lead(context: &Arc<Context>) {
     let mut active = BTreeSet::new();
     let mut state = store.snapshot();
     let settings = state.certificates.acme.version;
+
     while state.certificates.acme.version == settings {
         let plan = plan::plan(&state, &active, now());
         for host in &plan.order {
             active.insert(host.clone());
             attempts.spawn(order::attempt(context.clone(), state.clone(), host.clone()));
         }
+
         let mut delay = plan.wake_at.map_or(RECHECK_INTERVAL, |at| at.since(now()).min(RECHECK_INTERVAL));
         if let Err(error) = issue_and_delete(store, &state, plan).await {
             tracing::warn!(%error, "failed to update the certificates of routes");
             delay = STORE_RETRY;
         }
+
         tokio::time::sleep(COALESCE_INTERVAL).await;
         tokio::select! {
             Some(Ok(host)) = attempts.join_next() => { active.remove(&host); }
@@ -114,6 +117,7 @@ async fn issue_and_delete(store: &Store, state: &State, plan: Plan) -> Result<()
         commands.push(put(host, Some(Box::new(HostCertificate { issued, ..HostCertificate::default() }))));
         tokio::task::yield_now().await;
     }
+
     if !commands.is_empty() {
         store.propose(commands).await?;
     }

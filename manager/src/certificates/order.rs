@@ -61,6 +61,7 @@ impl Attempt {
                 (FailureKind::Unavailable { retry_after: Duration::ZERO }, lost.to_string())
             }
         };
+
         let record = after_failure(&self.record, kind, &reason, now());
         if let Some(failure) = &record.failure {
             let retry_at = failure.retry_at.to_rfc3339();
@@ -100,6 +101,7 @@ impl Attempt {
         if order.state().status == OrderStatus::Ready {
             order.finalize_csr(&signing_request(&self.host, &stored.key)?).await?;
         }
+
         let chain = api::tls::certificates_only(&order.poll_certificate(&POLLING).await?);
         self.accept(KeyedCertificate { chain, key: stored.key })
     }
@@ -128,12 +130,14 @@ impl Attempt {
             }
             order.poll_ready(&POLLING).await
         };
+
         let failure = match status.await {
             Ok(OrderStatus::Ready) => return Ok(()),
             Ok(_) => Failure::rejected("the ACME server marked the order as invalid"),
             Err(error @ (instant_acme::Error::Api(_) | instant_acme::Error::Timeout(_))) => error.into(),
             Err(error) => return Err(error.into()),
         };
+
         challenge::check_result(order).await?;
         Err(failure)
     }

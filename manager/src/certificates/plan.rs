@@ -50,6 +50,7 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
             Some(CertificateSource::Local) => None,
             Some(CertificateSource::Secrets) | None => continue,
         };
+
         managed.insert(host);
         let record = state.certificates.hosts.get(host).map_or(&empty, AsRef::as_ref);
         let due_at = due_at(record, directory, now);
@@ -62,6 +63,7 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
             orders.push((record.failure.as_ref().map_or(0, |failure| failure.count), due_at, host));
         }
     }
+
     plan.issue.truncate(BATCH_MAX);
     orders.sort_unstable();
     let free = ORDERS_MAX.saturating_sub(active.len());
@@ -93,6 +95,7 @@ fn obsolete(state: &State, is_used: impl Fn(&str) -> bool, now: Timestamp) -> Ve
         let resumable = record.order.as_ref().map(|_| now.plus(HOUR));
         expiry.max(resumable).max(record.failure.as_ref().map(|failure| failure.retry_at))
     };
+
     let unused = state.certificates.hosts.iter().filter(|(host, _)| !is_used(host));
     let mut unused = Vec::from_iter(unused.map(|(host, record)| (keep_until(record), host)));
     unused.sort_unstable();
@@ -140,6 +143,7 @@ pub fn after_failure(record: &HostCertificate, kind: FailureKind, reason: &str, 
             }
         }
     };
+
     // The failed challenges belonged to earlier orders. This one may already have a certificate at the server.
     let is_stuck = count.saturating_sub(validations).is_multiple_of(RESUMES_MAX);
     if !matches!(kind, FailureKind::Unavailable { .. }) || is_stuck {

@@ -206,6 +206,7 @@ fn commands_and_state_round_trip() {
         retained: Some(pair.clone()),
         ..after_failure(&acme_record(now), FailureKind::Validation, "c", now)
     };
+
     let changes = [
         CertificateChange::SetAcme { directory: Some(text("d")), email: Some(text("")), ca: None },
         CertificateChange::SetAccount(AcmeAccount {
@@ -219,11 +220,13 @@ fn commands_and_state_round_trip() {
         CertificateChange::Renew(text(HOST)),
         CertificateChange::Put { host: text("i"), record: None, based_on: u64::MAX },
     ];
+
     let mut commands = changes.map(Command::ChangeCertificates).to_vec();
     commands.push(put("j", record(AcmeChallenge::TlsAlpn(pair.clone())), u64::MAX));
     commands.push(put("k", record(AcmeChallenge::Http { token: text("l"), key_authorization: text("m") }), u64::MAX));
     let entry = Entry::new(now, commands);
     assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
+
     world.apply(entry.commands);
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().certificates, world.state.certificates);
 }

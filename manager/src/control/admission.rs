@@ -27,6 +27,7 @@ impl ControlApi {
             self.store.proposals().record_overload();
             return Err(api::overload::refusal());
         }
+
         let api = self.clone();
         // Raft applies a proposal even if its client disconnects, so the guards must outlive the request.
         let lock = self.admission_lock.clone();
@@ -45,6 +46,7 @@ impl ControlApi {
                     commands.clear();
                 }
             }
+
             api.admit(&api.store.snapshot(), &mut commands)?;
             api.store.propose_for(&api.request_meta, commands).await.map_err(|error| to_status(&error))
         });

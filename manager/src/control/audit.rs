@@ -28,6 +28,7 @@ pub fn read(store: Arc<Store>, request: WatchAuditLogRequest) -> AuditStream {
                 if let Some(event) = next.pop_front() {
                     return Some((Ok(event), (store, changes, next, after, is_first)));
                 }
+
                 if !std::mem::take(&mut is_first) {
                     if !follow {
                         return None;
@@ -37,6 +38,7 @@ pub fn read(store: Arc<Store>, request: WatchAuditLogRequest) -> AuditStream {
                         () = store.stopped() => return None,
                     }
                 }
+
                 changes.mark_unchanged();
                 let state = store.snapshot();
                 let events = state.audit_log.events().filter(|event| event.version > after && event.at.0 >= since);

@@ -22,6 +22,7 @@ pub async fn backup(api: &ControlApi, request: BackupRequest) -> Result<BackupSt
     if state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
         return Err(to_status(&ApplyError::NotInSwarm.into()));
     }
+
     let client_identity = api.signers.as_ref().and_then(|signers| signers.client_identity());
     let (sender, receiver) = mpsc::channel(2);
     tokio::task::spawn_blocking(move || {

@@ -59,6 +59,7 @@ pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<()
     if specs.is_empty() && !(state.has_routes() && commands.iter().any(has_files)) {
         return Ok(());
     }
+
     // The proposal reports any other error.
     let Ok(Some((after, _))) = next_state(state, &Entry::new(now(), commands.to_vec())) else { return Ok(()) };
     for service in after.routed_services().filter(|service| !service.removing) {
@@ -131,9 +132,11 @@ mod tests {
         };
         assert!(accepts(["https://ca:14000/dir", "a+b@example.com", ""]));
         assert!(accepts(["", "", ""]));
+
         for directory in ["http://ca/dir", "ca", "https://a b", "https://user:password@ca/"] {
             assert!(!accepts([directory, "", ""]), "{directory}");
         }
+
         assert!(!accepts(["", "a@b,c@d", ""]));
         assert!(!accepts(["", "admin", ""]));
         assert!(!accepts(["", "", "garbage"]));

@@ -66,6 +66,7 @@ impl ClusterDiff {
             let service = state.services.get(id).filter(|service| !service.removing);
             service.into_iter().flat_map(|service| service.claimed_routes()).cloned().collect()
         };
+
         // The status of a certificate from secrets is expensive, because it validates the key.
         if services.iter().any(|id| routes(old, id) != routes(new, id))
             || old.certificates != new.certificates
@@ -74,6 +75,7 @@ impl ClusterDiff {
             let statuses = new.route_hosts().filter_map(|host| Some((host.to_owned(), new.certificate_status(host)?)));
             unsent.extend(replace_map(&mut self.certificates, statuses.collect()).into_iter().map(Change::Certificate));
         }
+
         unsent.extend((old.cluster != new.cluster).then_some(Change::Cluster));
         unsent.extend(changed_keys(&old.nodes, &new.nodes).into_iter().map(Change::Node));
         unsent.extend(changed_keys(&old.networks, &new.networks).into_iter().map(Change::Network));
@@ -93,6 +95,7 @@ impl ClusterDiff {
                 self.pending.remove(&task.id);
             }
         }
+
         let pending = self.pending.iter().filter_map(|id| self.state.tasks.get(id)).map(Arc::as_ref);
         let reasons = pending_reason::explain(&self.state, pending).into_iter().map(|(id, reason)| (id, reason.text));
         changed.extend(replace_map(&mut self.reasons, reasons.collect()));

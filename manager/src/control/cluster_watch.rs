@@ -57,12 +57,14 @@ impl Watcher {
                 diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
                 diff
             };
+
             self.diff = blocking::run(advance).await?;
             self.updated_at = Some(Instant::now());
         } else {
             // A large update must not delay heartbeats that run on the same thread.
             tokio::task::yield_now().await;
         }
+
         Ok(ClusterUpdate {
             leader: self.store.node().to_string(),
             unreachable: self.store.unreachable().iter().map(ToString::to_string).collect(),

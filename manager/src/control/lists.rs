@@ -160,6 +160,7 @@ pub fn nodes(state: &State, request: &GetClusterRequest) -> Result<(Vec<types::N
             by_id.collect::<Option<_>>().unwrap_or_else(|| state.nodes.values().filter(matches).collect())
         }
     };
+
     let selected = selected.into_iter().filter(|node| Some(node.id) > after);
     let page = Page::<Node, types::Node>::fill(selected, request.page_token.is_some(), |node| node.id.to_string());
     Ok((page.encoded, page.next_token))
@@ -193,12 +194,14 @@ mod tests {
             let description = NodeDescription { hostname: format!("n-{id}"), labels: padding.clone(), ..description() };
             world.apply([Command::RegisterNode { node: node(id), description }]);
         }
+
         let services = ["a", "b", "c", "d", "e"].map(|key| {
             let mode = if key == "a" { ServiceMode::Global } else { replicas(3) };
             let mut spec = ServiceSpec { mode, ..rolling(key, |_| ()) };
             spec.container.labels = padding.clone();
             spec
         });
+
         world.up(stack(services)).unwrap();
         world.finish();
         world.update("b", |spec| spec.container.image = "next".into());
@@ -229,6 +232,7 @@ mod tests {
             assert_eq!(listed, expected, "{request:?}");
             assert_eq!(tasks(state, &request, BTreeMap::new).unwrap().tasks.len(), expected.len(), "without paging");
         };
+
         let all = ListTasksRequest::default;
         let nodes = vec![some.node.unwrap().to_string()];
         check(all(), &|_| true);
@@ -253,10 +257,12 @@ mod tests {
                 (page.services.iter().map(|it| page.counts[&it.id].running).collect(), page.next_page_token)
             })
         };
+
         let all = running(Vec::new());
         assert_eq!((all.len(), all.concat().iter().sum::<u64>()), (2, 18));
         assert_eq!(running(vec![world.service("a").spec.name.clone()]), [[6]]);
         assert_eq!(running(vec![world.service("b").id.to_string()[..20].into()]), [[3]]);
+
         let sizes = |names: Option<Vec<String>>| {
             let request =
                 |page_token| GetClusterRequest { page_token, nodes: names.clone().map(|names| NodeFilter { names }) };

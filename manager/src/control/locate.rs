@@ -25,6 +25,7 @@ pub fn locate(state: &State, name: &str) -> Result<LocateContainerResponse, Stat
     };
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let node = node.ok_or_else(|| Status::not_found(format!("the node of task {} no longer exists", task.id)))?;
+
     Ok(LocateContainerResponse {
         node: node.id.to_string(),
         hostname: node.description.hostname.clone(),
@@ -90,6 +91,7 @@ mod tests {
         web.mode = replicas(2);
         world.up(stack([web])).unwrap();
         world.converge();
+
         let task = world.tasks("web").into_iter().find(|task| task.slot == 2).unwrap();
         let container = task.status.container.as_ref().unwrap().id.to_string();
         let member = world.service("web").spec.stack.as_ref().unwrap().stack.clone();
@@ -98,10 +100,12 @@ mod tests {
         for name in [task.name.clone(), format!("/{}", task.name), dotted.clone(), format!("{dotted}.{}", task.id)] {
             assert_eq!(found(&name).unwrap().task, task.id.to_string(), "{name}");
         }
+
         for name in [task.id.to_string(), container.clone()] {
             let reply = found(&name).unwrap();
             assert_eq!((reply.node, reply.container), (task.node.unwrap().to_string(), container.clone()), "{name}");
         }
+
         for name in ["", "x", &format!("{member}_web.3"), &format!("{dotted}.x"), &"y".repeat(1 << 20)] {
             let error = found(name).unwrap_err();
             assert_eq!(error.code(), tonic::Code::NotFound, "{name:.9}");

@@ -23,10 +23,12 @@ pub async fn create(api: &ControlApi, request: CreateNetworkRequest) -> Result<C
     let spec = Box::new(NetworkSpec::try_from(spec)?);
     let name = spec.name.clone();
     let needs_subnet = !spec.ipam.no_ipv4 && !spec.subnets.iter().any(IpSubnet::is_ipv4);
+
     if let Some(pools) = exhausted_pools(&api.store.snapshot()).filter(|_| needs_subnet) {
         let reason = format!("network {name}: no subnet is left in {pools}; choose one with --subnet");
         return Err(Status::failed_precondition(reason));
     }
+
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.propose(Command::CreateNetwork { spec, ids }).await?;
     let removed_error = || Status::aborted(format!("network {name} was removed right after it was created"));

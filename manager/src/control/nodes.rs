@@ -40,6 +40,7 @@ pub fn public_cluster(state: &State) -> Option<api::types::Cluster> {
         unlock_key: hidden(),
         next: identity.next.map(|next| RootRotation { ca_key: hidden(), ..next }),
     };
+
     let cluster = state.cluster.as_deref().cloned();
     cluster.map(|cluster| Cluster { identity: cluster.identity.clone().map(public), ..cluster }.into())
 }
@@ -117,6 +118,7 @@ pub async fn update_cluster(api: &ControlApi, request: UpdateClusterRequest) -> 
     let spec = request.apply_to(before.unwrap_or_default())?;
     validate_cluster_spec(&spec)?;
     let api = api.clone();
+
     // Hold the lock until the proposal finishes, even if the client disconnects. Otherwise the next update could miss
     // this one.
     let change = tokio::spawn(async move {
@@ -156,9 +158,11 @@ pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<Rot
             return Ok(RotateCaResponse {});
         }
     }
+
     if !signer.is_empty() && certificate.is_empty() && identity.signer.is_empty() {
         return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));
     }
+
     let subject = (api.store.node(), id);
     let now = crate::store::now();
     let next = ca::external::prepare_rotation(&api.signers, &identity, (&signer, &certificate), subject, now).await;

@@ -46,6 +46,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         _ if save => return Err(Status::invalid_argument("only the plan of a stack can be saved")),
         _ => None,
     };
+
     let (stack, mut command) = match change {
         Change::ApplyStack(request) => {
             let apply = stacks::parse_apply_request(api, request)?;
@@ -75,6 +76,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         }
         Change::MoveVolume(request) => return plan_move(api, &state, request),
     };
+
     api.admit(&state, std::slice::from_mut(&mut command))?;
     let mut reply = dry_run_reply(&state, &stack, command)?;
     if let Some(request) = saved {
@@ -89,6 +91,7 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
     if api.scope.is_some() {
         return Err(Refusal::AdminOnly.into());
     }
+
     let planned = volumes::requested_move(state, request)?;
     let mut tasks: BTreeMap<String, Vec<TaskPlan>> = BTreeMap::new();
     let source = state.nodes.get(&planned.source);
@@ -102,6 +105,7 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
             pending_reason: None,
         });
     }
+
     let live_tasks =
         |name| state.service_named(name).map(|it| state.tasks_of(it.id).filter(|task| task.is_live()).count());
     let interrupted = tasks.iter().filter(|&(name, moved)| live_tasks(name.as_str()) == Some(moved.len()));

@@ -28,6 +28,7 @@ pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<Re
     if !request.plan && !commands.is_empty() {
         api.propose_all(commands).await?;
     }
+
     let stays = stay
         .into_iter()
         .filter_map(|service| Some((service.spec.name.clone(), service.spec.rebalance_blocker()?.to_owned())));

@@ -48,6 +48,7 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
         image: image.to_owned(),
         ..ServicePlan::default()
     };
+
     let mut changes = Vec::new();
     for (name, spec) in &after {
         let image = &spec.container.image;
@@ -59,6 +60,7 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
             Some(_) => {}
         }
     }
+
     let removed = before.iter().filter(|(name, _)| !after.contains_key(*name));
     changes.extend(removed.map(|(name, spec)| plan(name, PlanAction::Removed, Vec::new(), &spec.container.image)));
     changes
@@ -76,6 +78,7 @@ pub fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
         let message = format!("stack {stack} was already rolled back to release {}; {hint}", present.rollback_of);
         return Err(Status::failed_precondition(message));
     }
+
     let good = releases
         .windows(2)
         .rev()
@@ -91,9 +94,11 @@ pub async fn rollback(api: &ControlApi, request: RollbackStackRequest) -> Result
     if release == 0 && !api.is_already_applied() {
         release = last_good(&api.store.snapshot(), &stack)?;
     }
+
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.propose(Command::RollbackStack { stack: stack.clone(), release, ids }).await?;
     let last = |state: &State| state.releases.get(&stack).and_then(|releases| releases.back().cloned());
+
     // If no new release was recorded, the stack is unchanged.
     let release =
         last(&applied.after).map_or(release, |last| if last.rollback_of > 0 { last.rollback_of } else { last.number });
@@ -139,12 +144,14 @@ mod tests {
             world.shift_clock(set_by);
             deploy(&mut world, image, works);
         }
+
         assert_eq!(last_good(&world.state, STACK).unwrap(), 2);
         ["five", "six"].iter().for_each(|image| start_deploy(&mut world, image));
         assert_eq!(last_good(&world.state, STACK).unwrap(), 2, "release 5 was replaced before it converged");
         let ids = IdSource::new(world.ids.next_id());
         world.apply([Command::RollbackStack { stack: STACK.into(), release: 2, ids }]);
         world.finish();
+
         let error = last_good(&world.state, STACK).unwrap_err();
         assert!(error.message().contains("was already rolled back to release 2"), "{error}");
         deploy(&mut world, "eight", true);
@@ -170,6 +177,7 @@ mod tests {
         scale(&mut world, 2);
         deploy(&mut world, "one", true);
         assert_eq!(world.state.releases[STACK].len(), 1);
+
         deploy(&mut world, "two", false);
         deploy(&mut world, "one", true);
         let error = last_good(&world.state, STACK).unwrap_err();

@@ -55,6 +55,7 @@ fn decrypt(store: &Store, encrypted: &[u8]) -> Result<SavedPlan, Status> {
             "cannot decrypt the plan: it is corrupt, belongs to another cluster, or was created before `orca swarm init` or a CA rotation. Create a new plan",
         )
     })?;
+
     let saved = SavedPlan::decode(plain.as_slice()).map_err(|error| Status::invalid_argument(error.to_string()))?;
     match saved.format {
         FORMAT => Ok(saved),
@@ -77,10 +78,12 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     let declared = stacks::parse_apply_request(api, request)?;
     let stack = declared.stack.name.clone();
     let names = declared.stack.services.iter().map(|service| service.name.clone()).collect();
+
     if api.is_already_applied() {
         let version = api.store.snapshot().version;
         return Ok(ApplyPlanResponse { stack, services: saved.services, declared: names, version });
     }
+
     let mut tries = 0;
     loop {
         let state = api.store.snapshot();
@@ -93,6 +96,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
             let command = command.clone();
             plan::simulate(api.clone(), move |_| plan::dry_run_reply(&state, &stack, command)).await?
         };
+
         let drift = describe_drift(&state, &saved, &now);
         if !drift.is_empty() {
             let drift = drift.join("; ");
@@ -100,6 +104,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
                 "the plan was not applied because the cluster has changed since it was created: {drift}. Create a new plan"
             )));
         }
+
         match api.propose(command).await {
             Ok(applied) => {
                 let version = applied.after.version;
@@ -136,6 +141,7 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
         if then == now {
             continue;
         }
+
         let is_other = match (&then, &now) {
             (Some(then), Some(now)) => (then.action, &then.differences) != (now.action, &now.differences),
             _ => true,
@@ -148,6 +154,7 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
             (false, _) => format!("service {name} would now start, stop or leave pending other tasks"),
         });
     }
+
     let objects = non_container_steps(&now.steps);
     if drift.is_empty() && objects != saved.objects {
         let differing = objects

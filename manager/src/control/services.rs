@@ -37,11 +37,13 @@ fn invalid_setting(container: &ContainerSpec) -> Option<String> {
     if limits.nano_cpus.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
         return Some("the CPU limit must be at least 0.001".into());
     }
+
     let periods =
         container.healthcheck.iter().flat_map(|it| [it.interval, it.timeout, it.start_period, it.start_interval]);
     if periods.flatten().any(|period| !period.is_zero() && period.as_millis() == 0) {
         return Some("the durations of a health check must be at least 1ms".into());
     }
+
     let mounts = container.mounts.iter().filter(|mount| !matches!(mount.source, MountSource::VolumesOf { .. }));
     duplicate_target("mounts", mounts.map(|mount| &mount.target))
         .or_else(|| duplicate_target("secrets", container.secrets.iter().map(|secret| &secret.file.path)))
@@ -117,11 +119,13 @@ mod tests {
             let error = parse_spec(Some(spec.into())).unwrap_err();
             assert!(error.message().contains(expected), "{error}");
         };
+
         rejects("6 MiB", |it| it.resources.limits.memory = Some(512));
         rejects("0.001", |it| it.resources.limits.nano_cpus = Some(999_999));
         rejects("1ms", |it| it.healthcheck.get_or_insert_default().timeout = Some(std::time::Duration::from_micros(9)));
         rejects("two secrets", |it| it.secrets = vec![secret_file("a"), secret_file("b")]);
         rejects("two configs", |it| it.configs = vec![config_file("a"), config_file("b")]);
+
         rejects("two mounts", |it| {
             let source = MountSource::Volume { name: None, no_copy: false, subpath: None, spec: Default::default() };
             it.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }; 2];
@@ -137,6 +141,7 @@ mod tests {
         let version = world.service("web").meta.version;
         let update =
             |spec, expected_version| Command::UpdateService { service, spec: Box::new(spec), expected_version };
+
         for (command, expected) in [
             (update(ServiceSpec { name: "other".into(), ..web.clone() }, version), "name and stack cannot"),
             (update(ServiceSpec { mode: model::ServiceMode::Global, ..web.clone() }, version), "mode cannot"),

@@ -57,12 +57,14 @@ impl StackDiff {
             }
             WatchTarget::Services(ids) => (ids.iter().filter_map(|id| state.services.get(id)).collect(), Vec::new()),
         };
+
         let tasks = Vec::from_iter(services.iter().flat_map(|service| state.tasks_of(service.id)));
         let is_first = self.version.replace(state.version).is_none();
         if is_first || networks != self.networks || !self.services.iter().eq(services.iter().copied()) {
             (self.services, self.networks) = (services.into_iter().cloned().collect(), networks);
             self.has_unsent_services = true;
         }
+
         let mut reasons = pending_reason::explain(state, tasks.iter().copied());
         let mut known = std::mem::take(&mut self.tasks);
         for task in tasks.iter().filter_map(|task| state.tasks.get(&task.id)) {
@@ -72,6 +74,7 @@ impl StackDiff {
             }
             self.tasks.insert(task.id, entry);
         }
+
         self.unsent_tasks.extend(known.into_keys());
         let ran_scheduler = tasks.iter().any(|task| task.node.is_none() && task.is_live());
         tasks.len() + if ran_scheduler { state.nodes.len() } else { 0 }
@@ -85,6 +88,7 @@ impl StackDiff {
         if !same_services {
             message.services = self.services.iter().cloned().map(Into::into).collect();
         }
+
         let mut removed_tasks = Vec::new();
         let mut bytes = 0;
         while bytes < PAGE_BYTES
@@ -97,12 +101,14 @@ impl StackDiff {
             let task = types::Task::from(Task::clone(task));
             bytes += task.encoded_len();
             message.tasks.push(task);
+
             if let Some(PendingReason { text, is_blocked }) = reason {
                 bytes += text.len();
                 message.waiting.insert(id.to_string(), text.clone());
                 message.blocked.extend(is_blocked.then(|| id.to_string()));
             }
         }
+
         message.delta = Some(StackDelta { removed_tasks, same_services, partial: !self.is_sent() });
         Some(message)
     }
@@ -149,11 +155,13 @@ mod tests {
         world.reconcile();
         assert_eq!(sizes(&mut new, &world), [[1, 4, 0, 0], [0, 2, 1, 0]]);
         assert!(sizes(&mut new, &world).is_empty());
+
         // The service records that its first task has started.
         world.run(&world.tasks("web")[0], Health::None);
         assert_eq!(sizes(&mut new, &world), [[1, 1, 0, 0]]);
         world.run(&world.tasks("web")[1], Health::None);
         assert_eq!(sizes(&mut new, &world), [[0, 1, 0, 0]]);
+
         world.update("web", |spec| spec.mode = replicas(5));
         world.reconcile();
         assert_eq!(sizes(&mut new, &world), [[1, 0, 0, 1]]);

@@ -27,6 +27,7 @@ pub async fn unlock_key(api: &ControlApi, request: UnlockKeyRequest) -> Result<U
             Some(new_key().map_err(|error| to_status(&error))?)
         }
     };
+
     let bytes = key.as_ref().map(|key| key.reveal().to_vec()).unwrap_or_default();
     let applied = api.propose(Command::SetUnlockKey { key: SecretData::new(bytes) }).await?;
     // Read the key from the state. If this request is a retry, the first attempt stored a different key.

@@ -23,16 +23,19 @@ fn create_command(state: &State, request: CreateUserRequest) -> Result<Command, 
     if !TTL_RANGE.contains(&ttl) {
         return Err(Status::invalid_argument("the TTL of a user must be between 1s and 3650d"));
     }
+
     if !api::identity::is_server_name(&server_name) {
         return Err(Status::invalid_argument(format!(
             "invalid host {server_name:?}: use an IP address, or a hostname that does not end in .orca"
         )));
     }
+
     let mut ca = match &state.users.ca {
         Some(ca) => UserCa::clone(ca),
         None => new_ca(now).map_err(|error| to_status(&error))?,
     };
     ca.server_names.insert(server_name);
+
     let certificate = issue_client(&ca, &name, &public_key, now, ttl).map_err(|error| to_status(&error))?;
     let stacks = stacks.into_iter().collect();
     let user = ApiUser { name, role, stacks, certificate, created_at: now, expires_at: now.plus(ttl) };

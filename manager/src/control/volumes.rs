@@ -22,6 +22,7 @@ pub fn list(state: &State) -> ListClusterVolumesResponse {
         }
         volume.into()
     };
+
     ListClusterVolumesResponse {
         volumes: state.volumes.values().cloned().map(current).collect(),
         moves: state.moves.iter().map(|it| VolumeMove::clone(it).into()).collect(),

@@ -26,6 +26,7 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
         ulimits, devices, device_requests, resources, device_cgroup_rules, pid, ipc, uts, userns, cgroupns,
         cgroup_parent, runtime, oom_score_adj, log, post_start, pre_stop,
     } = spec;
+
     let mut files = secrets.iter().map(|it| &it.file).chain(configs.iter().map(|it| &it.file));
     let is_priority = |name: &String| ["rtprio", "nice"].iter().any(|it| name.to_ascii_lowercase().ends_with(it));
     forbid([
@@ -51,6 +52,7 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
         (post_start.iter().chain(pre_stop).any(is_privileged), "privileged hooks"),
         (files.any(|file| file.mode > 0o777), "a secret or config with a mode above 0777"),
     ])?;
+
     check_labels(labels, stack)?;
     check_security(security)?;
     check_resources(resources)?;
@@ -125,6 +127,7 @@ fn check_logging(LogConfig { driver, options }: &LogConfig) -> Verdict {
     if !matches!(driver, LogDriver::Default | LogDriver::JsonFile | LogDriver::Local | LogDriver::None) {
         return Err(format!("the logging driver {}", driver.name()));
     }
+
     // The daemon compiles these, and a few bytes of a pattern can take milliseconds.
     let is_long_pattern = |(option, value): (&String, &String)| option.ends_with("-regex") && value.len() > 255;
     forbid([(options.iter().any(is_long_pattern), "a logging pattern of more than 255 bytes")])?;

@@ -156,12 +156,14 @@ impl<'a> Change<'a> {
         if after.removing && before == Some(&after.spec) {
             return Ok(());
         }
+
         let stack = self.scope.stack_of(&after.spec)?;
         // A deployer can make an update fail, and the managers would then restore the previous spec.
         for spec in [before, after.previous_spec(), Some(&after.spec)].into_iter().flatten() {
             service::check_settings(spec, stack)
                 .map_err(|setting| Refusal::AdminService { object: spec.describe(), setting })?;
         }
+
         service::check_references(self.before, self.after, &after.spec, stack)?;
         after.previous_spec().map_or(Ok(()), |spec| service::check_rollback_target(self.before, spec, stack))
     }

@@ -18,6 +18,7 @@ pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
     if let Some(option) = options.keys().find(|option| !OPTIONS.contains(&option.as_str())) {
         return Err(format!("the driver option {option}"));
     }
+
     // Nodes route a subnet to its containers, so a free choice would capture the traffic to any address.
     let pools = state.cluster.iter().flat_map(|cluster| &cluster.address_pools).map(|pool| pool.base);
     let current = state.network_named(name).into_iter().flat_map(|network| network.spec.subnets.iter().copied());
@@ -25,6 +26,7 @@ pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
     if let Some(subnet) = subnets.iter().find(|subnet| !is_within(subnet, &allowed)) {
         return Err(format!("the subnet {subnet}, which is outside the cluster's address pools"));
     }
+
     let mut addresses = gateways.iter().chain(auxiliary.values());
     let are_inside = addresses.all(|address| subnets.iter().any(|subnet| subnet.contains(*address)))
         && ranges.iter().all(|range| is_within(range, subnets));
@@ -60,6 +62,7 @@ fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
         ipv4_address: _, ipv6_address: _, aliases: _, links: _, mac_address: _, gateway_priority: _,
         network, interface_name, sysctls, link_local, local,
     } = attachment;
+
     let plain = AttachmentSpec { network: network.clone(), ..AttachmentSpec::default() };
     forbid([
         (*local, "a node-local network"),

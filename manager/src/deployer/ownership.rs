@@ -97,11 +97,13 @@ pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<
     if !fits(stack) {
         return Err(Refusal::Unprefixed { object, stack: stack.to_owned() });
     }
+
     let owners = (state.services.values().map(|it| it.spec.owning_stack()))
         .chain(state.networks.values().map(|it| it.spec.owning_stack()))
         .chain(state.secrets.values().map(|it| it.spec.owning_stack()))
         .chain(state.configs.values().map(|it| it.spec.owning_stack()));
     let granted = state.users.by_name.values().flat_map(|user| &user.stacks).map(String::as_str);
+
     match owners.flatten().chain(granted).find(|other| other.len() > stack.len() && fits(other)) {
         Some(other) => Err(Refusal::ReservedName { object, other: other.to_owned() }),
         None => Ok(()),

@@ -19,14 +19,17 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         container_prefix: _, schedule: _, verbatim: _,
         labels, container, network, placement, kind,
     } = spec;
+
     container::check(container, stack)?;
     network::check_mode(network)?;
     template::check(spec)?;
+
     // Browsers that trust the local CA would accept its certificate for any public site.
     let is_forged =
         |route: &model::RouteSpec| route.tls == model::RouteTls::Local && !model::is_local_name(&route.host);
     forbid([(spec.routes.iter().any(is_forged), "`tls: local` for a public host name")])?;
     check_labels(labels, stack)?;
+
     forbid([(
         *kind == ServiceKind::Project || placement.node.is_some(),
         "a Compose project (`orca up`) in place of a stack",
@@ -65,11 +68,13 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
         let found = [file.id.and_then(|id| state.secret(id)), state.secret_named(&file.secret)];
         found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
     }
+
     check_route_secrets(state, spec, stack)?;
     for file in &spec.container.configs {
         let found = [file.id.and_then(|id| state.config(id)), state.config_named(&file.config)];
         found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
     }
+
     let attachments = spec.network.attachments().iter().filter(|on| on.network != BRIDGE);
     for found in attachments.filter_map(|on| state.network_of(on)).filter(|it| !it.spec.is_shared_with(stack)) {
         found.spec.check_usable_by(stack)?;

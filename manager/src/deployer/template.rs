@@ -24,6 +24,7 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
             texts.extend(spec.labels.values());
         }
     }
+
     texts.extend(&names);
     texts.retain(|text| text.contains("{{"));
     let starts: Vec<&str> = texts.iter().flat_map(|text| after_each_opening(text)).take(ACTIONS_MAX + 1).collect();
@@ -33,6 +34,7 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
         (starts.len() > ACTIONS_MAX, "more than 1,000 templates"),
         (texts.iter().map(|text| text.len()).sum::<usize>() > BYTES_MAX, "more than 256 KiB of templates"),
     ])?;
+
     let actions = starts.into_iter().filter_map(|rest| Some(rest.split_once("}}")?.0));
     let lookups: Vec<&str> = actions.filter(|action| action.contains(LABELS)).collect();
     let label_bytes: usize = spec.labels.iter().map(|(key, value)| key.len() + value.len()).sum();

@@ -42,6 +42,7 @@ fn other_stack() -> Stack {
         let spec = VolumeSpec { labels: pair(STACK_LABEL, "shop_eu"), ..VolumeSpec::default() };
         db.container.mounts = vec![volume("shop_orders", spec)];
     });
+
     let proxy = NetworkSpec { stack: owner(), labels: pair(SHARED_WITH_LABEL, "blog, shop"), ..network("proxy", &[]) };
     Stack {
         name: "shop_eu".into(),
@@ -93,6 +94,7 @@ fn deployer_deploys_rolls_back_and_removes_its_stack() {
         });
         deploy(&mut world, Stack { secrets: vec![secret("shop_key", image)], ..stack([spec]) }).unwrap();
     }
+
     run(&mut world, Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }).unwrap();
     world.reconcile();
     assert_eq!(world.task("web").spec.container.labels[CONFINED_LABEL], STACK);
@@ -156,6 +158,7 @@ fn container_settings_that_reach_the_host_are_denied() {
             it.mounts = vec![volume("shop_a", VolumeSpec { driver_opts: pair("device", "/"), ..Default::default() })];
         }),
     ];
+
     let mut world = cluster();
     for (expected, change) in cases {
         assert_denied(deploy(&mut world, stack([web(|it| change(&mut it.container))])), expected);
@@ -183,6 +186,7 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
         ("port 2378", |it| it.ports = vec![port(Some(2378))]),
         ("Compose project", |it| it.kind = ServiceKind::Project),
     ];
+
     let mut world = cluster();
     for (expected, change) in cases {
         assert_denied(deploy(&mut world, stack([web(change)])), expected);
@@ -196,6 +200,7 @@ fn later_stack_does_not_adopt_the_objects_of_a_deployer() {
         ("shop_eu_key", |it| it.secrets.push(secret("shop_eu_key", "x"))),
         ("shop_eu_conf", |it| it.configs.push(config("shop_eu_conf", "x"))),
     ];
+
     for (planted, change) in cases {
         let mut world = TestCluster::new(1);
         let mut shop = stack([web(|_| ())]);
@@ -241,11 +246,13 @@ fn other_stacks_cannot_be_changed_or_probed() {
     let unchanged = world.apply_command(other_stack(), |_| ());
     let ids = IdSource::new(9);
     assert_denied(run(&mut world, unchanged), "outside the stacks");
+
     world.reconcile();
     let db = world.state.service_named("shop_eu_db").unwrap().clone();
     let service = db.id;
     let expected_version = db.meta.version;
     let tasks = world.state.tasks_of(service).map(|task| task.id).collect();
+
     for command in [
         Command::RemoveStack { stack: "shop_eu".into(), services: Vec::new() },
         Command::UpdateService { service, spec: Box::new(web(|_| ())), expected_version },
@@ -290,6 +297,7 @@ fn deployer_promotes_only_canaries_of_its_own_stacks() {
         deploy(&mut world, stack([ServiceSpec { kind, force_update, ..web(|_| ()) }])).unwrap();
         world.finish();
     }
+
     let service = world.service("web").id;
     let expected_version = world.service("web").meta.version;
     let promote = Command::PromoteService { service, expected_version };
@@ -340,10 +348,12 @@ fn expensive_templates_and_patterns_are_denied() {
         }),
         ("logging pattern", |it| it.container.log.options = pair("env-regex", &r"\w".repeat(200))),
     ];
+
     let mut world = cluster();
     for (expected, change) in cases {
         assert_denied(deploy(&mut world, stack([web(change)])), expected);
     }
+
     let env = pair("A", &[LOOKUP, "{{.Service.Labels.tier}}", "{{.Task.Slot}}", "{{ own | upper }}"].concat());
     deploy(&mut world, stack([web(|it| it.container.env = env)])).unwrap();
 }

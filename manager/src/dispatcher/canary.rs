@@ -33,6 +33,7 @@ impl CanaryReports {
         for stats in report.stats.into_iter().take(state.services.len()) {
             commands.extend(self.ledger.lock().record(&state, node, &stats.try_into()?, self.start.elapsed()));
         }
+
         if !commands.is_empty() {
             let store = store.clone();
             tokio::spawn(async move {

@@ -52,6 +52,7 @@ impl Inbound<'_> {
         let mut pending = Pending::new();
         // Warn about only one update per session, so that a worker cannot flood the log.
         let mut has_warned = false;
+
         // The future outlives each iteration, so that a new message does not cost the session its place in the queue.
         let mut room = std::pin::pin!(self.wait_for_room(None));
         loop {
@@ -63,6 +64,7 @@ impl Inbound<'_> {
                 }
                 message = incoming.message() => message?,
             };
+
             let Some(AgentMessage { message }) = message else { return Ok(()) };
             let state = self.shared.store.snapshot();
             let sender = Sender::current(&state, self.caller, self.node)?;
@@ -207,6 +209,7 @@ impl Inbound<'_> {
         if let Some(wait) = self.charge(Account::Descriptions(node), size)? {
             return Ok(Some(wait));
         }
+
         match self.shared.registrar.register(&self.shared.store, node, description).await {
             Ok(()) => Ok(None),
             Err(error) if error.is_full_disk() => {

@@ -78,6 +78,7 @@ impl DispatcherApi {
             registrar: registrar::Registrar::default(),
             canaries: canary::CanaryReports::default(),
         });
+
         let notifier = shared.clone();
         tokio::spawn(async move { notifier.sessions.broadcast_changes(&notifier.store, &notifier.acks).await });
         Self { shared }

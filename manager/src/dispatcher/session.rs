@@ -181,6 +181,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let description = description
         .ok_or_else(|| Status::invalid_argument("protocol error: the hello message has no node description"))?;
     let boot_id = description.boot_id;
+
     Ok(ParsedHello {
         node,
         is_clone,
@@ -205,6 +206,7 @@ async fn run(
     shared.acks.start_term(term);
     let record_event = |event| shared.acks.record(node, session, event);
     record_event(Event::Started);
+
     let (heartbeat_channel, heartbeat_rx) = watch::channel(0);
     let (description_tx, description_rx) = watch::channel(unsaved_description);
     let inbound = Inbound { shared: &shared, caller, node, boot_id: agent.boot_id, barrier: watch::Sender::new(0) };
@@ -217,6 +219,7 @@ async fn run(
         () = inbound.confirm_catch_up(heartbeat_channel.subscribe()) => None,
         end = send(&shared, (node, agent, level), (session, &mut claim.changed, heartbeat_rx), &outgoing, &record_event) => end,
     };
+
     shared.sessions.release(&claim);
     tracing::info!(%node, reason = end.as_ref().map_or("the agent disconnected", Status::message), "session ended");
     if let Some((status, permit)) = end.zip(final_permit) {
@@ -249,11 +252,13 @@ async fn send(
         cluster: shared.store.cluster().to_string(),
         heartbeat_period: u64::try_from(liveness::heartbeat_interval(heartbeat_timeout).as_nanos()).unwrap_or(u64::MAX),
     };
+
     let message = |message| Ok(ManagerMessage { message: Some(message) });
     outgoing.send(message(ToAgent::SessionAccepted(welcome))).await.ok()?;
     if !shared.machines.attach(node, agent.boot_id, outgoing) {
         return Some(superseded());
     }
+
     let _presence = shared.node_proxy.register(node, outgoing.clone());
     let mut tracker = AssignmentTracker::default();
     let mut sender = agent.tables;
@@ -267,6 +272,7 @@ async fn send(
         // A lease must not expire behind other sessions.
         let turn = if needs_lease { None } else { shared.sessions.turn().await };
         progress.mark_unchanged();
+
         let start = Instant::now();
         let mut recheck_at = None;
         let updated =
@@ -277,15 +283,18 @@ async fn send(
         if let Some(end) = termination_reason(&state, node, timing) {
             return Some(end);
         }
+
         if level.is_some_and(|level| feature_level_in(&state) > Some(level)) {
             return Some(Status::unavailable(
                 "the cluster's feature level was raised: the node must send its description again",
             ));
         }
+
         let view = cluster_view(&state, node);
         let view_changed = view != last_view;
         let mut tables = sender.update(tracker.tables());
         let first_tables = tables.next();
+
         // Decide on the lease before anything waits, and send it after the assignments from the same state version.
         // Otherwise the lease could keep a task running that has moved to another node.
         needs_lease = tracker.own().tasks.values().any(|task| task.fencing_token.is_some());
@@ -294,6 +303,7 @@ async fn send(
             && heartbeat != answered
             && may_have_lease(shared, &state, node)
             && shared.machines.try_lease(node, agent.boot_id, start);
+
         // Thousands of waiting sessions would each keep another version of the state in memory.
         let version = state.version;
         drop((state, turn));
@@ -301,6 +311,7 @@ async fn send(
             for updates in first_tables.into_iter().chain(tables) {
                 outgoing.send(message(ToAgent::Tables(updates))).await.ok()?;
             }
+
             let permit = outgoing.reserve().await.ok()?;
             sequence += 1;
             record_event(Event::Sent { sequence, version });
@@ -316,11 +327,13 @@ async fn send(
         } else {
             record_event(Event::Unchanged { version });
         }
+
         if grants_lease {
             answered = heartbeat;
             let duration = u64::try_from(heartbeat_timeout.as_nanos()).unwrap_or(u64::MAX);
             outgoing.send(message(ToAgent::Lease(Lease { heartbeat, duration }))).await.ok()?;
         }
+
         tokio::select! {
             // The channel closes when a newer session replaces this one, which may be noticed here first.
             due = change_rx.due(start) => if due.is_none() {

@@ -170,14 +170,17 @@ impl Sessions {
         let mut live = self.live.lock();
         let after = store.snapshot();
         let before = std::mem::replace(&mut live.state, after.clone());
+
         // Skip the diff if there are no sessions, as on a follower.
         if live.by_node.is_empty() {
             live.tables = SharedTables::default();
             return live;
         }
+
         if Arc::ptr_eq(&before, &after) {
             return live;
         }
+
         let affected = AffectedNodes::between(&before, &after);
         progress.record_affected(&affected, after.version);
         live.record(&affected);

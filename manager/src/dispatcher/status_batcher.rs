@@ -55,6 +55,7 @@ async fn run(store: Arc<Store>, mut queue: mpsc::Receiver<Report>) {
         let mut batch = Batch::new();
         let mut size = first.1.len();
         merge(&mut batch, first);
+
         while size < MAX_BATCH_SIZE
             && let Ok(report) = queue.try_recv()
         {
@@ -104,6 +105,7 @@ async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: B
             Error::Rejected(_) => return propose_per_node(store, batch).await,
             error => tracing::warn!(%error, retry_in = ?delay, "failed to propose task status reports, will retry"),
         }
+
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
             () = store.stopped() => return,

@@ -68,6 +68,7 @@ pub fn diff_services(
             Some(old) if old.spec == service.spec && old.spec_version == service.spec_version => Action::Unchanged,
             Some(_) => Action::Updated,
         };
+
         let mut differences = old.map(|old| differences(before, declared, old, service)).unwrap_or_default();
         add_schedule_values(&mut differences, old, service);
         differences.extend(canary_release(service).filter(|_| action == Action::Updated));
@@ -82,6 +83,7 @@ pub fn diff_services(
             if service.is_scheduled() && !service.removing && new.or(old).is_some_and(|task| task.run.is_some()) {
                 continue;
             }
+
             // A pending task starts because its new node was changed.
             let is_placed = old.is_some_and(|task| task.node.is_none())
                 && new.and_then(|task| task.node).is_some_and(|id| before.nodes.get(&id) != declared.nodes.get(&id));
@@ -93,6 +95,7 @@ pub fn diff_services(
             let pending_reason = new.filter(|task| task.node.is_none()).and_then(|task| refused.get(&task.id).cloned());
             let from = old.and_then(|task| task.node);
             let to = new.and_then(|task| task.node);
+
             task_changes.push(TaskChange {
                 name: display_name(after, &service.spec, task),
                 action,
@@ -101,10 +104,12 @@ pub fn diff_services(
                 pending_reason,
             });
         }
+
         let name = service.spec.name.clone();
         let image = service.spec.container.image.clone();
         Some(ServiceDiff { name, action, differences, image, task_changes, unchanged_tasks })
     };
+
     let mut diffs: Vec<ServiceDiff> = touched.iter().filter_map(diff_service).collect();
     diffs.sort_by(|a, b| a.name.cmp(&b.name));
     diffs
@@ -243,24 +248,29 @@ mod tests {
         let created = summarize(&world, first);
         assert!(created.len() == 2, "{created:?}");
         assert!(created[0].starts_with("shop-db Created [] [\"Started 0-"), "{created:?}");
+
         world.up(shop("a", 2)).unwrap();
         world.finish();
         let same = world.apply_command(shop("a", 2), |apply| apply.start_stopped = true);
         assert_eq!(summarize(&world, same), [""; 0], "the same file twice changes nothing");
+
         let more = world.apply_command(shop("a", 3), |_| ());
         let scaled = summarize(&world, more);
         assert!(scaled[0].starts_with("shop-web Updated [\"deploy.replicas\"] [\"Started 0-"), "{scaled:?}");
         assert!(scaled[0].ends_with("kept 2"), "{scaled:?}");
+
         let other = world.apply_command(shop("b", 2), |_| ());
         let updated = summarize(&world, other);
         assert!(updated[0].starts_with("shop-web Updated [\"image\"] [\"Replaced "), "{updated:?}");
         assert!(updated.len() == 1, "{updated:?}");
         assert!(updated[0].ends_with("kept 0"), "{updated:?}");
+
         // The real update places the tasks where the dry run predicted.
         let command = world.apply_command(shop("b", 2), |_| ());
         let plan = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
         world.up(shop("b", 2)).unwrap();
         world.finish();
+
         let mut nodes: Vec<_> = world.live("web").into_iter().map(|task| (task.slot, task.node)).collect();
         nodes.sort();
         assert_eq!(
@@ -301,11 +311,13 @@ mod tests {
             job.container.restart.condition = model::RestartCondition::OnFailure;
             stack([job])
         };
+
         world.up(job()).unwrap();
         world.converge();
         let task = world.task("migrate");
         world.exit(&task, model::TaskState::Complete, 0);
         world.converge();
+
         let again = world.apply_command(job(), |apply| apply.start_stopped = true);
         assert_eq!(summarize(&world, again), [""; 0]);
     }
@@ -323,11 +335,13 @@ mod tests {
         drain(&mut world, 1);
         let first = world.apply_command(shop("a", 1), |_| ());
         assert!(summarize(&world, first).iter().all(|line| line.contains("Started 0-2")));
+
         // A task that already runs on the drained node moves.
         there.up(shop("a", 1)).unwrap();
         there.finish();
         let (from, to) = if there.live("web")[0].node == Some(node(1)) { (1, 2) } else { (2, 1) };
         drain(&mut there, from);
+
         let other = there.apply_command(shop("b", 1), |_| ());
         let lines = summarize(&there, other);
         assert!(lines.iter().any(|line| line.contains(&format!("Moved {from}-{to}"))), "{lines:?}");
@@ -344,6 +358,7 @@ mod tests {
             web.depends_on.insert("db".into(), Dependency { restart: true, ..started });
             stack([db, web])
         };
+
         let cases: [(Make, &str); 2] = [
             (service, "shop-web Unchanged [] [\"Restarted 1-1\"] kept 0"),
             (|key| rolling(key, |_| ()), "shop-web Updated [\"depends_on\"] [\"Replaced 1-1\"] kept 0"),

@@ -54,17 +54,20 @@ mod tests {
         let mut identity = ca::new_identity(cluster, now).unwrap();
         let before = ca::issuer_digest(&identity).unwrap();
         identity.next = Some(ca::new_cross_signed_ca(&identity, cluster, now).unwrap());
+
         let after = ca::issuer_digest(&identity).unwrap();
         assert_ne!(before, after);
         let mut state = State::default();
         state.cluster = Some(Cluster::new(cluster, Meta::default(), Vec::new()).into());
         state.cluster_mut().identity = Some(identity);
+
         for (number, state_of, authority) in [(1, NodeState::Ready, &after), (2, NodeState::Down, &before)] {
             let description = NodeDescription { authority: authority.clone(), ..NodeDescription::default() };
             let mut node = Node::new(NodeId::from_random(number), Meta::default(), description, state_of);
             node.key = vec![1];
             state.nodes.insert(node.id, node);
         }
+
         assert!(!is_done(&state).unwrap(), "finishing would lock out the node that is down");
         state.nodes.modify(NodeId::from_random(2), |late| late.key.clear());
         assert!(is_done(&state).unwrap(), "a node that has left is ignored");

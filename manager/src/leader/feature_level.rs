@@ -25,6 +25,7 @@ pub async fn run(store: &Store) {
             }
             continue;
         }
+
         let changed = tokio::select! {
             changed = changes.changed() => changed,
             changed = levels.changed() => changed,

@@ -72,6 +72,7 @@ impl NodeMonitor {
             if let Some(hung) = probes.probe(store).await {
                 self.inner.lock().liveness.set_hung(hung);
             }
+
             self.detect_stall();
             if let Err(error) = self.reconcile(store).await {
                 backoff.wait("failed to update node states", &error).await;
@@ -80,6 +81,7 @@ impl NodeMonitor {
                 }
                 continue;
             }
+
             backoff.reset();
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -121,6 +123,7 @@ impl NodeMonitor {
         if commands.is_empty() {
             return Ok(());
         }
+
         let marked_down = |command: &Command| match command {
             Command::SetNodeState { node, state: NodeState::Down } => state.nodes.get(node),
             _ => None,
@@ -142,6 +145,7 @@ impl NodeMonitor {
         if timeout != inner.liveness.timeout() {
             inner.liveness.set_timeout(timeout, now);
         }
+
         let known = std::mem::replace(&mut inner.nodes, OrdMap::clone(&state.nodes));
         for change in known.diff(&state.nodes) {
             if let DiffItem::Add(_, node) | DiffItem::Update { new: (_, node), .. } = change
@@ -150,6 +154,7 @@ impl NodeMonitor {
                 liveness::step(&mut inner.liveness, Event::Known(node.id), now);
             }
         }
+
         let late = liveness::step(&mut inner.liveness, Event::Tick, now);
         inner.next_check_at = inner.liveness.next_check(now);
         inner.down.extend(late.into_iter().map(|Down(node)| node));
@@ -157,6 +162,7 @@ impl NodeMonitor {
         let MonitorState { newly_alive, down, .. } = &mut *inner;
         newly_alive.retain(|node| !is(node, NodeState::Ready));
         down.retain(|node| !is(node, NodeState::Down));
+
         let ready = newly_alive.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Ready });
         let lost = down.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Down });
         let mut commands: Vec<Command> = ready.chain(lost).collect();
@@ -164,11 +170,13 @@ impl NodeMonitor {
             (inner.next_orphan_at, inner.orphaned_nodes) = Default::default();
             return commands;
         }
+
         // Orphan tasks in the same log entry, so that they are rescheduled promptly. An error here is ignored because
         // the real proposal returns it too.
         let mut draft = state.clone();
         let _ = apply(&mut draft, &Entry::new(Timestamp::NEVER, commands.clone()));
         let lost = orphaned::orphan_tasks(&draft, &inner.liveness, now);
+
         // Check again soon, because a machine with a hung daemon may then fail completely.
         let left = |wait: &OrphanDelay| {
             if wait.reason == DelayReason::HungDaemon {
@@ -177,6 +185,7 @@ impl NodeMonitor {
                 wait.remaining
             }
         };
+
         inner.next_orphan_at = lost.waiting.values().map(|wait| now + left(wait)).min();
         inner.orphaned_nodes = lost.commands.iter().filter_map(|command| orphaned_task_node(&draft, command)).collect();
         commands.extend(lost.commands);
@@ -237,16 +246,19 @@ mod tests {
         apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         watch.record_heartbeat(node);
         assert_eq!(watch.pending_commands(&state), []);
+
         // Simulate that an hour has passed.
         watch.start -= Duration::from_secs(3600);
         let down = vec![Command::SetNodeState { node, state: NodeState::Down }];
         assert_eq!(watch.pending_commands(&state), down);
         assert_eq!(watch.pending_commands(&state), down, "the command is repeated until it is applied");
+
         apply_commands(&mut state, down);
         assert_eq!(watch.pending_commands(&state), []);
         watch.record_heartbeat(node);
         let ready = vec![Command::SetNodeState { node, state: NodeState::Ready }];
         assert_eq!(watch.pending_commands(&state), ready);
+
         apply_commands(&mut state, ready);
         assert_eq!(watch.pending_commands(&state), []);
     }
@@ -273,10 +285,12 @@ mod tests {
         let day = Duration::from_secs(86_400);
         world.up(stack([ServiceSpec { singleton: true, ..rolling("web", |_| ()) }])).unwrap();
         world.finish();
+
         let task = world.task("web");
         for heartbeat in [60, 20, 5].map(seconds) {
             world.apply([Command::UpdateCluster { spec: ClusterSpec { heartbeat, ..ClusterSpec::default() } }]);
         }
+
         world.apply([Command::SetNodeState { node: task.node.unwrap(), state: NodeState::Down }]);
         let wait = |wall| {
             let watch = NodeMonitor::default();
@@ -284,6 +298,7 @@ mod tests {
             watch.pending_commands(&world.state);
             watch.orphan_delays(&world.state)[&task.id].remaining
         };
+
         // The new leader's clock may be off by a day.
         assert!(wait(world.now) > seconds(60));
         assert!(wait(world.now.plus(day)) > seconds(60));

@@ -67,6 +67,7 @@ impl Default for WorkQueue {
         let wakes = BTreeMap::new();
         let clock_stable_since = Timestamp::NEVER;
         let (open, planned_open, scheduler) = Default::default();
+
         Self {
             last_state,
             dirty,
@@ -117,27 +118,32 @@ impl WorkQueue {
         if self.last_state.awaits_task_reports() {
             self.mark_all_dirty();
         }
+
         self.dirty.mark_changes(&self.last_state, state);
         let before = std::mem::replace(&mut self.last_state, state.clone());
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
         woken.for_each(|(service, _)| self.dirty.add(*service));
+
         // The tasks of other services decide whether a pending task is blocked only by its predecessor, and whether the
         // serving revision fits in its place.
         let is_replacement = |task: &&Task| {
             state.services.get(&task.service).is_some_and(Service::has_candidate)
                 || state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
         };
+
         // The same holds for a task that is not created until it would fit.
         let is_updated = |service: &&Service| service.update.as_ref().is_some_and(|it| it.state.is_in_progress());
         let exclusive =
             Vec::from_iter(state.services.values().filter(is_updated).filter(|it| it.spec.has_exclusive_container()));
         let is_waiting = !exclusive.is_empty() || state.unassigned_tasks().next().is_some();
+
         if is_waiting && scheduler::may_unblock(&before, state) {
             exclusive.iter().for_each(|service| self.dirty.add(service.id));
             for task in state.unassigned_tasks().filter(is_replacement) {
                 self.dirty.add_slot(task.service, task.slot_key());
             }
         }
+
         self.planned_open = self.open.clone();
         let limits =
             ReconcileLimits { max_commands: Some(self.max_commands), clock_stable_since: self.clock_stable_since };
@@ -147,6 +153,7 @@ impl WorkQueue {
             self.wakes.remove(service);
             self.wakes.extend(wake.map(|at| (*service, at)));
         }
+
         self.wakes.retain(|service, _| state.services.contains_key(service));
         self.remaining = std::mem::take(&mut outcome.plan.remaining);
         outcome.plan.wake_at = self.wakes.values().copied().chain(outcome.plan.move_wake).min();
@@ -206,11 +213,13 @@ fn run_reconcilers(
             now,
             ids,
         );
+
         outcome.plan.wakes.extend(step.wakes);
         outcome.plan.move_wake = step.move_wake;
         outcome.plan.remaining.merge(step.remaining);
         outcome.apply_to_draft(&mut draft, now, step.commands);
         scope.mark_changes(&before, &draft);
+
         let allocations = allocator::allocate(&draft, &scope);
         outcome.apply_to_draft(&mut draft, now, allocations);
         let assignments = scheduler.assign(&draft);
@@ -287,17 +296,20 @@ mod tests {
             expected_version: None,
             ids: IdSource::new(1 << 64),
         };
+
         let commands = vec![
             Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) },
             Command::RegisterNode { node: NodeId::from_random(3), description: NodeDescription::default() },
             Command::ApplyStack(Box::new(apply_stack)),
         ];
+
         apply(&mut state, &Entry::new(NOW, commands)).unwrap();
         let first = plan(&state, NOW, &mut ids);
         assert_eq!(first.refused, None);
         apply(&mut state, &Entry::new(NOW, first.plan.commands)).unwrap();
         assert_eq!(state.tasks_on(NodeId::from_random(3)).count(), 5);
         assert!(state.network_named("shop_default").is_some_and(|network| network.leases.len() == 1));
+
         let second = plan(&state, NOW, &mut ids);
         assert_eq!(second.plan.commands, []);
     }
@@ -309,6 +321,7 @@ mod tests {
         world.up(stack([ServiceSpec { mode: replicas(49), ..web }])).unwrap();
         world.finish();
         world.update("web", |spec| spec.container.image = "next".into());
+
         let mut queue = WorkQueue::default();
         let id = world.service("web").id;
         let mut sizes = std::collections::BTreeSet::new();
@@ -323,6 +336,7 @@ mod tests {
             sizes.insert(queue.open[&id].len());
             world.run_agents();
         }
+
         assert!(world.live("web").iter().all(|task| task.spec.container.image == "next" && task.status.is_serving()));
         assert!(sizes.contains(&0), "{sizes:?}");
         assert!(sizes.last() < Some(&16), "{sizes:?}");
@@ -348,6 +362,7 @@ mod tests {
             }
             world.state.tasks.values().map(|task| (task.name.clone(), task.node)).collect::<BTreeMap<_, _>>()
         };
+
         let whole = spread(MAX_COMMANDS);
         assert!(whole.len() == 6, "{whole:?}");
         assert!(whole.values().all(Option::is_some), "{whole:?}");

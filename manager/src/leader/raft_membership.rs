@@ -45,10 +45,12 @@ fn pending_changes(state: &State, members: &[Member], own: u64) -> Vec<Membershi
                 (!member.is_voter && !node.key.is_empty()).then_some(MembershipChange::Promote(manager.raft))
             }
         });
+
     let departed = managers().filter(|(node, manager)| !is_manager(node) && member(manager.raft).is_none());
     let wanted =
         |member: &&Member| managers().any(|(node, manager)| manager.raft == member.raft_id && is_manager(node));
     let mut leaving: Vec<&Member> = members.iter().filter(|member| !wanted(member)).collect();
+
     // Remove unreachable members first, which is always safe and may allow further removals. The leader is removed
     // last, after it has transferred leadership.
     leaving.sort_by_key(|member| (member.raft_id == own, member.is_reachable));
@@ -79,6 +81,7 @@ pub fn check_demotion(state: &State, members: &[Member], node: NodeId) -> Result
     if unreachable.is_empty() {
         return Ok(());
     }
+
     let name = |node: &Node| format!("{} ({})", node.description.hostname, node.id);
     Err(Error::WouldLoseQuorum {
         manager: name(leaving),
@@ -105,6 +108,7 @@ pub async fn run(store: &Store) {
             }
             continue;
         }
+
         match apply_first_possible(store, pending.clone()).await {
             Ok(()) => backoff.reset(),
             Err(error) => {
@@ -190,9 +194,11 @@ mod tests {
             [MembershipChange::SetAddress(20, "b".into())]
         );
         assert_eq!(pending_changes(&two, &[own(), member(20, "b", true)], 10), []);
+
         let demoted = state(&[(1, 10, "a", Manager), (2, 20, "b", Worker)]);
         assert_eq!(pending_changes(&demoted, &[own(), member(20, "b", true)], 10), [MembershipChange::Remove(20)]);
         assert_eq!(pending_changes(&demoted, &[own()], 10), [MembershipChange::ClearManager(NodeId::from_random(2))]);
+
         // A demoted leader first transfers leadership. The new leader then removes it.
         let members = [own(), member(20, "b", true)];
         let own_demoted = state(&[(1, 10, "a", Worker), (2, 20, "b", Manager)]);
@@ -203,6 +209,7 @@ mod tests {
             [],
             "the last voter is never removed"
         );
+
         // Unreachable members are removed first, and a pending promotion does not block removals.
         let three = state(&[(1, 10, "a", Manager), (2, 20, "b", Worker), (3, 30, "c", Worker), (4, 40, "d", Manager)]);
         let unreachable = Member { is_reachable: false, ..member(30, "c", true) };
@@ -226,9 +233,11 @@ mod tests {
         assert!(error.contains("does not respond"), "{error}");
         assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other voter");
         assert!(check_demotion(&three, &members, node(3)).is_ok(), "an unreachable manager can be demoted");
+
         three.nodes.modify(node(2), |it| it.spec.role = NodeRole::Worker);
         assert!(check_demotion(&three, &members, node(2)).is_err(), "a retry on the next leader gets the same error");
         three.nodes.modify(node(2), |it| it.spec.role = NodeRole::Manager);
+
         // If only one manager remains, it is a quorum alone.
         three.nodes.modify(node(3), |it| it.spec.role = NodeRole::Worker);
         assert!(check_demotion(&three, &members, node(2)).is_ok());

@@ -32,6 +32,7 @@ pub async fn run(store: &Store) {
     let mut queue = WorkQueue::default();
     let loop_start = Instant::now();
     catch_up(store, &mut backoff).await;
+
     loop {
         changes.mark_unchanged();
         let round_start = tokio::time::Instant::now();
@@ -79,6 +80,7 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
     if let Some(refusal) = refused {
         tracing::error!(%refusal, "the state machine rejected a reconciler's commands");
     }
+
     if !plan.commands.is_empty() {
         tracing::debug!(commands = plan.commands.len(), "proposing a plan");
         store.propose(plan.commands).await?;

@@ -37,12 +37,14 @@ impl MembershipApi {
             Caller::Node { node, role } => self.renew((node, role), request, key)?,
             Caller::Local | Caller::Anonymous => self.renew_expired(request, &key)?,
         };
+
         let issued_at = now();
         let (cluster, validity) = (cluster.id, cluster.spec.certificate_expiry);
         let wanted = ca::Request { node, role, cluster, public_key: &request.public_key, validity };
         let issued =
             ca::external::issue(&self.signers, &identity, wanted, &request.certificate_request, issued_at).await;
         let issued = issued.map_err(|error| to_status(&error))?;
+
         // Change the state only after issuing, so that a failure of an external CA leaves no node behind.
         if let Some(change) = change {
             self.propose(change).await?;
@@ -50,6 +52,7 @@ impl MembershipApi {
         if is_join {
             tracing::info!(%node, %role, "a node has joined the cluster");
         }
+
         Ok(IssueNodeCertificateResponse {
             cluster: cluster.to_string(),
             certificate: issued.chain,
@@ -90,6 +93,7 @@ impl MembershipApi {
         if caller == NodeRole::Worker {
             self.throttle.admit_request(node, 0)?;
         }
+
         let state = self.store.snapshot();
         let known = state.nodes.get(&node);
         let known = known.ok_or_else(|| Status::permission_denied("the node was removed from the cluster"))?;
@@ -102,6 +106,7 @@ impl MembershipApi {
         if known.key != key {
             return Err(Status::permission_denied("a node must keep the same key when it renews its certificate"));
         }
+
         let role = known.spec.role;
         let availability = known.spec.availability;
         let moved = validate_move(&state, known, &request.address)?;
@@ -121,6 +126,7 @@ impl MembershipApi {
                 "this node's certificate has expired and the node is no longer a cluster member: run `orca swarm leave --force` on it, then join again",
             )
         })?;
+
         self.throttle.admit_request(node, 0)?;
         let role = if known.agent_key == key { NodeRole::Worker } else { known.spec.role };
         Ok(Grant { node, role, change: None })

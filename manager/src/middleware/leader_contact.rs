@@ -33,6 +33,7 @@ impl LeaderContact {
             }
             return known;
         }
+
         let is_up_to_date = || {
             store.is_leader() && store.raft().is_confirmed()
                 || last_contact().is_some_and(|at| at.elapsed() < STALE_AFTER)

@@ -18,11 +18,13 @@ pub async fn diagnose(store: &Store, tls: Arc<ClientConfig>) -> Option<Status> {
             probes.push(name_if_unreachable(node, member, tls.clone()));
         }
     }
+
     let total = probes.len() + 1;
     let mut missing: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
     missing.sort();
     let reachable = total - missing.len();
     let needed = total / 2 + 1;
+
     (reachable < needed).then(|| {
         Status::unavailable(format!(
             "the cluster has no leader: {reachable} of {total} managers can be reached, and {needed} are needed. \

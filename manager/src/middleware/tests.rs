@@ -74,6 +74,7 @@ async fn retry_after_lost_response_is_applied_once() {
         node_proxy,
         PeerConfig::standalone().tls(),
     ));
+
     let spec = SecretSpec { stack: None, ..secret("key", "tiger") };
     drop_response.store(true, Ordering::SeqCst);
     control.create_secret(CreateSecretRequest { spec: Some(spec.into()) }).await.unwrap();
@@ -85,6 +86,7 @@ async fn retry_after_lost_response_is_applied_once() {
         let request = ApplyStackRequest { stack: Some(stack([web]).into()), ..ApplyStackRequest::default() };
         control.apply_stack(request).await.unwrap();
     }
+
     // Applying the rollback twice would undo it.
     drop_response.store(true, Ordering::SeqCst);
     let back = control.rollback_stack(RollbackStackRequest { stack: STACK.into(), release: 0 }).await.unwrap();
@@ -143,6 +145,7 @@ async fn concurrent_settings_updates_are_all_applied() {
         other.update_cluster(UpdateClusterRequest { rebalance: Some(true), ..UpdateClusterRequest::default() })
     );
     history.and(rebalance).unwrap();
+
     let spec = manager.store().snapshot().cluster.as_ref().unwrap().spec;
     assert_eq!((spec.task_history, spec.rebalance), (9, true));
     manager.shutdown().await;
@@ -184,17 +187,20 @@ async fn audit_stream_ends_after(change: impl FnOnce(&model::Node) -> Command) {
         availability,
         data_path_port: 2378,
     };
+
     manager.init_swarm(open).await.unwrap();
     let admit = Command::AdmitNode { node, key: other_cert.key, role, address: "10.0.0.2".into(), availability };
     store.propose(vec![admit]).await.unwrap();
     let mut request = tonic::Request::new(WatchAuditLogRequest { since: Some(0), after: 0, follow: true });
     let certificate = Some(certificate(&other_cert.chain).unwrap());
     request.extensions_mut().insert(Connected { address: "10.0.0.2:9".parse().unwrap(), certificate });
+
     let mut events =
         ControlClient::new(manager.authorized_services()).watch_audit_log(request).await.unwrap().into_inner();
     events.message().await.unwrap().unwrap();
     let change = change(&store.snapshot().nodes[&node]);
     store.propose(vec![change]).await.unwrap();
+
     let drain = async {
         while events.message().await?.is_some() {}
         Ok::<(), Status>(())

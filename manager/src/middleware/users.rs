@@ -44,6 +44,7 @@ impl AuthProxyLayer {
                 let _ = timeout(user.expires_at.since(now()).min(CONFIRM_INTERVAL), changes.changed()).await;
             }
         };
+
         let cut_off = async {
             loop {
                 let since = Instant::now();
@@ -53,6 +54,7 @@ impl AuthProxyLayer {
                 }
             }
         };
+
         tokio::select! {
             rejection = rejected => rejection,
             rejection = cut_off => rejection,

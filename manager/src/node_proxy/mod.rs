@@ -153,6 +153,7 @@ impl NodeProxy {
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = tunnel.opened.clone().await?.channel;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(error.to_string()))?;
+
         let response = channel.call(request).await.map_err(|error| broken(error.to_string()))?;
         let name_header = HeaderValue::from_str(&name).ok();
         let mut response = response.map(|inner| body::guarded(inner, format!("node {name}"), Some((channel, tunnel))));
@@ -182,15 +183,18 @@ impl NodeProxy {
             tunnels.retain(|tunnel| tunnel.strong_count() > 0);
             !tunnels.is_empty()
         });
+
         let shared = tunnels.entry(key).or_default();
         if shares && let Some(tunnel) = shared.iter().filter_map(Weak::upgrade).find(Tunnel::has_capacity) {
             return Ok(tunnel);
         }
+
         let permit = self.permits.lock().acquire(key).map_err(|limits| {
             Status::resource_exhausted(format!(
                 "too many concurrent requests to node {name} ({limits}): try again later"
             ))
         })?;
+
         let proxy = self.clone();
         let name = name.to_owned();
         let windows =
@@ -219,6 +223,7 @@ impl NodeProxy {
             let connected = api::client::connect_over(stream, windows).await;
             connected.map(|channel| OpenTunnel { channel, alive }).map_err(|error| Status::aborted(error.to_string()))
         };
+
         tokio::select! {
             opened = opened => opened,
             () = self.wait_until_down(node) => Err(node_down_error(name)),
@@ -269,11 +274,13 @@ impl NodeProxy {
                 }
                 Entry::Occupied(entry) => entry.remove(),
             };
+
         let (outgoing, chunks) = mpsc::channel(QUEUED_CHUNKS);
         let (stream, moved) = tunnel::tunnel(incoming, outgoing, Ok);
         let gone = self.wait_until_down(node);
         let alive = Arc::new(());
         let life = Arc::downgrade(&alive);
+
         tokio::spawn(async move {
             tokio::select! {
                 () = moved => {}
@@ -281,6 +288,7 @@ impl NodeProxy {
             }
             drop(alive);
         });
+
         // The caller may have just given up. Dropping the stream then closes the tunnel.
         let _ = sender.send((stream, life));
         Ok(ReceiverStream::new(chunks))

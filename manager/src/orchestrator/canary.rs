@@ -40,6 +40,7 @@ fn canary_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec
     let is_wanted = |task: &&Task| {
         numbers.contains(&task.slot) && task.spec_version == service.spec_version && task.desired < TaskState::Remove
     };
+
     // The logs of a rejected canary stay available until the next update.
     let keeps_history = service.canary().is_some_and(|canary| canary.phase.is_rejected());
     for task in state.tasks_of(service.id).filter(|task| task.is_canary() && !is_wanted(task)) {
@@ -48,6 +49,7 @@ fn canary_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec
             false => (task.desired < TaskState::Remove).then(|| remove(task)),
         });
     }
+
     let slot = |key| {
         let tasks: Vec<&Task> = state.tasks_in_slot(service.id, key).filter(is_wanted).collect();
         Slot::new(state, service, key, tasks)
@@ -75,10 +77,12 @@ impl Release<'_> {
         if let DependencyStatus::Failed(reason) = dependencies {
             return Some((CanaryPhase::Failed, reason.clone()));
         }
+
         let failure = self.slots.iter().find_map(|slot| self.task_failure(slot, plan));
         if let Some(reason) = failure.or_else(|| verdict::early_failure(&self.config, &self.status.evidence)) {
             return Some((CanaryPhase::Failed, reason));
         }
+
         match self.status.phase {
             _ if !self.slots.iter().all(is_ready) => None,
             CanaryPhase::Starting => Some((CanaryPhase::Observing, String::new())),
@@ -97,6 +101,7 @@ impl Release<'_> {
         if observation.is_none() || self.config.is_blue_green() {
             return Some((CanaryPhase::Waiting, "its tasks are ready, and its traffic has not been judged".into()));
         }
+
         let passed = if self.config.promote == Promotion::Auto { CanaryPhase::Promoted } else { CanaryPhase::Waiting };
         Some(match verdict::judge(&self.config, &self.status.evidence) {
             Verdict::Pass => (passed, "no increase in error rate or latency beyond the limits".into()),
@@ -113,6 +118,7 @@ impl Release<'_> {
         if slot.is_failing {
             return Some(format!("task {}: {}", task.name, failure_reason(task)));
         }
+
         // A prepared task may wait for the service's dependencies without limit.
         let is_held = task.desired == TaskState::Ready && task.status.state == TaskState::Ready;
         let is_starting = !task.status.is_serving() && !is_held && task.status.state != TaskState::Orphaned;

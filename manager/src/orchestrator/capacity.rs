@@ -13,6 +13,7 @@ pub fn is_exceeded_by(state: &State, node: &Node, task: &Task) -> bool {
     if wanted.generic.is_empty() && load.nano_cpus <= total.nano_cpus.into() && load.memory <= total.memory.into() {
         return false;
     }
+
     let age = |task: &Task| (task.meta.created_at, task.id);
     let mut older: Vec<&Task> = state.tasks_on(node.id).map(AsRef::as_ref).filter(|it| age(it) < age(task)).collect();
     older.sort_by_key(|task| age(task));

@@ -80,6 +80,7 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
             (None, Some(other)) => evaluate_dependency(state, service, other, dependency),
             (None, None) => continue,
         };
+
         match status {
             DependencyStatus::Met => {}
             DependencyStatus::Waiting(why) => outcome = DependencyStatus::Waiting(why),
@@ -169,11 +170,13 @@ fn is_about_to_start(state: &State, service: &Service) -> bool {
     if service.is_paused() {
         return false;
     }
+
     let is_current = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
     let mut tasks = state.tasks_of(service.id).filter(is_current).peekable();
     if tasks.peek().is_none() {
         return DesiredSlots::new(state, service).iter().next().is_some();
     }
+
     // Once a service has its VIP, the round that creates a task also assigns it, unless no node is suitable.
     let awaits_vip = network_missing_vip(state, service).is_some();
     tasks.any(|task| {
@@ -202,6 +205,7 @@ fn failed_dependency_update(service: &Service, other: &Service, condition: Depen
     if continues_on_failure && condition != DependencyCondition::ServiceCompletedSuccessfully {
         return None;
     }
+
     let own = service.update.as_ref()?;
     let other_update = other.update.as_ref()?;
     let waits =
@@ -225,10 +229,12 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
             None => format!("{key} terminated: {}", reason()),
         })
     };
+
     let waiting = |what: &str| DependencyStatus::Waiting(format!("waiting for {key} to {what}"));
     if task.status.state == TaskState::Rejected {
         return DependencyStatus::Failed(format!("{key} was rejected by its node: {}", reason()));
     }
+
     let ended = task.status.state.is_terminal();
     // The task did start, and it is about to be replaced.
     if matches!(task.status.state, TaskState::Failed | TaskState::Shutdown)
@@ -240,6 +246,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
             _ => waiting("be replaced"),
         };
     }
+
     let never_ran = container.is_some_and(|container| !container.started_at.is_set());
     // The status of an orphaned task does not predict that of its replacement.
     if task.status.state == TaskState::Orphaned && (never_ran || container.is_none() || !is_started(condition)) {
@@ -248,6 +255,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
             Some(_) => waiting("be rescheduled on another node"),
         };
     }
+
     match condition {
         // The start failed: the container never ran, or a post-start hook failed.
         DependencyCondition::ServiceStarted

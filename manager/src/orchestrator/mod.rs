@@ -132,11 +132,13 @@ pub fn reconcile_some(
             plan.wakes.insert(service.id, plan.wake_at);
             before.into_iter().for_each(|at| plan.wake(at));
         }
+
         // The service may have been only partly reconciled.
         if plan.is_full() {
             plan.remaining.add(service.id);
         }
     }
+
     rebalance::reconcile(state, now, ids, &mut plan);
     moves::reconcile(state, now, &mut plan);
     if scope.needs_gc() {

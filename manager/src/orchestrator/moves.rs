@@ -94,6 +94,7 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
                 let is_job = state.services.get(&task.service).is_some_and(|service| service.spec.mode.is_job());
                 is_job && task.desired == TaskState::Running && !task.intent.stopped
             };
+
             match revalidate(state, current, source, target) {
                 Err(reason) => current.failed(reason),
                 Ok(()) if writers(state, current).any(is_running_job) => return None,

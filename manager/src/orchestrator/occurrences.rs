@@ -31,6 +31,7 @@ pub fn next_step(
     let counted = *passed.last()?;
     let count = passed.len() as u64;
     let newest = timetable.at_or_before(now).map_or(counted, |at| at.max(counted));
+
     // A previous leader whose clock was slightly ahead has already passed over these occurrences.
     let is_behind = runs.handled.iter().any(|period| period.start > now && period.start.since(now) <= MAX_CLOCK_SKEW);
     if is_behind && now.since(newest) > MAX_NORMAL_DELAY {
@@ -39,6 +40,7 @@ pub fn next_step(
     if deadline.is_some_and(|deadline| now.since(newest) > deadline) {
         return Some(without_run(OccurrenceCount { count: count.min(MAX_COUNTED as u64), last: newest }));
     }
+
     let last = timetable.at_or_before(Timestamp(newest.0 - 1)).filter(|_| count > 1).unwrap_or_default();
     Some(ScheduleStep { to: newest, is_due: true, missed: OccurrenceCount { count: count - 1, last } })
 }

@@ -105,6 +105,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
                 (needs_no_daemon(task) && is_immovable(state, node, task))
                     .then_some((IMMOVABLE_GRACE, DelayReason::Immovable)),
             ];
+
             let longest =
                 reasons.into_iter().flatten().filter(|(wait, _)| *wait > silence).max_by_key(|(wait, _)| *wait);
             match longest {
@@ -242,6 +243,7 @@ mod tests {
             |world: &TestCluster, liveness: &Liveness, now| orphan_tasks(&world.state, liveness, now).commands.len();
         let soon = HUNG_DAEMON_GRACE / 2;
         assert_eq!(orphaned_count(&world, &liveness, soon), 1);
+
         liveness.set_hung([node(1)].into());
         let wait = orphan_tasks(&world.state, &liveness, soon).waiting[&world.task("web").id];
         assert_eq!(wait, OrphanDelay { remaining: soon, reason: DelayReason::HungDaemon });
@@ -249,6 +251,7 @@ mod tests {
             (orphaned_count(&world, &liveness, soon), orphaned_count(&world, &liveness, HUNG_DAEMON_GRACE)),
             (0, 1)
         );
+
         // A task that is shutting down gets no grace period.
         assert!(!needs_no_daemon(&Task { desired: TaskState::Shutdown, ..world.task("web") }));
     }
@@ -271,11 +274,13 @@ mod tests {
         world.up(stack([web])).unwrap();
         world.finish();
         world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+
         let mut liveness = Liveness::default();
         step(&mut liveness, Event::Heartbeat(node(1)), Duration::ZERO);
         step(&mut liveness, Event::Heartbeat(node(2)), IMMOVABLE_GRACE);
         let orphaned = |now| orphan_tasks(&world.state, &liveness, now).commands.len();
         assert_eq!((orphaned(IMMOVABLE_GRACE / 2), orphaned(IMMOVABLE_GRACE)), (0, 1));
+
         let endpoints = crate::assignment::assignments(&world.state, node(2)).endpoints;
         let serving = endpoints[&world.service("web").id].backends.iter().filter(|backend| backend.is_serving);
         assert_eq!(serving.map(|backend| backend.node).collect::<Vec<_>>(), [node(2)]);
@@ -298,10 +303,12 @@ mod tests {
         web.container.restart.condition = RestartCondition::Always;
         world.up(stack([web])).unwrap();
         world.converge();
+
         let mut liveness = Liveness::default();
         for id in 1..=5 {
             step(&mut liveness, Event::Heartbeat(node(id)), if id <= lost { Duration::ZERO } else { now });
         }
+
         // The first node's deadline expires before the others'.
         world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
         (world, liveness)
@@ -316,6 +323,7 @@ mod tests {
             1,
             "two of five is not a majority"
         );
+
         let (world, liveness) = cluster_with_lost_nodes(3, seconds(5));
         let lost = orphan_tasks(&world.state, &liveness, seconds(5));
         assert_eq!(lost.commands, []);
@@ -324,6 +332,7 @@ mod tests {
             wait,
             OrphanDelay { remaining: seconds(25), reason: DelayReason::MassFailure { lost: 3, total: 5 } }
         );
+
         let message = "3 of 5 nodes were lost at the same time, which may be temporary; rescheduling in 26 s unless the node reconnects";
         assert_eq!(wait.to_string(), message);
         assert_eq!(orphan_tasks(&world.state, &liveness, seconds(30)).commands.len(), 1, "the delay is bounded");
@@ -344,15 +353,18 @@ mod tests {
         (web.singleton, web.container.stop_grace_period) = (true, Some(Duration::from_secs(3)));
         world.up(stack([web])).unwrap();
         world.finish();
+
         let task = world.task("web");
         let at = task.node.unwrap();
         assert!(task.fencing_token.is_some());
         world.apply([Command::SetNodeState { node: at, state: NodeState::Down }]);
         let mut liveness = Liveness::default();
         step(&mut liveness, Event::Heartbeat(at), Duration::ZERO);
+
         let after = |millis| orphan_tasks(&world.state, &liveness, Duration::from_millis(millis));
         assert_eq!((after(10_079).commands.len(), after(10_080).commands.len()), (0, 1));
         assert_eq!(after(5_000).waiting[&task.id].reason, DelayReason::Leased);
+
         // The node reconnects while the orphan command is being proposed, so it keeps the task.
         let orphan = after(10_080).commands;
         world.apply([Command::SetNodeState { node: at, state: NodeState::Ready }]);

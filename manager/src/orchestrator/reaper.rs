@@ -13,6 +13,7 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
     let delete = |task: &Task| Command::DeleteTask { task: task.id, expected_version: task.meta.version };
     // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
     let history_limit = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
+
     // For a scheduled job, the limit applies to the attempts of each run.
     let history_limit = history_limit.max(usize::from(service.is_scheduled()));
     let mut by_slot: BTreeMap<(SlotKey, Option<u64>), Vec<&Task>> = BTreeMap::new();
@@ -28,6 +29,7 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
             _ => {}
         }
     }
+
     for tasks in by_slot.values_mut().filter(|tasks| tasks.len() > history_limit) {
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
         // The last writer shows whether the slot may go back to the serving revision.
@@ -86,9 +88,11 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
         used.secrets.extend(secrets.map(|secret| secret.id));
         used.add_configs(state, &spec.container);
     }
+
     let of_routes = state.service_specs().chain(state.release_specs()).flat_map(|spec| spec.route_secrets());
     let outgoing = state.routed_services().flat_map(|it| &it.outgoing.routes).flat_map(|route| route.secrets());
     used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
+
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be
     // unreferenced.
     if !used.remove_unreferenced(state).is_empty() {

@@ -22,6 +22,7 @@ pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut P
         if moving >= MAX_CONCURRENT_MOVES {
             break;
         }
+
         let found =
             next_move(state, service).filter(|_| service.spec.rebalance_blocker().is_none() && !service.is_paused());
         let task = found.and_then(|found| state.tasks.get(&found.task));

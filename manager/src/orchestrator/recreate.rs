@@ -23,6 +23,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         if plan.is_full() {
             return;
         }
+
         // The runs of a former schedule would occupy the slot forever.
         plan.commands.extend(
             tasks
@@ -30,6 +31,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
                 .filter(|task| task.desired == TaskState::Shutdown && task.run.is_some())
                 .map(|task| remove(task)),
         );
+
         let current = tasks.iter().find(|task| task.is_live());
         match current {
             Some(task) if !desired.keeps(slot) || is_outdated(task) => plan.commands.push(remove(task)),

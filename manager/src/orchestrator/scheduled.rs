@@ -121,14 +121,17 @@ impl Job<'_> {
         if self.active_tasks().next().is_none() && self.free_slots().next().is_none() && !self.awaits_node() {
             return Some(self.outcome());
         }
+
         let is_held = self.current.values().all(|task| task.desired < TaskState::Running);
         if is_held && let DependencyStatus::Failed(reason) = check_start(self.state, self.service) {
             return Some(RunStatus::new(RunState::Failed, format!("a dependency has failed: {reason}")));
         }
+
         let has_started = tasks().any(|task| task.node.is_some() && task.desired >= TaskState::Running);
         if !has_started && self.is_late(run, plan) {
             return Some(RunStatus::new(RunState::Missed, "no task could start before the deadline"));
         }
+
         let end = time_after(run.started_at, self.schedule.timeout?, self.now, plan.limits.clock_stable_since);
         let reason = if has_started { "" } else { "it was still waiting for a node or a dependency" };
         self.has_passed(end, plan).then(|| RunStatus::new(RunState::TimedOut, reason))
@@ -139,6 +142,7 @@ impl Job<'_> {
         if self.current.is_empty() {
             return RunStatus::new(RunState::Failed, "no available node satisfies the placement constraints");
         }
+
         let Some(task) = self.current.values().find(|task| task.status.state != TaskState::Complete) else {
             return RunStatus { exit_code: Some(0), ..RunStatus::new(RunState::Succeeded, "") };
         };

@@ -32,6 +32,7 @@ impl<'a> DesiredSlots<'a> {
         if let Some(slots) = service.spec.mode.slots() {
             return Self::Numbered(slots, &service.slots);
         }
+
         let mut active = BTreeSet::new();
         let mut keep_only = BTreeSet::new();
         for node in nodes.filter(|node| is_eligible(service, node)) {

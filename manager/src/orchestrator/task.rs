@@ -280,10 +280,12 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     if service.is_scheduled() && container.restart.condition == RestartCondition::OnFailure {
         container.restart.max_attempts.get_or_insert(DEFAULT_RUN_RETRIES);
     }
+
     // An image's health check tests its server. A job that shares the image would fail it, and be killed midway.
     if container.healthcheck.is_none() && state.is_one_off(service) {
         container.healthcheck.get_or_insert_default().test = Some(model::HealthTest::Disabled);
     }
+
     // The label is on the service, so that adding it does not replace running tasks.
     if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
         container.labels.insert(CONFINED_LABEL.into(), stack.clone());

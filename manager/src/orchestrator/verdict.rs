@@ -110,11 +110,13 @@ fn latency_failure(config: &CanaryConfig, evidence: &CanaryEvidence, z: f64) -> 
         let [canary, stable] = [canary, stable].map(|counts| counts.mean_micros() as f64 / 1e3);
         return Some(format!("its mean latency is {canary:.1}ms, and the stable version's {stable:.1}ms"));
     }
+
     // Round in the canary's favour, so that a small increase across a bucket boundary is not a failure.
     let stable_p95 = stable.p95_bound_micros()?;
     let (bucket, bound) =
         LATENCY_BOUNDS_MICROS.into_iter().enumerate().find(|(_, it)| *it as f64 >= allowed(stable_p95))?;
     let slow = |counts: &RequestCounts| counts.latencies.into_iter().skip(bucket + 1).fold(0, u64::saturating_add);
+
     (least_excess(evidence, slow, z) > 0.05).then(|| {
         let [canary, stable] = [bound, stable_p95].map(|micros| micros as f64 / 1e3);
         format!("its p95 latency is above {canary}ms, and the stable version's at most {stable}ms")

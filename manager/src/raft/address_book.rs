@@ -114,12 +114,14 @@ mod tests {
         let address = |id| book.address(id).map(|address| address.to_string());
         book.update_address(1, "10.0.0.9:1");
         assert_eq!(address(1), None, "non-members are ignored");
+
         book.set_configured_address(1, "10.0.0.1:1");
         assert_eq!(address(1).unwrap(), "10.0.0.1:1");
         book.update_address(1, "10.0.0.2:1");
         book.update_address(1, "nonsense");
         book.set_configured_address(1, "10.0.0.1:1");
         assert_eq!(address(1).unwrap(), "10.0.0.2:1");
+
         book.set_configured_address(1, "10.0.0.3:1");
         assert_eq!(address(1).unwrap(), "10.0.0.3:1");
     }

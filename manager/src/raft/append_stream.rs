@@ -28,6 +28,7 @@ impl AppendStream {
         if message.body.len() > MAX_STREAMED_LEN {
             return client.append(message).await.map(Response::into_inner);
         }
+
         match std::mem::take(self) {
             Self::Closed => {}
             // The stream may have closed when the peer restarted. In that case, fall through and reopen it.
@@ -40,6 +41,7 @@ impl AppendStream {
                 }
             }
         }
+
         let (sender, later) = mpsc::unbounded();
         let mut responses = client.append_stream(stream::iter([message]).chain(later)).await?.into_inner();
         let response = responses

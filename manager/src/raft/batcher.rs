@@ -58,6 +58,7 @@ async fn run(raft: openraft::Raft<Types, StateMachine>, mut waiting: mpsc::Recei
                 async { while batch.len() < expected && waiting.recv_many(&mut batch, MAX_BATCH).await > 0 {} };
             let _ = Runtime::timeout(COMMIT_DELAY, gather).await;
         }
+
         let count = batch.len();
         let (proposals, responders): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
         match raft.client_write_many(proposals).await {

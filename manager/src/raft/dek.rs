@@ -120,6 +120,7 @@ impl RaftKey {
                 cipher.and_then(|cipher| cipher.decrypt(RecordAad::WrappedKey, &bytes)).map_err(|_| Error::WrongKey)?
             }
         };
+
         let secret = plain.as_slice().try_into().map_err(|_| Error::Key {
             path: path.into(),
             reason: "its key is not 64 hex digits; restore it from a backup".into(),
@@ -140,6 +141,7 @@ fn read(path: &Path) -> Result<Option<KeyFile>, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(error)),
     };
+
     let unusable = |reason| Error::Key { path: path.into(), reason };
     let mode = fs::metadata(path).map_err(failed)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
@@ -154,11 +156,13 @@ fn parse(text: &str) -> Result<KeyFile, String> {
     if first != FIRST_LINE {
         return Err(format!("its first line is not {FIRST_LINE:?}: it is corrupt, or was written by a newer release"));
     }
+
     let mut field = |name: &str| {
         let line = lines.next().unwrap_or_default();
         let value = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
         value.ok_or_else(|| format!("its {name:?} line is missing or out of order; restore it from a backup"))
     };
+
     let is_wrapped = match field("kind")? {
         "plain" => false,
         "wrapped" => true,
@@ -168,10 +172,12 @@ fn parse(text: &str) -> Result<KeyFile, String> {
             ));
         }
     };
+
     // A shortened wrapped key would otherwise be reported as a wrong unlock key.
     if is_wrapped && !text.ends_with('\n') {
         return Err("it is truncated; restore it from a backup".into());
     }
+
     let cluster = field("cluster")?.parse().map_err(|error| format!("{error}"))?;
     let bytes = parse_hex(field("key")?).filter(|bytes| is_wrapped || bytes.len() == KEY_LEN);
     let bytes = bytes.ok_or("its key is not 64 hex digits; restore it from a backup")?;
@@ -209,12 +215,14 @@ mod tests {
         created.save(dir.path(), Some(&unlock(1))).unwrap();
         assert!(RaftKey::is_wrapped_in(dir.path()).unwrap());
         assert_eq!(RaftKey::cluster_in(dir.path()).unwrap(), Some(created.cluster));
+
         let hex = hex::encode(created.secret);
         assert!(!fs::read_to_string(dir.path().join(FILE)).unwrap().contains(&hex));
         let load = |key: Option<UnlockKey>| RaftKey::load_or_create(dir.path(), true, None, key.as_ref());
         assert!(matches!(load(None), Err(Error::Locked)));
         assert!(matches!(load(Some(unlock(2))), Err(Error::WrongKey)));
         assert_eq!(load(Some(unlock(1))).unwrap().secret, created.secret);
+
         created.save(dir.path(), None).unwrap();
         assert!(!RaftKey::is_wrapped_in(dir.path()).unwrap());
         assert_eq!(load(Some(unlock(2))).unwrap().secret, created.secret, "a plain key ignores the unlock key");
@@ -232,6 +240,7 @@ mod tests {
                 key.save(dir.path(), lock.as_ref()).unwrap();
                 fs::write(&golden, fs::read(&path).unwrap()).unwrap();
             }
+
             // Git does not preserve mode 0600, so copy the file.
             write_durably(&path, &fs::read(&golden).unwrap()).unwrap();
             assert_eq!(RaftKey::is_wrapped_in(dir.path()).unwrap(), lock.is_some());
@@ -247,10 +256,12 @@ mod tests {
         let error = || RaftKey::load_or_create(dir.path(), true, None, None).err().unwrap().to_string();
         assert!(error().contains("missing"));
         assert!(error().contains(path.to_str().unwrap()));
+
         write_durably(&path, b"orca-raft-key 2\n").unwrap();
         assert!(error().contains("newer release"));
         write_durably(&path, b"orca-raft-key 1\nkind other\n").unwrap();
         assert!(error().contains("\"other\""));
+
         write_durably(&path, b"orca-raft-key 1\nkind plain\ncluster 0000000000000000000000001\nkey 00\n").unwrap();
         assert!(error().contains("64 hex digits"));
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();

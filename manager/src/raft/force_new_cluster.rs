@@ -53,6 +53,7 @@ pub async fn create_from_state(
         log.save_vote(&Vote { leader_id, committed: true }).await.map_err(write_error(&path))?;
         log.purge(last).await.map_err(write_error(&path))
     };
+
     let written = written.await;
     log.close().await;
     written
@@ -80,6 +81,7 @@ pub async fn force_single_member(
         let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
         let leader_id = LeaderId::new(term, id);
         let at = |index| LogId { leader_id, index };
+
         // The membership comes last, so that a leader using it has already applied the first entry and does not re-add
         // the lost members.
         let entries = [
@@ -87,12 +89,14 @@ pub async fn force_single_member(
             Entry { log_id: at(last.index + 2), payload: Payload::Membership(single_member(id, address)?) },
         ];
         log.save_vote(&Vote { leader_id, committed: true }).await.map_err(write_error(&path))?;
+
         let (done, flushed) = Types::oneshot();
         log.append(entries, IOFlushed::signal(done)).await.map_err(write_error(&path))?;
         let flushed =
             flushed.await.map_err(|_| Error::Stopped { reason: "the raft log's writer has stopped".into() })?;
         flushed.map_err(write_error(&path))
     };
+
     let written = written.await;
     log.close().await;
     written

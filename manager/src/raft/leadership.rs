@@ -44,12 +44,14 @@ fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook, 
     for (id, address) in metrics.membership_config.membership().nodes() {
         address_book.set_configured_address(*id, &address.0);
     }
+
     let term = metrics.current_term;
     let caught_up = metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term);
     // Raft halts while it cannot save a vote, so its metrics do not show that another manager has been elected.
     let is_outdated = is_log_full
         && metrics.membership_config.membership().voter_ids().count() > 1
         && metrics.last_quorum_acked.is_none_or(|at| at.elapsed() > STALLED_LEADER_TIMEOUT);
+
     match (&metrics.running_state, metrics.state) {
         (Err(fatal), _) => Leadership::Stopped { reason: fatal.to_string() },
         (Ok(()), ServerState::Leader) if caught_up && !is_outdated => Leadership::Leader { term },
@@ -74,16 +76,19 @@ pub async fn watch_leadership(
     let mut roles = raft.server_metrics();
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let now = current_leadership(&metrics.borrow_and_update(), &address_book, *disk_full.borrow());
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
         let alone = is_sole_voter(&raft);
         let is_leader = matches!(now, Leadership::Leader { .. });
+
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
         // A leader disables openraft's timer, which ticks five times per heartbeat interval, and triggers heartbeats
         // directly instead.
         raft.runtime_config().tick(has_peers && !is_leader);
+
         let running = match now {
             Leadership::Stopped { .. } => return,
             Leadership::Follower { .. } if alone => {
@@ -102,6 +107,7 @@ pub async fn watch_leadership(
                 }
             },
         };
+
         if !running {
             leadership.send_replace(Leadership::Stopped { reason: "raft was shut down".to_owned() });
             return;

@@ -214,6 +214,7 @@ fn load(disk: &Storage, cipher: &ClusterCipher) -> Result<LogCache, Error> {
         }
         Ok(())
     })?;
+
     problem.map_or(Ok(()), Err)?;
     Ok(LogCache {
         last,
@@ -236,24 +237,29 @@ impl RaftLogReader<Types> for Log {
                 Bound::Excluded(index) => index.saturating_add(1),
                 Bound::Unbounded => 0,
             };
+
             let end = match range.end_bound() {
                 Bound::Included(index) => index.saturating_add(1),
                 Bound::Excluded(index) => *index,
                 Bound::Unbounded => u64::MAX,
             };
+
             // Purged or truncated entries may still be on disk until the writer catches up.
             let start = start.max(cache.purged.map_or(0, |id| id.index + 1));
             let end = end.min(cache.last.map_or(0, |id| id.index + 1));
             if start >= end {
                 return Ok(Vec::new());
             }
+
             let tail: Vec<Entry> = cache.tail.range(start..end).map(|(_, (entry, _))| entry.clone()).collect();
             (start, end, cache.tail.keys().next().copied().unwrap_or(u64::MAX), tail)
         };
+
         let mut entries = Vec::new();
         if start < on_disk_before {
             entries = self.read_disk(start, end.min(on_disk_before), usize::MAX).map_err(io::Error::other)?;
         }
+
         entries.extend(tail);
         Ok(entries)
     }
@@ -264,6 +270,7 @@ impl RaftLogReader<Types> for Log {
         if start < end.min(on_disk_before) {
             return self.read_disk(start, end.min(on_disk_before), MAX_BATCH_BYTES).map_err(io::Error::other);
         }
+
         let mut entries = self.try_get_log_entries(start..end).await?;
         let mut bytes = 0;
         let fits = |entry: &&Entry| {

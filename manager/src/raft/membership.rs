@@ -82,6 +82,7 @@ pub async fn promote(raft: &OpenRaft, id: u64) -> Result<(), Error> {
             entries.map_or(Error::Unreachable { manager: id }, |entries| Error::Behind { manager: id, entries })
         );
     }
+
     change_in_one_entry(raft, |voters, _| {
         voters.insert(id);
     })
@@ -109,6 +110,7 @@ pub async fn remove(raft: &OpenRaft, id: u64) -> Result<(), Error> {
         let unreachable = unreachable(&raft.metrics().borrow_watched()).into_iter().map(name).collect();
         return Err(Error::WouldLoseQuorum { manager: name(id), silent: unreachable });
     }
+
     change_in_one_entry(raft, |voters, members| {
         voters.remove(&id);
         members.remove(&id);
@@ -159,6 +161,7 @@ pub async fn transfer_leadership(raft: &OpenRaft, to: &[u64]) -> bool {
         tracing::warn!(%error, "failed to transfer leadership");
         return false;
     }
+
     tracing::info!(to = format!("{next:x}"), "transferring leadership");
     let is_other = |metrics: &RaftMetrics<Types>| metrics.current_leader.is_some_and(|leader| leader != own);
     let is_done = raft.wait(Some(TRANSFER_TIMEOUT)).metrics(is_other, "another leader").await.is_ok();

@@ -139,6 +139,7 @@ impl Peer {
                 tracing::warn!(address = address(), reason, "another manager is unreachable; see `orca node ls`");
             }
         };
+
         let response = match tokio::time::timeout(timeout, call(client, &mut self.appends)).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unavailable => {
@@ -161,6 +162,7 @@ impl Peer {
         if self.address_book.record_response(self.target) {
             tracing::info!(address = address(), "another manager is reachable again");
         }
+
         self.address_book.set_level(self.target, response.level);
         record::decode(&response.body).map_err(network_error)
     }
@@ -238,6 +240,7 @@ impl RaftNetworkV2<Types> for Peer {
             std::iter::once(head).chain(chunks).inspect(move |_| progress.send_modify(|remaining| *remaining -= 1));
         let stream = futures::stream::iter(messages);
         let call = |mut client: RaftClient<Channel>, _| async move { client.snapshot(stream).await };
+
         // No overall timeout: the transfer is aborted only if it stalls.
         let sent = self.call::<SnapshotResponseMessage, _>(RPCTypes::InstallSnapshot, Duration::MAX, call);
         tokio::select! {

@@ -129,6 +129,7 @@ impl Raft {
             .enable_all()
             .build()
             .map_err(|source| Error::Thread { name: "raft", source })?;
+
         let started = runtime.spawn(start_node(config.clone(), replica)).await;
         let result = started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("startup failed: {error}") }));
         match result {
@@ -138,6 +139,7 @@ impl Raft {
                 let dir = config.dir;
                 let disk_check_passed_at = Mutex::default();
                 let runtime = Some(runtime);
+
                 Ok(Self {
                     raft,
                     batcher,
@@ -237,6 +239,7 @@ impl Raft {
         let metrics = metrics.borrow_watched();
         let index = |id: Option<openraft::type_config::alias::LogIdOf<Types>>| id.map_or(0, |id| id.index);
         let membership = metrics.membership_config.membership();
+
         RaftStatus {
             is_leader: metrics.state == ServerState::Leader,
             has_leader: metrics.current_leader.is_some(),
@@ -281,10 +284,12 @@ impl Raft {
         if entry.len() > MAX_ENTRY_BYTES {
             return Err(Error::TooLarge { size: entry.len(), limit: MAX_ENTRY_BYTES });
         }
+
         let needed = DISK_RESERVE + 2 * entry.len() as u64;
         if !self.has_disk_space(needed)? {
             return Err(self.handle_full_disk(needed).await);
         }
+
         let mut full = self.log.disk_full();
         let written = tokio::select! {
             // A proposal that Raft has accepted is processed even if the caller is cancelled.
@@ -293,6 +298,7 @@ impl Raft {
             // than hanging.
             Ok(_) = full.wait_for(|full| *full) => None,
         };
+
         match written {
             Some(Err(Error::Stopped { reason })) => Err(self.stopped_error(reason).await),
             Some(written) => written,
@@ -434,6 +440,7 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
     let flaw = |flaw: DecryptError| Error::Key { path: dir.join(super::dek::FILE), reason: flaw.to_string() };
     let cipher = Arc::new(key.cipher().map_err(flaw)?);
     let snapshots = Arc::new(SnapshotStore::new(&dir, cipher.clone())?);
+
     // Report a corrupt snapshot before Raft starts.
     let has_snapshot = snapshots.current()?.map(|(_, file)| file.read()).transpose()?.is_some();
     let mut log = Log::open(&dir, cipher)?;
@@ -441,11 +448,13 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
         log.close().await;
         return Err(Error::Snapshot { path: dir.join(super::snapshot::FILE), flaw: DecryptError::Lost });
     }
+
     let id = member_id(&log, &log_path, node).await?;
     // The marker only helps the daemon to detect a lost log, so a full disk must not prevent the start.
     if let Err(error) = std::fs::File::create(dir.join(LOG_MARKER)) {
         tracing::warn!(%error, "failed to mark the Raft log as created");
     }
+
     let address_book = Arc::new(AddressBook::new(peers.level()));
     let network = Network { id, peers, address_book: address_book.clone() };
     let machine = StateMachine::new(replica, snapshots.clone());
@@ -457,6 +466,7 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
             return Err(error);
         }
     };
+
     tokio::spawn(compact_by_size(raft.clone(), checkpoints));
     let (sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
     tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), log.disk_full(), sender));
@@ -510,11 +520,13 @@ async fn start_openraft(network: Network, log: &Log, machine: StateMachine, join
     let config = Arc::new(config().validate().map_err(|error| stopped(&error))?);
     let raft = OpenRaft::new(id, config, network, log.clone(), machine).await.map_err(|error| stopped(&error))?;
     let is_member = raft.is_initialized().await.map_err(|error| stopped(&error))?;
+
     if joins && (!is_member || !is_sole_voter(&raft)) {
         // The leader and the missing entries come from other managers, so there is nothing to wait for here.
         raft.runtime_config().tick(true);
         return Ok(raft);
     }
+
     if !is_member {
         let members = BTreeMap::from([(id, Address::default())]);
         raft.initialize(members).await.map_err(|error| stopped(&error))?;
@@ -523,11 +535,13 @@ async fn start_openraft(network: Network, log: &Log, machine: StateMachine, join
     } else {
         raft.runtime_config().tick(true);
     }
+
     let recovered = raft.wait_for_recovery(Some(START_TIMEOUT)).await;
     // If Raft has stopped, its fatal error is more useful than the timeout.
     if let Err(fatal) = &raft.metrics().borrow_watched().running_state {
         return Err(stopped(fatal));
     }
+
     recovered.map_err(|_| Error::NotReady { seconds: START_TIMEOUT.as_secs() })?;
     Ok(raft)
 }

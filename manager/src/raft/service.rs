@@ -137,6 +137,7 @@ impl RaftApi for PeerApi {
         if length > MAX_SNAPSHOT_BYTES {
             return Err(invalid(format!("raft snapshot is too large: {length} bytes")));
         }
+
         let (vote, meta) = head.into_parts().map_err(invalid)?;
         let mut state = Vec::new();
         while let Some(chunk) = stream.message().await? {
@@ -145,9 +146,11 @@ impl RaftApi for PeerApi {
                 return Err(invalid("raft snapshot is longer than its declared length"));
             }
         }
+
         if state.len() as u64 != length {
             return Err(invalid("raft snapshot is truncated"));
         }
+
         let snapshots = self.snapshots.clone();
         let snapshot_meta = meta.clone();
         let received = tokio::task::spawn_blocking(move || snapshots.receive(&snapshot_meta, &state)).await;

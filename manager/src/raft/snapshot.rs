@@ -115,12 +115,14 @@ impl SnapshotStore {
             fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path).map_err(failed)?;
         let mut out = BufWriter::new(file);
         out.write_all(MAGIC).map_err(failed)?;
+
         let header = SnapshotRecord::new(nonce, last, membership).encode_to_vec();
         let mut put = |aad, plain: &[u8]| {
             let encrypted = self.cipher.encrypt(aad, plain).map_err(|flaw| self.snapshot_error(flaw))?;
             let length = u32::try_from(encrypted.len()).unwrap_or(u32::MAX);
             out.write_all(&length.to_le_bytes()).and_then(|()| out.write_all(&encrypted)).map_err(failed)
         };
+
         put(RecordAad::SnapshotHeader, &header)?;
         // An empty state still has one (final) chunk.
         let count = state.len().div_ceil(CHUNK_SIZE).max(1);
@@ -182,6 +184,7 @@ impl SnapshotFile {
             state.extend(self.cipher.decrypt(aad, &encrypted).map_err(|flaw| self.snapshot_error(flaw))?);
             index += 1;
         }
+
         // The file was truncated right after its header.
         if index == 0 {
             return Err(self.snapshot_error(DecryptError::Truncated));
@@ -210,11 +213,13 @@ impl SnapshotFile {
         if first == 0 {
             return Ok(None);
         }
+
         input.read_exact(&mut length[first..]).map_err(|error| self.read_error(error))?;
         let length = u32::from_le_bytes(length) as usize;
         if length > MAX_RECORD_SIZE {
             return Err(self.snapshot_error(DecryptError::Decode(format!("chunk of {length} bytes is too large"))));
         }
+
         let mut record = vec![0; length];
         input.read_exact(&mut record).map_err(|error| self.read_error(error))?;
         Ok(Some(record))
@@ -288,6 +293,7 @@ mod tests {
         let path = dir.path().join(FILE);
         let original = fs::read(&path).unwrap();
         assert!(read(dir.path(), 2).is_err(), "wrong key");
+
         // Offset of the second chunk's record. Truncating exactly here leaves only complete records.
         let boundary = original.len() - (4 + 1 + 12 + 10 + 16);
         for length in [0, 4, 8, 10, 60, boundary - 1, boundary, boundary + 3, original.len() - 1] {
@@ -295,6 +301,7 @@ mod tests {
             let error = read(dir.path(), 1).err().unwrap().to_string();
             assert!(error.contains(path.to_str().unwrap()), "{length}: {error}");
         }
+
         for at in [0, 9, 40, 200, boundary, boundary + 9, original.len() - 1] {
             let mut changed = original.clone();
             changed[at] ^= 1;

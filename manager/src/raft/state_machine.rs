@@ -146,6 +146,7 @@ impl RaftStateMachine<Types> for StateMachine {
                         inline_bytes = 0;
                         run_blocking(apply).await.map_err(|error| io::Error::other(error.to_string()))?
                     };
+
                     self.count_applied(index, bytes);
                     // Never skip an entry that cannot be decoded. Stop this manager instead.
                     applied.map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?
@@ -155,6 +156,7 @@ impl RaftStateMachine<Types> for StateMachine {
                     Reply::Internal
                 }
             };
+
             self.applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -176,6 +178,7 @@ impl RaftStateMachine<Types> for StateMachine {
             size.store(state.len(), Ordering::Relaxed);
             state
         };
+
         self.logged_bytes = 0;
         SnapshotBuilder {
             state: Arc::new(measured),
@@ -196,6 +199,7 @@ impl RaftStateMachine<Types> for StateMachine {
             replica.lock().restore(&state).map_err(|reason| Error::UnknownEntry { index, reason })?;
             snapshots.write_if_newer(last, &membership, &state).map(|_| state.len())
         };
+
         let installed = run_blocking(install).await.map_err(|error| io::Error::other(error.to_string()))?;
         (self.snapshot_bytes, self.logged_bytes) = (Arc::new(installed.map_err(io::Error::other)?.into()), 0);
         self.applied = meta.last_log_id;

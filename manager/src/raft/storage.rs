@@ -113,10 +113,12 @@ impl Storage {
         if only_appends && is_busy {
             wal.open(|| register_wal(database, true)).map_err(|error| Error::database(&self.path, error))?;
         }
+
         if only_appends && is_busy && wal.try_append(entries.clone().chain(&committed)) {
             entries.chain(&committed).for_each(|record| pending.add(record.clone()));
             return Ok(PersistedTo::Wal);
         }
+
         let generation = wal.is_used().then(|| wal.end_generation());
         commit(database, pending, generation, batch).map_err(|error| Error::database(&self.path, error))?;
         *pending = Pending::default();
@@ -170,6 +172,7 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
         let is_registered = transaction.open_table(WAL_REGISTERED)?.get(())?.is_some();
         Ok::<_, redb::Error>((generation, is_registered))
     };
+
     let (generation, is_registered) = known().map_err(|error| Error::database(path, error))?;
     let file = path.with_extension("intake");
     let mut pending = Pending::default();
@@ -177,11 +180,13 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
         .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation, is_registered))?
         .into_iter()
         .for_each(|record| pending.add(record));
+
     let generation = generation.unwrap_or(0) + 1;
     commit(database, &pending, Some(generation), &[]).map_err(|error| Error::database(path, error))?;
     if is_registered {
         register_wal(database, false).map_err(|error| Error::database(path, error))?;
     }
+
     match std::fs::remove_file(&file) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
         _ => Ok(Wal::new(file, generation)),
@@ -204,15 +209,18 @@ fn commit(database: &Database, pending: &Pending, generation: Option<u64>, batch
     if let Some(generation) = generation {
         transaction.open_table(WAL_GENERATION)?.insert((), generation)?;
     }
+
     {
         let mut log = transaction.open_table(LOG)?;
         let mut meta = transaction.open_table(META)?;
         for (index, record) in &pending.entries {
             log.insert(index, record.as_slice())?;
         }
+
         if let Some(record) = &pending.committed {
             meta.insert("committed", record.as_slice())?;
         }
+
         for write in batch {
             match write {
                 Write::Append { entries, .. } => {
@@ -237,6 +245,7 @@ fn commit(database: &Database, pending: &Pending, generation: Option<u64>, batch
             }
         }
     }
+
     transaction.commit()?;
     Ok(())
 }
@@ -316,11 +325,13 @@ mod tests {
         let wal = dir.path().join("log.intake");
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
         assert_eq!((append(&storage, &entries[..1]), wal.exists()), (PersistedTo::Database, false));
+
         std::fs::create_dir(&wal).unwrap();
         assert_eq!(append(&storage, &entries[1..10]), PersistedTo::Database);
         std::fs::remove_dir(&wal).unwrap();
         assert_eq!([append(&storage, &entries[10..19]), append(&storage, &entries[19..])], [PersistedTo::Wal; 2]);
         assert_eq!(all(&storage), entries[..10]);
+
         storage.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
         assert_eq!(all(&storage), entries, "a clean shutdown leaves nothing in the WAL");
     }
@@ -332,11 +343,13 @@ mod tests {
         let wal = dir.path().join("log.intake");
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
         assert_eq!(append(&open().unwrap(), &entries[..10]), PersistedTo::Wal);
+
         let original = std::fs::read(&wal).unwrap();
         for damage in [None, Some(Vec::new()), Some(original[..50].to_vec()), Some(vec![0; original.len()])] {
             damage.map_or_else(|| std::fs::remove_file(&wal), |bytes| std::fs::write(&wal, bytes)).unwrap();
             assert!(matches!(open(), Err(Error::Record { path, .. }) if path == wal));
         }
+
         std::fs::write(&wal, original).unwrap();
         let storage = open().unwrap();
         assert_eq!(append(&storage, &entries[10..]), PersistedTo::Wal);

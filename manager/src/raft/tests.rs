@@ -95,11 +95,13 @@ async fn entries_survive_restart_with_and_without_snapshot() {
             raft.propose(entry.clone().into_bytes()).await.unwrap();
             expected.push(entry);
         }
+
         if round == 1 {
             assert!(raft.snapshot_now().await.is_some());
         }
         raft.shutdown().await;
     }
+
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), expected);
     raft.shutdown().await;
@@ -138,6 +140,7 @@ async fn wrong_or_missing_key_fails_startup() {
     raft.propose(b"x".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
+
     // Replace the key, as if the file had been restored from the wrong backup.
     let path = dir.path().join(dek::FILE);
     let text = std::fs::read_to_string(&path).unwrap();
@@ -145,6 +148,7 @@ async fn wrong_or_missing_key_fails_startup() {
         .lines()
         .map(|line| if line.starts_with("key ") { format!("key {}\n", "0".repeat(64)) } else { format!("{line}\n") });
     std::fs::write(&path, other.collect::<String>()).unwrap();
+
     let error = start_error(dir.path(), 1).await.to_string();
     assert!(error.contains("log.redb"), "{error}");
     assert!(error.contains("key file"), "{error}");
@@ -173,11 +177,13 @@ async fn new_log_starts_from_given_state() {
     let cluster = model::ClusterId::from_random(3);
     let state = |_| Ok(b"one\ntwo".to_vec());
     force_new_cluster::create_from_state(&path, cluster, model::NodeId::from_random(1), state).await.unwrap();
+
     let (raft, entries) = start(&path).await;
     assert_eq!((entries.get(), raft.cluster()), (vec!["one".to_owned(), "two".to_owned()], cluster));
     raft.propose(b"three".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
+
     let (raft, entries) = start(&path).await;
     assert_eq!(entries.get(), ["one", "two", "three"]);
     assert!(raft.snapshot_now().await.is_some());
@@ -193,6 +199,7 @@ async fn force_new_cluster_keeps_all_logged_entries() {
     let id = raft.id();
     raft.shutdown().await;
     drop(raft);
+
     // Make the log look like that of a follower in a group of three. The last entry may have been acknowledged without
     // this follower knowing.
     let key = RaftKey::load_or_create(dir.path(), true, None, None).unwrap();
@@ -208,17 +215,20 @@ async fn force_new_cluster_keeps_all_logged_entries() {
     log.append(entries, IOFlushed::noop()).await.unwrap();
     log.close().await;
     drop(log);
+
     let node = model::NodeId::from_random(1);
     let force_new_cluster =
         || force_new_cluster::force_single_member(dir.path(), node, "10.0.0.1:2377", None, |_| Ok(b"alone".to_vec()));
     force_new_cluster().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
     assert_eq!(entries.get(), ["one", "two", "alone"]);
+
     let own = Member { raft_id: id, address: "10.0.0.1:2377".into(), is_voter: true, is_reachable: true };
     assert_eq!(raft.members(), [own]);
     raft.propose(b"three".to_vec()).await.unwrap();
     raft.shutdown().await;
     drop(raft);
+
     // Forcing a new cluster twice is harmless.
     force_new_cluster().await.unwrap();
     let (raft, entries) = start(dir.path()).await;
@@ -238,6 +248,7 @@ async fn committed_position_survives_clean_shutdown() {
     log.save_committed(Some(log_id)).await.unwrap();
     log.close().await;
     drop(log);
+
     let mut log = open();
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id));
     log.close().await;
@@ -259,6 +270,7 @@ async fn replication_batches_are_size_limited() {
     let mut log = open();
     let sizes = [10, 10, 600 << 10, 600 << 10, 3 << 20, 10];
     log.append((0..).zip(sizes).map(entry), IOFlushed::noop()).await.unwrap();
+
     for _ in 0..2 {
         let mut batch_sizes = Vec::new();
         let mut next = 0;
@@ -331,6 +343,7 @@ async fn write_to_full_disk_waits_then_succeeds() {
     written.unwrap();
     assert_eq!(entries.get(), std::slice::from_ref(&large));
     assert!(!*full.borrow());
+
     raft.shutdown().await;
     drop(raft);
     let (raft, entries) = start(&dir).await;
@@ -350,6 +363,7 @@ async fn many_concurrent_proposals_are_each_applied_once_before_returning() {
         assert!(entries.get().contains(&entry));
     };
     futures::future::join_all(expected.iter().cloned().map(propose)).await;
+
     let mut applied = entries.get();
     applied.sort();
     assert_eq!(applied, expected);

@@ -126,6 +126,7 @@ pub fn read(path: &Path, generation: u64, is_registered: bool) -> Result<Vec<Rec
     if is_registered && bytes.get(FILE_SIZE..) != Some(TRAILER) {
         return Err(Error::Record { path: path.into(), record: "the newest entries".into(), flaw: DecryptError::Lost });
     }
+
     parse_frames(&bytes, generation).map_err(|at| {
         let path = path.to_owned();
         let record = format!("the frame at byte {at}");
@@ -157,6 +158,7 @@ fn parse_frame(bytes: &[u8], generation: u64) -> Option<(usize, Vec<Record>)> {
     if crc32fast::hash(&rest[..rest.len() - after.len()]) != u32::from_le_bytes(*sum) {
         return None;
     }
+
     let mut records = Vec::new();
     while let Some((index, rest)) = body.split_first_chunk() {
         let (record, rest) = split_length_prefixed(rest)?;
@@ -210,11 +212,13 @@ mod tests {
         assert!(!wal.try_append(batch(0..1, FILE_SIZE).iter()));
         assert!(!wal.is_used());
         assert!(!path.exists());
+
         wal.open(|| Ok::<(), ()>(())).unwrap();
         let taken = (0..).take_while(|&index| wal.try_append(batch(index..index + 1, FILE_SIZE / 8).iter())).count();
         assert_eq!((taken, read(&path, 1, true).unwrap()), (7, batch(0..7, FILE_SIZE / 8)));
         let generation = wal.end_generation();
         assert!(!wal.try_append(batch(7..8, 1).iter()));
+
         wal.start_generation(generation);
         assert!(wal.try_append(batch(7..8, 1).iter()));
         assert_eq!(read(&path, generation, true).unwrap(), batch(7..8, 1));

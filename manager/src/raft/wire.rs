@@ -77,6 +77,7 @@ impl TryFrom<AppendMessage> for AppendEntriesRequest<Types> {
                 .ok_or_else(|| DecryptError::Decode("invalid AppendEntries request: an entry is missing".into()))?
                 .into_entry(index)
         };
+
         Ok(Self {
             vote: vote(by)?,
             prev_log_id: log_id(previous),
@@ -294,11 +295,13 @@ mod tests {
             "0a06 0803 1009 1801  1206 0803 1009 1806  1a0f 0807 120b 0803 1009 2205 68656c6c6f  2206 0803 1009 1806",
         );
         assert_eq!((append.entries[0].log_id.index, append.vote.committed), (7, true));
+
         let response: AppendEntriesResponse<Types> = assert_round_trip::<AppendResponse, _>("2206 0804 100a 1801");
         assert!(matches!(response, AppendEntriesResponse::HigherVote(vote) if vote.leader_id.term == 4));
         let vote: VoteRequest<Types> = assert_round_trip::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801");
         assert!(vote.leadership_transfer);
         assert!(!vote.vote.committed);
+
         let vote: VoteResponse<Types> =
             assert_round_trip::<VoteResponseMessage, _>("0a04 0803 1009  1001  1a06 0803 1009 1806");
         assert!(vote.vote_granted);

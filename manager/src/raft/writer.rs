@@ -56,6 +56,7 @@ fn run(disk: &Storage, writes: &mpsc::Receiver<Write>, flushed: &dyn Fn(u64)) {
             batch.drain(..batch.len() - 1);
             continue;
         }
+
         let result = write_with_retry(disk, &batch);
         if let Some(stopped) = notify_waiters(batch.drain(..), &result, flushed) {
             disk.close();
@@ -86,6 +87,7 @@ fn write_with_retry(disk: &Storage, batch: &[Write]) -> Result<PersistedTo, Erro
             }
             Err(error) => error,
         };
+
         let stopping = batch.iter().any(|write| matches!(write, Write::Stop(_)));
         if !error.is_full_disk() || stopping {
             return Err(error);
@@ -93,6 +95,7 @@ fn write_with_retry(disk: &Storage, batch: &[Write]) -> Result<PersistedTo, Erro
         if !disk.full.send_replace(true) {
             tracing::error!(%error, "cannot write the raft log: waiting for free disk space");
         }
+
         std::thread::sleep(FULL_DISK_RETRY);
         match disk.reopen() {
             Err(error) if !error.is_full_disk() => return Err(error),

@@ -37,31 +37,38 @@ pub fn rejection_reason(
     if placement.and_then(|placement| placement.node).is_some_and(|pinned| pinned != node.id) {
         return Some("project is pinned to another node".into());
     }
+
     let availability = placement.map_or(node.spec.availability, |placement| placement.availability(node));
     if availability != Availability::Active {
         return Some(format!("availability is {availability}"));
     }
+
     match node.state {
         NodeState::Unknown => return Some("no heartbeat since this manager started".into()),
         NodeState::Down => return Some("down".into()),
         NodeState::Ready if node.has_failed_disk() => return Some("its disk has failed".into()),
         NodeState::Ready => {}
     }
+
     if let Some(unmet) = placement.and_then(|placement| placement.unmet(node)) {
         return Some(format!("constraint {unmet} not met"));
     }
+
     if let Some(placement) = placement.filter(|placement| !placement.supports_platform(node)) {
         let os = &node.description.os;
         let architecture = &node.description.architecture;
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
+
     if let Some(moving) = state.blocking_move(task, node.id) {
         return Some(format!("volume {} is being moved", moving.names()));
     }
+
     let max_replicas = placement.map_or(0, |placement| placement.max_replicas) as usize;
     if max_replicas > 0 && service_tasks >= max_replicas && task.pinned_node.is_none() {
         return Some(format!("max replicas per node ({max_replicas}) reached"));
     }
+
     free.insufficient_resource(task)
         .map(|what| format!("not enough {what} left for the reservation"))
         .or_else(|| {

@@ -42,6 +42,7 @@ fn find_nodes(state: &State, image: &str, services: &[ServiceId]) -> BTreeSet<No
     let most = MAX_PREFERRED_NODES.min(state.nodes.len().saturating_sub(1));
     let mut nodes = BTreeSet::new();
     let tasks = services.iter().flat_map(|service| state.tasks_of(*service));
+
     // Nodes report images by digest.
     let reported = state
         .nodes
@@ -49,6 +50,7 @@ fn find_nodes(state: &State, image: &str, services: &[ServiceId]) -> BTreeSet<No
         .take_while(|_| image.contains('@'))
         .filter(|node| node.description.has_image(image))
         .map(|node| node.id);
+
     for node in tasks.filter(has).filter_map(|task| task.node).chain(reported) {
         nodes.insert(node);
         if nodes.len() > most {

@@ -79,6 +79,7 @@ mod tests {
         web.placement.max_replicas = 1;
         world.up(stack([web])).unwrap();
         world.reconcile();
+
         // The first start also changes the service.
         world.run(&world.tasks("web")[1], Health::None);
         assert_eq!(scheduler.assign(&world.state), []);
@@ -86,6 +87,7 @@ mod tests {
         world.run(&placed, Health::None);
         scheduler.advance(&world.state);
         assert!(scheduler.is_stuck);
+
         world.exit(&placed, TaskState::Failed, 1);
         scheduler.advance(&world.state);
         assert_eq!(scheduler.order, Some(node_order(&world.state)));

@@ -74,13 +74,16 @@ fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
                     Err(reason) => drop(schedule.unschedulable.insert(task.id, reason)),
                 }
             }
+
             match tasks.next_if(|((next, _), _)| *next == service) {
                 Some((_, next)) => same_spec = next,
                 None => break,
             }
+
             // A node that was unsuitable for one spec may suit the next.
             group.reset_rejected();
         }
+
         if tasks.peek().is_some() {
             group.finish();
         }
@@ -160,6 +163,7 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     for task in state.unassigned_tasks() {
         pending.entry((task.service, task.spec_version)).or_default().push(task);
     }
+
     pending.values_mut().for_each(|same_spec| same_spec.sort_by_key(|task| task.slot_key()));
     let mut pending: Vec<_> = pending.into_iter().collect();
     pending.sort_by_cached_key(|((service, _), _)| {
@@ -267,15 +271,18 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
                 let last = last_failures.entry(node).or_default();
                 *last = task.status.at.max(*last);
             }
+
             if task.status.state.is_terminal() {
                 continue;
             }
+
             *task_counts.entry(node).or_default() += 1;
             if task.is_live() {
                 *live_counts.entry(node).or_default() += 1;
                 slot_nodes.insert(task.slot_key(), node);
             }
         }
+
         let service = state.services.get(&service);
         let preferences = service.map_or(&[][..], |service| &service.spec.placement.preferences);
         let (order, rejected, reasons) = Default::default();
@@ -294,6 +301,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             preferences,
             trees: BTreeMap::new(),
         };
+
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
             group.nodes.order.remove(&group.nodes.order_key(node));
             group.add_candidate(node);
@@ -337,6 +345,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         if let Some(found) = service.and_then(|service| self.find_near_volumes(service, task)) {
             return found;
         }
+
         let found = match (task.pinned_node, self.preferences) {
             (Some(node), _) => match self.rejection_reason(task, node) {
                 Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
@@ -429,6 +438,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         if let Some(known) = state.nodes.get(&node) {
             self.nodes.resources.entry(node).or_insert_with(|| AvailableResources::new(state, known)).reserve(task);
         }
+
         if let (Some(service), Some(node)) = (state.services.get(&task.service), state.nodes.get(&node)) {
             for wanted in SlotVolume::of_task(service, task) {
                 self.nodes.volumes.bind(&wanted, node);
@@ -503,6 +513,7 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
             ),
         });
     }
+
     let service = state.services.get(&task.service);
     // The constraints of such a revision are gone too. Only the run of a scheduled job outlives its revision.
     let is_dropped =
@@ -510,12 +521,14 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
     if task.run.is_none() && service.is_some_and(is_dropped) {
         return Err("its revision has been replaced".into());
     }
+
     if let Some(network) = service.and_then(|service| network_missing_vip(state, service)) {
         return Err(format!(
             "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",
             network.spec.name
         ));
     }
+
     let wanted = service.into_iter().flat_map(|service| SlotVolume::of_task(service, task));
     match wanted.filter_map(|it| volumes.bound(&it)).find_map(|volume| state.blocking_move(task, volume.node)) {
         Some(moving) => Err(format!("volume {} is being moved: see `orca volume ls --cluster`", moving.names())),

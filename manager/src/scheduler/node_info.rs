@@ -47,6 +47,7 @@ impl<'a> AvailableResources<'a> {
         if u128::from(wanted.memory) > u128::from(described.memory).saturating_sub(self.load.memory) {
             return Some("memory".into());
         }
+
         let has_too_few = |(kind, count): &(&String, &u64)| {
             let taken = self.active_tasks().filter_map(|task| task.reservations()?.generic.get(*kind));
             let taken = taken.fold(0u64, |sum, count| sum.saturating_add(*count));

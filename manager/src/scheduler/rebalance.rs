@@ -62,6 +62,7 @@ impl ServiceScheduler<'_, '_> {
         };
         let service_tasks = |node: NodeId| self.live_counts.get(&node).copied().unwrap_or_default();
         let tasks = (self.nodes.tasks(from), self.nodes.tasks(to));
+
         (load(to) < load(from)).then(|| Move {
             task: task.id,
             from,

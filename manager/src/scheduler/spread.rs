@@ -143,18 +143,21 @@ mod tests {
                 description.conditions.mesh_unreachable = id % 7 == 0;
                 world.apply([Command::RegisterNode { node: node(id), description }]);
             }
+
             let mut web = ServiceSpec { mode: replicas(30), ..rolling("web", |_| ()) };
             web.placement.preferences =
                 levels.iter().map(|it| format!("engine.labels.{it}").parse().unwrap()).collect();
             web.placement.max_replicas = 4;
             world.up(stack([web])).unwrap();
             world.reconcile();
+
             let first = world.tasks("web").remove(0);
             let tasks =
                 Vec::from_iter((0..70).map(|i| Task { slot: i * 11 % 70, failed_attempts: i % 3, ..first.clone() }));
             let mut nodes = Nodes::new(&world.state);
             let mut group = ServiceScheduler::new(&mut nodes, first.service, "");
             group.last_failures = [(node(2), Timestamp(9)), (node(3), Timestamp(5))].into();
+
             for (index, task) in tasks.iter().enumerate() {
                 let expected = group.best_of(task, world.state.nodes.keys().copied());
                 assert_eq!(expected.is_some(), 30 + index < 23 * 4);

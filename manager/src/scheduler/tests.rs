@@ -40,6 +40,7 @@ fn tasks_stay_spread_during_rolling_updates() {
             web.placement.preferences = preferences;
             world.up(stack([web])).unwrap();
             world.finish();
+
             for image in ["one", "two", "three"] {
                 world.update("web", |spec| spec.container.image = image.into());
                 world.finish();
@@ -59,20 +60,24 @@ fn node_without_image_counts_as_one_extra_task() {
         spec.container.image = image.into();
         spec
     };
+
     let mut first = of("first", "shop@1");
     first.placement.node = Some(node(3));
     let mut services = vec![first];
     world.up(stack(services.clone())).unwrap();
     world.converge();
+
     // Node 3 has the image and one task. The other nodes would have to pull the image.
     services.push(of("second", "shop@1"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
     assert_eq!(world.task("second").node, Some(node(1)), "the image only offsets one task, so the nodes tie");
+
     services.push(of("third", "other"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
     assert_eq!(world.task("third").node, Some(node(2)));
+
     services.push(of("fourth", "shop@1"));
     world.up(stack(services.clone())).unwrap();
     world.converge();
@@ -82,6 +87,7 @@ fn node_without_image_counts_as_one_extra_task() {
         "among nodes with one task each, the first with the image wins"
     );
     assert!(counts(&world).into_values().all(|count| count <= 2), "tasks do not crowd onto nodes with the image");
+
     // The node that built an image has it before any task runs there.
     let digest = "ab".repeat(32);
     let description =
@@ -114,11 +120,13 @@ fn pinned_service_runs_only_on_its_node() {
     world.up(stack([web])).unwrap();
     world.reconcile();
     assert_eq!(counts(&world)[&node(2)], 4);
+
     world.apply([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
     let mut db = service("db");
     db.placement.node = Some(node(2));
     world.up(stack([db])).unwrap();
     world.reconcile();
+
     let expected = "no suitable node (1 node: down; 2 nodes: project is pinned to another node)";
     assert_eq!(reason(&world), expected);
 }
@@ -132,6 +140,7 @@ fn resource_reservations_are_enforced() {
     world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [2, 2]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: not enough CPU left for the reservation)");
+
     let mut db = service("db");
     db.container.resources.reservations.memory = 9_000_000_000;
     world.up_with(stack([db]), |apply| apply.remove_orphans = true).unwrap();
@@ -162,6 +171,7 @@ fn node_needs_address_block_on_task_networks() {
         spec.placement.node = Some(node(id));
         spec
     };
+
     let mut app = stack([pinned("a", 1)]);
     app.networks = vec![network(NET, &["10.1.0.0/29"])];
     world.up(app.clone()).unwrap();
@@ -169,6 +179,7 @@ fn node_needs_address_block_on_task_networks() {
     app.services.push(pinned("b", 2));
     world.up(app).unwrap();
     world.reconcile();
+
     let why = "no suitable node (1 node: network shop_default has no addresses left; give it a larger subnet; \
                1 node: project is pinned to another node)";
     assert_eq!(reason(&world), why);
@@ -182,6 +193,7 @@ fn exhausted_address_pool_is_reported() {
     world.reconcile();
     world.up(stack([service("web")])).unwrap();
     world.reconcile();
+
     let why = reason(&world);
     assert!(
         why.starts_with(
@@ -219,6 +231,7 @@ fn constraints_are_enforced_and_reported() {
     world.up(stack([web.clone()])).unwrap();
     world.reconcile();
     assert_eq!(counts(&world)[&node(2)], 4);
+
     let mut db = service("db");
     db.placement.constraints = vec!["node.hostname!=".to_owned() + "x", "node.role==worker".into()]
         .into_iter()
@@ -265,6 +278,7 @@ fn generic_resources_and_host_ports_limit_placement() {
     world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [0, 1]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: not enough gpu left for the reservation)");
+
     let mut world = TestCluster::new(2);
     let mut web = ServiceSpec { mode: replicas(3), ..service("web") };
     web.ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..crate::test_fixture::port(Some(80)) }];
@@ -283,11 +297,13 @@ fn node_platform_must_match_image() {
         let description = NodeDescription { os, architecture, ..crate::test_fixture::description() };
         world.apply([Command::RegisterNode { node: node(id), description }]);
     }
+
     let of = |key: &str, platform: &str| {
         let mut spec = service(key);
         spec.placement.platforms = vec![platform.into()];
         spec
     };
+
     world.up(stack([of("web", "linux/arm64"), of("db", "linux/s390x")])).unwrap();
     world.reconcile();
     assert_eq!(world.task("web").node, Some(node(2)));

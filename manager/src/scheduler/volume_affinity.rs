@@ -34,6 +34,7 @@ pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task
             None => first_use(state, volumes, service, placement, &wanted),
         })
     });
+
     each.reduce(|one, other| VolumeAffinity {
         nodes: &one.nodes & &other.nodes,
         location: format!("{}, and {}", one.location, other.location),
@@ -231,6 +232,7 @@ pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Tas
             }
         }
     }
+
     if group.is_empty() {
         let is_usable = |copy: &&ClusterVolume| {
             SlotVolume::of_task(service, task).any(|wanted| wanted.matches(copy))
@@ -240,6 +242,7 @@ pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Tas
         let nodes: BTreeSet<NodeId> = volumes.all_abandoned().filter(is_usable).map(|copy| copy.node).collect();
         return (!nodes.is_empty()).then_some(nodes);
     }
+
     let has =
         |node: &Node, name: &String| volumes.get(name, node.id).is_some() || node.description.volumes.contains(name);
     names.retain(|name| state.nodes.values().any(|node| has(node, name)));

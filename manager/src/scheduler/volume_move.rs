@@ -28,6 +28,7 @@ pub fn prepare(
     if source.state == NodeState::Down {
         return Err(format!("its node {} is down", source.name()));
     }
+
     let volumes = group(state, name, source);
     for (name, id) in &volumes {
         let reported = &source.description;
@@ -39,6 +40,7 @@ pub fn prepare(
             return Err(format!("{name} is missing on {}", source.name()));
         }
     }
+
     let is_wanted = |node: &&Node| node.id != source.id && target.is_none_or(|target| target == node.id);
     let mut candidates: Vec<&Node> = state.nodes.values().filter(is_wanted).collect();
     candidates.sort_by_cached_key(|node| {
@@ -46,6 +48,7 @@ pub fn prepare(
         let is_emptying = state.moves.iter().any(|it| it.source == node.id && it.involves(node.id));
         (is_emptying, node.description.conditions.is_impaired(), AvailableResources::new(state, node).tasks())
     });
+
     let mut reasons = BTreeMap::new();
     for node in candidates {
         let reason = match check_target(state, &volumes, source, node) {
@@ -166,12 +169,14 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
     } else if target.spec.availability != Availability::Active {
         return Err(format!("availability is {}", target.spec.availability));
     }
+
     for name in volumes.keys() {
         if state.move_of(name, target.id).is_some() {
             return Err(format!("another move of {name} has not finished there"));
         } else if target.description.volumes.contains(name) || state.volumes.get(name, target.id).is_some() {
             return Err(format!("it already has a volume named {name}"));
         }
+
         for user in state.volumes.get(name, source.id).into_iter().flat_map(|volume| &volume.users) {
             let Some(service) = state.service_named(&user.service) else { continue };
             let is_renamed = |wanted: SlotVolume<'_>| {
@@ -183,6 +188,7 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
             }
         }
     }
+
     let mut free = AvailableResources::new(state, target);
     let mut placed = Vec::new();
     placed.extend(state.tasks_on(target.id).filter(|it| !it.status.state.is_terminal()).map(|it| it.service));

@@ -89,11 +89,13 @@ fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
         let before = [Some(node(1)), Some(node(2))];
         redeploy(&mut world);
         assert_eq!(nodes(&world, "db"), before, "{name}");
+
         set_state(&mut world, 1, NodeState::Down);
         for count in [0, 2] {
             world.update("db", |spec| spec.mode = replicas(count));
             world.finish();
         }
+
         assert_eq!(nodes(&world, "db"), [None, before[1]], "{name}");
         assert!(reason(&world).contains(" is on n1 (down); "), "{}", reason(&world));
         set_state(&mut world, 1, NodeState::Ready);
@@ -127,11 +129,13 @@ fn another_copy_is_used_only_after_the_data_is_abandoned() {
     assert!(matches!(world.try_apply([abandon.clone()]), Err(ApplyError::VolumeInUse { .. })));
     report_volumes(&mut world, 3, &["data"]);
     set_state(&mut world, 1, NodeState::Down);
+
     let pending = world.live("db").remove(0);
     let assign = Command::AssignTask { task: pending.id, node: node(3), expected_version: pending.meta.version };
     assert!(matches!(world.try_apply([assign]), Err(ApplyError::Stale { kind: "volume", .. })));
     run(&mut world, abandon);
     assert!(world.state.audit_log.events().any(|event| event.action == "abandon" && event.name == "data"));
+
     report_volumes(&mut world, 1, &["data"]);
     redeploy(&mut world);
     assert_eq!(nodes(&world, "db"), [Some(node(3))]);

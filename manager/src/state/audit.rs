@@ -119,6 +119,7 @@ pub fn derive_events(
                 )
             }
         };
+
         let (action, name, Changes(attributes)) = found?;
         let kind = kind.to_owned();
         let action = action.to_owned();
@@ -137,6 +138,7 @@ fn certificates(before: &State, after: &State) -> ObjectChange {
         let (host, _) = after.certificates.hosts.iter().find(|(_, record)| record.version == after.version)?;
         return Some(("renew", host.clone(), changes));
     }
+
     changes.record("directory", old.directory_url(), new.directory_url());
     changes.record("email", &old.email, &new.email);
     if old.ca != new.ca {
@@ -184,6 +186,7 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     if new.removing {
         return (!old.removing).then_some(("remove", name, changes));
     }
+
     if old.spec != new.spec {
         changes.record("image", &old.spec.container.image, &new.spec.container.image);
         changes.record("replicas", old.spec.mode.display_replicas(), new.spec.mode.display_replicas());
@@ -192,15 +195,18 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     } else if old.spec_version != new.spec_version {
         changes.record_names(&["force"]);
     }
+
     if by_user {
         changes.record("run", old.runs.last_number, new.runs.last_number);
         changes.record("paused", old.runs.paused, new.runs.paused);
     }
+
     // Log only rebalances that a user requested. A joining node may start a rebalance of all services, which the node's
     // own event already covers.
     if by_user && new.rebalances && !old.rebalances {
         changes.record_names(&["rebalance"]);
     }
+
     let state = |service: &Service| service.update.as_ref().map_or("none", |update| update.state.as_str());
     changes.record("updatestate", state(old), state(new));
     let canary = |service: &Service| service.canary().map_or("none", |canary| canary.phase.as_str());
@@ -218,12 +224,14 @@ fn node(old: Option<&Node>, new: Option<&Node>) -> ObjectChange {
         (Some(old), None) => return Some(("remove", name(old), Changes::default())),
         (None, None) => return None,
     };
+
     let mut changes = Changes::default();
     let state = |node: &Node| match node.state {
         NodeState::Ready => "ready",
         NodeState::Down => "down",
         NodeState::Unknown => "unknown",
     };
+
     changes.record("state", state(old), state(new));
     changes.record("availability", old.spec.availability, new.spec.availability);
     changes.record("role", old.spec.role, new.spec.role);
@@ -275,12 +283,14 @@ fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
     let mut changes = Changes::default();
     changes.record("task-history-limit", old.spec.task_history, new.spec.task_history);
     changes.record("dispatcher-heartbeat", format!("{:?}", old.spec.heartbeat), format!("{:?}", new.spec.heartbeat));
+
     let expiry = |cluster: &Cluster| format!("{}h", cluster.spec.certificate_expiry.as_secs() / 3600);
     changes.record("cert-expiry", expiry(old), expiry(new));
     changes.record("rebalance", old.spec.rebalance, new.spec.rebalance);
     changes.record("proxy-http-port", old.spec.proxy_ports.http, new.spec.proxy_ports.http);
     changes.record("proxy-https-port", old.spec.proxy_ports.https, new.spec.proxy_ports.https);
     firewall(&old.firewall, &new.firewall, &mut changes);
+
     match (&old.identity, &new.identity) {
         (Some(old), Some(new)) => changes.record_names(&identity(old, new)),
         (None, Some(_)) => changes.record_names(&["open to other nodes"]),
@@ -297,6 +307,7 @@ fn firewall(old: &Firewall, new: &Firewall, changes: &mut Changes) {
     };
     let old = rules(old);
     let new = rules(new);
+
     for clients in old.keys().chain(new.keys()) {
         let access = |rules: &BTreeMap<FirewallMatch, FirewallAction>| match rules.get(clients) {
             Some(FirewallAction::Allow) => "allow",
@@ -350,11 +361,13 @@ mod tests {
             web.container.env.insert("PASSWORD".into(), password.into());
             model::Stack { secrets: vec![secret("key", password)], ..stack([web]) }
         };
+
         let first = world.apply_command(web("a", 1, "tiger"), |_| ());
         let created = apply_as(&mut world, "ann", first);
         let expected =
             ["ann create service shop-web [image=a]", "ann create network shop_default []", "ann create secret key []"];
         assert_eq!(created, expected);
+
         world.finish();
         let second = world.apply_command(web("b", 2, "lion"), |_| ());
         let updated = apply_as(&mut world, "ann", second);
@@ -362,11 +375,13 @@ mod tests {
         assert!(updated[0].contains("image.new=b image.old=a replicas.new=2 replicas.old=1"), "{updated:?}");
         assert!(updated[0].contains("changed=deploy.replicas, image, environment, secrets"), "{updated:?}");
         assert_eq!(updated[1], "ann update secret key []");
+
         world.finish();
         assert!(!format!("{:?}", world.state.audit_log).contains("lion"));
         let task = world.live("web").remove(0);
         let stop = Command::SetIntent { tasks: vec![task.id], action: IntentAction::Stop, ids: IdSource::new(1) };
         assert_eq!(apply_as(&mut world, "bob", stop), [format!("bob stop task {} []", task.name)]);
+
         let expected_version = world.state.nodes[&node_id(1)].meta.version;
         let spec = NodeSpec { availability: Availability::Drain, ..NodeSpec::default() };
         let drain = Command::UpdateNode { node: node_id(1), spec, expected_version };
@@ -374,6 +389,7 @@ mod tests {
             apply_as(&mut world, "bob", drain),
             ["bob update node  [availability.new=drain availability.old=active]"]
         );
+
         let down = Command::SetNodeState { node: node_id(1), state: NodeState::Down };
         assert_eq!(apply_as(&mut world, "", down), [" update node  [state.new=down state.old=ready]"]);
     }
@@ -393,11 +409,13 @@ mod tests {
             let logged = apply_as(&mut world, "ann", Command::SetFirewallRule { clients, access });
             assert_eq!(logged, [format!("ann update cluster {id} [{rule}.new={new} {rule}.old={old}]")]);
         }
+
         let spec = ClusterSpec { rebalance: true, ..ClusterSpec::default() };
         let logged = apply_as(&mut world, "ann", Command::UpdateCluster { spec });
         assert_eq!(logged, [format!("ann update cluster {id} [rebalance.new=true rebalance.old=false]")]);
         world.up(stack([rolling("web", |_| ())])).unwrap();
         world.finish();
+
         for (who, expected) in [("ann", vec!["ann update service shop-web [changed=rebalance]"]), ("", vec![])] {
             let service = world.service("web").clone();
             let rebalance = |on, expected_version| Command::SetRebalance { service: service.id, on, expected_version };

@@ -171,6 +171,7 @@ impl Index {
             node_tasks.tasks.insert(id);
             node_tasks.load = node_tasks.load.plus(at.load);
         }
+
         if at.is_unassigned {
             self.unassigned.insert(id);
         }
@@ -192,6 +193,7 @@ impl Index {
                 self.tasks_by_node.remove(&node);
             }
         }
+
         if at.is_unassigned {
             self.unassigned.remove(&id);
         }
@@ -208,19 +210,23 @@ impl Index {
         if let Some(member) = &service.spec.stack {
             self.services_by_stack.entry(member.stack.clone()).or_default().insert(member.key.clone(), id);
         }
+
         self.services_by_name.insert(service.spec.name.clone(), id);
         for attachment in service.attachments() {
             self.services_by_network.entry(attachment.network.clone()).or_default().insert(id);
         }
+
         for volume in SlotVolume::of_slot(service, 1) {
             self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
         }
+
         for route in service.claimed_routes() {
             if !service.removing {
                 self.services_by_host.entry(route.host.clone()).or_default().insert(id);
             }
             self.routed.insert(id);
         }
+
         if uses_routing_mesh(service) {
             self.publishing.insert(id);
         }
@@ -235,12 +241,15 @@ impl Index {
         for attachment in service.attachments() {
             remove(&mut self.services_by_network, &attachment.network, &id);
         }
+
         for volume in SlotVolume::of_slot(service, 1) {
             remove(&mut self.services_by_volume, &volume.sharing_key(), &id);
         }
+
         for route in service.claimed_routes() {
             remove(&mut self.services_by_host, &route.host, &id);
         }
+
         self.routed.remove(&id);
         self.publishing.remove(&id);
         self.rebalancing.remove(&id);

@@ -52,25 +52,31 @@ fn indexes(state: &State) -> Result<(), Violation> {
             return Err(Violation::MissingService { task: task.id });
         }
     }
+
     for service in state.services.values() {
         rebuilt.add_service(service);
     }
+
     let Index { networks_by_name, secrets_by_name, configs_by_name, .. } = state.index.clone();
     if state.index != (Index { networks_by_name, secrets_by_name, configs_by_name, ..rebuilt }) {
         return Err(Violation::IndexMismatch);
     }
+
     let names = |name: &String, found: bool| {
         if found { Ok(()) } else { Err(Violation::NameNotIndexed { name: name.clone() }) }
     };
     for network in state.networks.values() {
         names(&network.spec.name, state.index.networks_by_name.get(&network.spec.name) == Some(&network.id))?;
     }
+
     for secret in state.secrets.values().filter(|secret| !secret.superseded) {
         names(&secret.spec.name, state.secret_named(&secret.spec.name) == Some(secret))?;
     }
+
     for config in state.configs.values().filter(|config| !config.superseded) {
         names(&config.spec.name, state.config_named(&config.spec.name) == Some(config))?;
     }
+
     let lengths = [
         (state.services.len(), state.index.services_by_name.len()),
         (state.networks.len(), state.index.networks_by_name.len()),

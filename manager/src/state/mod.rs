@@ -205,12 +205,14 @@ impl State {
         if network.spec.name == BRIDGE {
             return false;
         }
+
         let is_attached = |mode: &model::NetworkMode| {
             mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name)
         };
         let is_pinned = |service: &Service| {
             !service.removing && service.spec.placement.node == Some(node) && is_attached(&service.spec.network)
         };
+
         !self.is_worker(node)
             || self.may_attach(network, node)
             || self.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network))

@@ -156,6 +156,7 @@ mod tests {
             mtu: None,
             stale_since: None,
         });
+
         let state = [NodeState::Unknown, NodeState::Ready, NodeState::Down][usize::from(state)];
         let node = Node::new(id, Meta::default(), NodeDescription { mesh, ..NodeDescription::default() }, state);
         let manager = (key == 0).then(|| RaftMember { raft: 1, address: String::new() });

@@ -76,10 +76,12 @@ mod tests {
             recent.add(count);
             assert!(before.iter().copied().eq(count.saturating_sub(CAPACITY)..count));
         }
+
         assert!(recent.full.len() * PAGE < CAPACITY + PAGE);
         let mut restored = RingBuffer::default();
         recent.iter().skip(1).chain([&0]).for_each(|item| restored.add(*item));
         assert_ne!(restored, recent);
+
         recent.add(0);
         assert_eq!(restored, recent);
     }

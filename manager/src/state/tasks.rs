@@ -106,6 +106,7 @@ mod tests {
             Arc::make_mut(&mut task.spec).has_own_endpoint ^= true;
             world.state.put_task(task);
         }
+
         let encoded = codec::encode_state(&world.state);
         assert_eq!(encoded, prost::Message::encode_to_vec(&api::log::State::from(world.state.clone())));
         for state in [&world.state, &codec::decode_state(&encoded).unwrap()] {

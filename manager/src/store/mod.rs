@@ -74,6 +74,7 @@ impl Store {
         let versions = shared.watch();
         let version_tx = watch::Sender::new(*versions.borrow());
         tokio::spawn(replica::forward_versions(versions, version_tx.clone()));
+
         Ok(Self {
             node,
             level,
@@ -182,12 +183,14 @@ impl Store {
                 _ => return Err(ApplyError::FeatureLevel { what, level }.into()),
             };
         }
+
         let result = match self.raft.propose(entry).await {
             Ok(Reply::Applied(applied)) => Ok(*applied),
             Ok(Reply::Rejected(refusal)) => Err(refusal.into()),
             Ok(Reply::Internal) => Err(Error::Stopped { reason: "raft returned no result for a proposal".into() }),
             Err(error) => Err(error),
         };
+
         self.proposals.record(&result, begin.elapsed());
         result
     }

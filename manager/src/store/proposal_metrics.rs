@@ -52,6 +52,7 @@ impl ProposalMetrics {
         );
         let planned_at = Timestamp(self.planned_at.load(Ordering::Relaxed));
         let results = [("applied", &self.applied), ("refused", &self.refused), ("failed", &self.failed)];
+
         [
             Metric::counter("orca_proposals_total", "Changes proposed by this manager, by result.")
                 .with_labeled_values("result", results.map(|(result, counter)| (result.to_owned(), read(counter)))),

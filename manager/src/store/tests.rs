@@ -32,6 +32,7 @@ async fn state_survives_restart() {
     let cluster = store.cluster();
     store.shutdown().await;
     drop(store);
+
     let store = open(dir.path()).await;
     assert_eq!(store.snapshot(), before);
     assert_eq!(store.cluster(), cluster);
@@ -103,6 +104,7 @@ async fn acknowledged_writes_survive_sigkill() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         return propose_until_killed(dir.into()).await;
     }
+
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged: Vec<u128> = Vec::new();
     for round in 0u64..10 {
@@ -112,9 +114,11 @@ async fn acknowledged_writes_survive_sigkill() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let output = BufReader::new(child.stdout.take().unwrap());
         let number = |line: String| line.rsplit_once("acknowledged ")?.1.parse::<u128>().ok();
         let mut numbers = output.lines().map_while(Result::ok).filter_map(number);
+
         // On a busy machine, a fixed delay could end before the child writes anything.
         acknowledged.extend(numbers.by_ref().take(16));
         let reader = std::thread::spawn(move || numbers.collect::<Vec<_>>());
@@ -122,6 +126,7 @@ async fn acknowledged_writes_survive_sigkill() {
         child.kill().unwrap();
         child.wait().unwrap();
         acknowledged.extend(reader.join().unwrap());
+
         let store = open(dir.path()).await;
         let state = store.snapshot();
         for number in &acknowledged {

@@ -47,12 +47,14 @@ impl Budgets {
             self.refilled_at.retain(|_, until| *until > now);
             self.prune_above = 2 * self.refilled_at.len();
         }
+
         let until = self.refilled_at.entry(account).or_default();
         let speedup = if account == Account::Joins { JOIN_SPEEDUP } else { 1 };
         let wait = until.saturating_sub(now + BURST / speedup);
         if !wait.is_zero() {
             return Err(wait);
         }
+
         *until = now.max(*until) + PER_WRITE / speedup + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
         Ok(())
     }

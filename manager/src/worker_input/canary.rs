@@ -40,14 +40,17 @@ impl CanaryLedger {
         if !self.releases.contains_key(&key) {
             self.releases.retain(|key, _| observed(state, *key).is_some());
         }
+
         let tally = self.releases.entry(key).or_default();
         if stored.requests() > tally.total.requests() {
             *tally = Tally { total: stored, is_inherited: true, ..Tally::default() };
         }
+
         tally.add(node, CanaryEvidence { stable: stats.stable, canary: stats.canary });
         if now < tally.next_write || tally.total.requests() == stored.requests() {
             return None;
         }
+
         tally.next_write = now + WRITE_INTERVAL;
         let CanaryEvidence { stable, canary } = tally.total;
         Some(Command::RecordCanary(Box::new(CanaryStats { stable, canary, ..*stats })))
@@ -62,6 +65,7 @@ impl Tally {
             // The node's proxy has started or restarted.
             _ => CanaryEvidence::default(),
         };
+
         let totals = [&mut self.total.stable, &mut self.total.canary].into_iter();
         let totals =
             totals.flat_map(|it| it.responses.iter_mut().chain(&mut it.latencies).chain([&mut it.latency_sum_micros]));

@@ -117,6 +117,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         images,
         claims,
     } = description;
+
     let labels =
         labels.iter().map(|(key, value)| (sanitize_line(key, NAME_MAX), sanitize_line(value, LABEL_VALUE_MAX)));
     let generic = generic.iter().map(|(kind, count)| (sanitize_line(kind, NAME_MAX), *count));
@@ -125,6 +126,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         _ => 64 + claim.container.len(),
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
+
     NodeDescription {
         hostname: sanitize_line(&hostname, NAME_MAX),
         architecture: sanitize_line(&architecture, SHORT_FIELD_MAX),

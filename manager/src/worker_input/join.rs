@@ -39,10 +39,12 @@ pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId,
     if !join.is_signed && same_key().next().is_some() {
         return Err(Rejection::UnsignedKey);
     }
+
     let is_pending = |node: &&Node| node.state == NodeState::Unknown;
     if let Some(retried) = same_key().filter(is_pending).find(|node| node.spec.role == join.role) {
         return Ok(retried.id);
     }
+
     let limits = [
         ("nodes", state.nodes.len(), NODES_MAX),
         ("nodes that joined but never connected", state.nodes.pending(), PENDING_MAX),

@@ -28,6 +28,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     if status.revision > REVISION_MAX || !task.status.accepts(&status) {
         return None;
     }
+
     // Destructure without `..`, so that adding a field fails to compile until it is validated here.
     let TaskStatus { state: reached, revision, at, message, error, mut container, mut volumes, has_anonymous_volume } =
         status;
@@ -38,6 +39,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         }
         container.attachments = own_attachments(state, task, &container.attachments);
     }
+
     let message = sanitize_multiline(&message, MESSAGE_MAX);
     let error = error.map(|error| sanitize_multiline(&error, ERROR_MAX));
     Some(TaskStatus { state: reached, revision, at, message, error, container, volumes, has_anonymous_volume })

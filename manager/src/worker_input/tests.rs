@@ -44,6 +44,7 @@ fn cluster(networks: Vec<AttachmentSpec>) -> TestCluster {
         let description = mesh(number, &format!("192.0.2.{number}"));
         world.apply([admit(node, number), Command::RegisterNode { node, description }]);
     }
+
     let network = NetworkMode::Networks(networks);
     world.up(stack([ServiceSpec { mode: ServiceMode::Global, network, ..service("web") }])).unwrap();
     world.reconcile();
@@ -163,6 +164,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         claims: texts().map(claim).collect(),
         ..description()
     };
+
     let stored = validate_description(&world.state, worker(1), sent).unwrap();
     assert!(!format!("{stored:?}").contains("\\u{"));
     assert!(prost::Message::encoded_len(&api::types::NodeDescription::from(stored)) < 3 << 19);
@@ -185,13 +187,16 @@ fn worker_cannot_take_another_nodes_id_or_endpoint() {
     let check = |world: &TestCluster, number, sent| validate_description(&world.state, worker(number), sent);
     let named = NodeDescription { hostname: node(2).to_string(), ..description() };
     assert!(matches!(check(&world, 1, named), Err(Rejection::Hostname { .. })));
+
     for address in ["192.0.2.2", "::ffff:192.0.2.2"] {
         assert!(matches!(check(&world, 1, mesh(1, address)), Err(Rejection::EndpointInUse { .. })));
     }
+
     assert_eq!(check(&world, 1, mesh(1, "127.0.0.1")).unwrap().mesh, None);
     let moved = |world: &TestCluster, address| validate_move(&world.state, &world.state.nodes[&node(1)], address);
     assert_eq!((moved(&world, "192.0.2.2"), moved(&world, "192.0.2.9")), (Ok(None), Ok(Some("192.0.2.9".into()))));
     assert!(matches!(moved(&world, "\u{1b}"), Err(Rejection::Address { .. })));
+
     world
         .state
         .nodes
@@ -199,6 +204,7 @@ fn worker_cannot_take_another_nodes_id_or_endpoint() {
     let mut sent = mesh(1, "192.0.2.1");
     sent.mesh.as_mut().unwrap().images = "192.0.2.2:2377".parse().ok();
     assert_eq!(check(&world, 1, sent), Ok(mesh(1, "192.0.2.1")));
+
     // Taking an endpoint while its owner restarts does not lock the owner out.
     world.apply([Command::RegisterNode { node: node(2), description: description() }]);
     world.apply([Command::RegisterNode { node: node(1), description: mesh(1, "192.0.2.2") }]);
@@ -226,6 +232,7 @@ fn join_creates_new_node_unless_retried() {
     };
     assert_eq!(join(&world, 1, true), Ok(fresh), "node 1 has had a session");
     assert_eq!(join(&world, 1, false), Err(Rejection::UnsignedKey));
+
     world.apply([admit(node(3), 3)]);
     assert_eq!(join(&world, 3, true), Ok(node(3)));
     world.apply((100..1099).map(|number| admit(node(number), 4)));
@@ -239,6 +246,7 @@ fn nodes_lose_access_when_they_leave_or_are_removed_or_demoted() {
     let sender =
         |world: &TestCluster, id, role| Sender::current(&world.state, Caller::Node { node: node(id), role }, node(id));
     assert_eq!(sender(&world, 1, NodeRole::Manager), Ok(worker(1)));
+
     world.apply([
         Command::NodeLeft { node: node(1) },
         Command::RemoveNode { node: node(2), force: true, volumes: Default::default() },
@@ -273,6 +281,7 @@ fn workers_cannot_join_compose_project_networks() {
         .unwrap();
     world.state.nodes.modify(node(2), |it| it.spec.role = NodeRole::Manager);
     world.reconcile();
+
     let nodes = |name| world.state.network_named(name).unwrap().leases.keys().copied().collect::<Vec<_>>();
     assert_eq!(nodes("local"), [node(2)]);
     assert_eq!(nodes("shared"), [node(1), node(2)]);

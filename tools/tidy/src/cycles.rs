@@ -46,6 +46,7 @@ fn first_segments<'a>(code: &'a str, root: &str) -> Vec<&'a str> {
             names.push(word(rest));
             continue;
         }
+
         let mut depth = 0;
         for (at, c) in rest.char_indices() {
             depth += i32::from(c == '{') - i32::from(c == '}');

@@ -174,6 +174,7 @@ fn no_file_has_merge_conflict_markers() {
         let begins = marks.iter().any(|mark| line.strip_prefix(mark).is_some_and(|rest| rest.starts_with(b" ")));
         begins || line.strip_suffix(b"\r").unwrap_or(line) == [b'='; 7]
     };
+
     let mut found = Vec::new();
     for path in listed.split_terminator('\0').map(|path| root().join(path)).filter(|path| path.is_file()) {
         let text = fs::read(&path).unwrap();

@@ -81,6 +81,7 @@ fn licence(tokens: &[&str], at: &mut usize, allowed: &[String]) -> bool {
         *at += 1;
         return value;
     }
+
     let mut name = tokens.get(*at).copied().unwrap_or_default().trim_end_matches('+').to_owned();
     *at += 1;
     if tokens.get(*at) == Some(&"WITH") {

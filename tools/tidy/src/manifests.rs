@@ -75,6 +75,7 @@ pub fn violations() -> Vec<String> {
             found.push(format!("{}: this crate is not listed in ALLOWED", location(&manifest, 1)));
             continue;
         };
+
         for (line, dependency, is_dev) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
             if is_dev && ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str())) {
                 continue;

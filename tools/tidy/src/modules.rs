@@ -34,6 +34,7 @@ fn roots(krate: &Path) -> Vec<PathBuf> {
             roots.push(if path.is_dir() { path.join("main.rs") } else { path });
         }
     }
+
     let named = manifest.lines().filter_map(|line| line.trim().strip_prefix("path = \"")?.strip_suffix('"'));
     roots.extend(named.map(|path| krate.join(path)));
     roots.retain(|path| path.extension().is_some_and(|extension| extension == "rs") && path.is_file());
@@ -44,6 +45,7 @@ fn visit(path: &Path, is_root: bool, reached: &mut BTreeSet<PathBuf>) {
     if !reached.insert(path.to_path_buf()) {
         return;
     }
+
     let text = fs::read_to_string(path).unwrap();
     let directory = path.parent().unwrap();
     let owns_directory = is_root || path.file_name().is_some_and(|name| name == "mod.rs");

@@ -113,6 +113,7 @@ fn impurities(line: &str) -> Vec<String> {
             found.push(format!("std::{module}"));
         }
     }
+
     for (name, is_path) in identifiers(line) {
         let krate = is_path && IMPURE_CRATES.contains(&name);
         if krate || IMPURE_TYPES.contains(&name) {
@@ -182,6 +183,7 @@ fn detects_impure_lines_and_accepts_pure_ones() {
     ] {
         assert!(!impurities(line).is_empty(), "{line}");
     }
+
     for line in
         ["use std::{fmt, net};", "use std::net::IpAddr;", "use std::time::Duration;", "model::process::x", "env.get(x)"]
     {

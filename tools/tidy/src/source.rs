@@ -87,6 +87,7 @@ fn literal_end(chars: &[char], at: usize) -> Option<usize> {
     if after("//") {
         return Some(chars[at..].iter().position(|c| *c == '\n').map_or(chars.len(), |length| at + length));
     }
+
     if after("/*") {
         let mut end = at + 2;
         while end < chars.len() && !(chars[end - 1] == '*' && chars[end] == '/' && end > at + 2) {
@@ -94,9 +95,11 @@ fn literal_end(chars: &[char], at: usize) -> Option<usize> {
         }
         return Some((end + 1).min(chars.len()));
     }
+
     if !in_word && (after("r\"") || after("r#") || after("br\"") || after("br#")) {
         return raw_end(chars, at);
     }
+
     match chars[at] {
         '"' => Some(quoted_end(chars, at, '"')),
         '\'' if chars.get(at + 1) == Some(&'\\') || chars.get(at + 2) == Some(&'\'') => {

@@ -234,6 +234,7 @@ impl ContainerEdits {
         if let Some(bad) = self.env.iter().find(|entry| !entry.contains('=') || entry.contains('\0')) {
             return Err(EditError::Variable(bad.clone()));
         }
+
         for mount in &self.mounts {
             if !matches!(mount.kind.as_deref(), None | Some("" | "bind" | "none")) {
                 return Err(EditError::MountType(mount.kind.clone()));
@@ -245,12 +246,14 @@ impl ContainerEdits {
                 });
             }
         }
+
         for node in &self.device_nodes {
             let permissions = node.permissions.as_deref().unwrap_or_default();
             if !node.path.starts_with("/dev/") || !permissions.bytes().all(|byte| b"rwm".contains(&byte)) {
                 return Err(EditError::DeviceNode { path: node.path.clone(), permissions: permissions.to_owned() });
             }
         }
+
         for hook in &self.hooks {
             if hook.kind == HookKind::Poststop {
                 return Err(EditError::PoststopHook);
@@ -259,10 +262,12 @@ impl ContainerEdits {
                 return Err(EditError::Hook(hook.path.clone()));
             }
         }
+
         to.env.extend(self.env.iter().cloned());
         to.devices.extend(self.device_nodes.iter().cloned());
         to.mounts.extend(self.mounts.iter().cloned());
         to.hooks.extend(self.hooks.iter().cloned());
+
         // The CDI specification says to ignore GID 0, which is root's group.
         to.groups.extend(self.additional_gids.iter().copied().filter(|gid| *gid != 0));
         match [to.env.len(), to.devices.len(), to.mounts.len(), to.hooks.len()]

@@ -86,6 +86,7 @@ impl Registry {
                         .apply(&mut edits)
                         .map_err(|error| invalid_spec(Setting::Device, &name, error.to_string()))?;
                 }
+
                 document.devices[device]
                     .container_edits
                     .apply(&mut edits)
@@ -122,10 +123,12 @@ impl Registry {
             ([], count) => count.to_string(),
             (ids, _) => ids.join(","),
         };
+
         if !request.options.is_empty() {
             let options: Vec<&str> = request.options.keys().map(String::as_str).collect();
             return Err(invalid_spec(Setting::DeviceOption, options.join(","), "CDI devices do not take options"));
         }
+
         match request.driver.as_str() {
             CDI => Ok(request.device_ids.clone()),
             "" | "nvidia" if request.capabilities.iter().any(|capability| capability == "gpu") => {
@@ -172,6 +175,7 @@ impl Registry {
                 found.push((doc_index, device));
             }
         }
+
         let top_priority = found.iter().map(|(doc_index, _)| self.documents[*doc_index].directory).max();
         found.retain(|(doc_index, _)| Some(self.documents[*doc_index].directory) == top_priority);
         match found[..] {
@@ -209,12 +213,14 @@ fn gpus(request: &DeviceRequest, devices: &[&str]) -> Result<Vec<String>, String
     if !request.device_ids.is_empty() {
         return Ok(request.device_ids.iter().map(|id| qualified(id)).collect());
     }
+
     if request.count == -1 {
         if devices.contains(&ALL) {
             return Ok(vec![qualified(ALL)]);
         }
         return Ok(devices.iter().map(|name| qualified(name)).collect());
     }
+
     let mut numbers: Vec<u32> = devices.iter().filter_map(|name| name.parse().ok()).collect();
     numbers.sort_unstable();
     let count = usize::try_from(request.count).map_err(|_| "expected a number or \"all\"".to_owned())?;

@@ -84,6 +84,7 @@ fn unsatisfiable_request_error_names_the_device() {
     fails(&files, DeviceRequest { driver: "amd".into(), ..gpu(1, &[]) }, &["amd"]);
     fails(&files, DeviceRequest { capabilities: vec!["tpu".into()], ..gpu(1, &[]) }, &["tpu"]);
     fails(&files, DeviceRequest { options: [("a".into(), "b".into())].into(), ..gpu(1, &[]) }, &["device option"]);
+
     let twice = registry(&[(0, "/a.yaml", GPU), (0, "/b.yaml", GPU)]);
     fails(&twice, gpu(0, &["0"]), &["both /a.yaml and /b.yaml"]);
     // A later directory takes precedence.
@@ -100,6 +101,7 @@ fn invalid_cdi_files_report_the_reason() {
         let error = registry(&[(0, "/x.json", &text)]).edits(&[DeviceRequest::cdi("v.com/c=x").unwrap()]);
         error.map_or_else(|error| error.to_string(), |edits| format!("{edits:?}"))
     };
+
     for (edits, words) in [
         (r#"{"unheard": 1}"#, "unheard"),
         (r#"{"intelRdt": {}}"#, "intelRdt"),
@@ -115,6 +117,7 @@ fn invalid_cdi_files_report_the_reason() {
     ] {
         assert!(with(edits).contains(words), "{edits}: {}", with(edits));
     }
+
     for text in [r#"{"cdiVersion": "9.0", "kind": "a", "devices": []}"#, "{}", "[]"] {
         assert!(Document::parse("x.json", text).is_err(), "{text}");
     }

@@ -87,12 +87,14 @@ pub fn check_mesh(
             )];
         }
     };
+
     let find = |end: &model::WireGuardEndpoint| states.iter().find(|state| state.key == end.key);
     let finding = |(node, end): (&NodeId, &model::WireGuardEndpoint)| {
         let at = find(end).map_or_else(|| end.endpoint(), |state| state.endpoint);
         if find(end).is_some_and(|state| state.responded) {
             return Finding::ok("mesh", node.to_string(), format!("peer responds at {at}"));
         }
+
         let last_handshake_age_ms = find(end).and_then(|state| state.last_handshake_age_ms);
         let last = last_handshake_age_ms
             .map_or("no recent response".into(), |ms| format!("last response {} s ago", ms / 1000));
@@ -134,6 +136,7 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
             )];
         }
     };
+
     let mut all = Vec::new();
     let restart = format!(
         "restart the container (`orca restart {name}`), or find the process in it that changes its network configuration"
@@ -145,6 +148,7 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
             all.push(Finding::broken("container", name, message, &restart));
             continue;
         };
+
         for address in &on.addresses {
             if found.contains(address) {
                 has.push(address.to_string());
@@ -153,6 +157,7 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
                 all.push(Finding::broken("container", name, message, &restart));
             }
         }
+
         for family in
             on.default_route_families.iter().filter(|family| *has_egress && !observed.default_routes.contains(family))
         {
@@ -160,9 +165,11 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
             all.push(Finding::broken("container", name, format!("no default route for {family_name}"), &restart));
         }
     }
+
     if all.is_empty() {
         all.push(Finding::ok("container", name, format!("configured with {}", has.join(", "))));
     }
+
     all.extend(ports.iter().map(|port| check_port(name, *port, &observed.listeners)));
     if *is_unhealthy {
         let advice = format!("`orca inspect -f '{{{{json .State.Health}}}}' {name}` shows the health check output");
@@ -177,6 +184,7 @@ fn check_port(name: &str, (protocol, port): (Protocol, u16), listeners: &BTreeSe
     if on_port().any(|address| !address.ip().is_loopback()) {
         return Finding::ok("port", name, format!("listening on {port}/{protocol}"));
     }
+
     if let Some(address) = on_port().next() {
         let advice = format!("configure the application to listen on 0.0.0.0:{port} instead");
         return Finding::broken(
@@ -186,6 +194,7 @@ fn check_port(name: &str, (protocol, port): (Protocol, u16), listeners: &BTreeSe
             advice,
         );
     }
+
     let others: BTreeSet<String> =
         same().filter(|address| !address.ip().is_loopback()).map(|address| address.port().to_string()).collect();
     let advice = match others.len() {
@@ -231,6 +240,7 @@ pub fn check_probe(trial: &ProbeResult) -> Vec<Finding> {
         0 => "nothing".to_owned(),
         _ => addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
     };
+
     all.push(match resolved {
         Ok(resolved) if resolved == expected => {
             Finding::ok("names", service, format!("{client} resolves the service to {}", list(resolved)))
@@ -249,6 +259,7 @@ pub fn check_probe(trial: &ProbeResult) -> Vec<Finding> {
             Finding::broken("names", service, format!("{client} gets no response from its DNS server: {reason}"), advice)
         }
     });
+
     if *serving == 0 {
         let advice = format!("run `orca why {service}` for the reason");
         all.push(Finding::broken(
@@ -259,6 +270,7 @@ pub fn check_probe(trial: &ProbeResult) -> Vec<Finding> {
         ));
         return all;
     }
+
     let mut reached = 0;
     for (address, task) in tasks {
         let lost: Vec<u32> =
@@ -283,9 +295,11 @@ pub fn check_probe(trial: &ProbeResult) -> Vec<Finding> {
             )),
         }
     }
+
     if reached > 0 {
         all.push(Finding::ok("path", service, format!("{client} reaches {reached} of {} tasks", tasks.len())));
     }
+
     all.extend(connections.iter().map(|(to, failed)| match failed {
         None => Finding::ok("balance", service, format!("{client} can connect to {to}")),
         Some(reason) => {
@@ -318,6 +332,7 @@ mod tests {
             mtu: None,
             stale_since: None,
         };
+
         let peers: BTreeMap<_, _> = (1..=3).map(|n| (NodeId::from_random(n.into()), end(n))).collect();
         let state = |n, last_handshake_age_ms| PeerState {
             key: end(n).key,
@@ -325,6 +340,7 @@ mod tests {
             last_handshake_age_ms,
             responded: last_handshake_age_ms.is_some_and(|age| age < 100),
         };
+
         let found = check_mesh(&peers, &Ok(vec![state(1, Some(40)), state(2, Some(90_000))]));
         assert_eq!(
             broken(&found),
@@ -357,6 +373,7 @@ mod tests {
             host_access: net::plan::HostAccess::default(),
             hairpin: false,
         };
+
         type Change = fn(&mut NetnsState);
         let member = |change: Change| {
             let mut inside = NetnsState {
@@ -364,6 +381,7 @@ mod tests {
                 default_routes: [Family::V4].into(),
                 listeners: [(Protocol::Tcp, "0.0.0.0:80".parse().unwrap())].into(),
             };
+
             change(&mut inside);
             let ports = [(Protocol::Tcp, 80)].into();
             let attachments = vec![(on.clone(), true)];
@@ -375,6 +393,7 @@ mod tests {
                 is_unhealthy: false,
             })
         };
+
         let cases: [(Change, &str); 5] = [
             (|inside| inside.devices.clear(), "interface eth0 is missing or down"),
             (
@@ -389,6 +408,7 @@ mod tests {
             ),
         ];
         assert_eq!(broken(&member(|_| {})), [""; 0]);
+
         for (change, expected) in cases {
             assert_eq!(broken(&member(change)), [expected]);
         }
@@ -408,6 +428,7 @@ mod tests {
             connections: vec![("10.0.0.2:80".parse().unwrap(), None)],
         };
         assert_eq!(broken(&check_probe(&trial())), [""; 0]);
+
         let mut short = trial();
         short.answered.remove(&(ip("10.0.0.70"), 1420));
         assert!(broken(&check_probe(&short))[0].starts_with("packets of 1420 bytes from ask to web.2"));
@@ -423,6 +444,7 @@ mod tests {
                 "ask cannot connect to 10.0.0.2:80: timed out"
             ]
         );
+
         let idle = ProbeResult { serving: 0, ..trial() };
         assert_eq!(
             broken(&check_probe(&idle)),

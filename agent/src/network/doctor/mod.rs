@@ -73,6 +73,7 @@ impl NetworkController {
             let node_plan = node_plan.clone();
             blocking("comparing kernel state with the network plan", move || Ok(kernel.find_drift(&node_plan)?)).await?
         };
+
         let mut findings = check_kernel(&differences, &self.connectivity_warnings(), self.port_warning());
         findings.extend(check_assignments(&self.assignment_warnings()));
         findings.extend(net::nft::conntrack_usage().and_then(|(used, most)| check_conntrack(used, most)));
@@ -83,6 +84,7 @@ impl NetworkController {
             };
             findings.extend(check_mesh(&assigned.peers, &states.map_err(|error| error.to_string())));
         }
+
         let is_selected =
             |service: Option<ServiceId>| services.is_empty() || service.is_some_and(|id| services.contains(&id));
         let node = self.node();
@@ -90,6 +92,7 @@ impl NetworkController {
         let endpoints: Vec<_> = selected.map(|endpoint| with_local_replicas(endpoint, node, &active)).collect();
         let views: Vec<ContainerView> =
             views.into_iter().filter(|view| is_selected(view.task.map(|owner| owner.service))).collect();
+
         findings.extend(
             blocking("probing connectivity between containers", move || {
                 let members = views
@@ -106,6 +109,7 @@ impl NetworkController {
             })
             .await?,
         );
+
         // Read the backends last. The caller compares them with the managers' view, so this gives the node the most
         // time to catch up.
         let serving = |endpoint: &ServiceEndpoint| {
@@ -113,6 +117,7 @@ impl NetworkController {
         };
         let known = self.assignments();
         let balanced = known.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
+
         // Managers send no backends for a service that receives no traffic through this node.
         let balanced = balanced.filter(|it| !(it.networks.is_empty() && it.ports.is_empty() && it.routes.is_empty()));
         let known = balanced.filter(|endpoint| is_selected(Some(endpoint.service)));
@@ -136,6 +141,7 @@ fn inspect_container(
     if attachments.is_empty() {
         return None;
     }
+
     let service = endpoints.iter().find(|endpoint| Some(endpoint.service) == active.service);
     let published = service.filter(|_| active.is_balanced).map_or(&active.ports, |endpoint| &endpoint.ports);
     Some(ContainerNetworkState {
@@ -173,6 +179,7 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
                 is_unready: false,
             })
         };
+
         complete.backends.retain(|backend| backend.node != node);
         complete.backends.extend(containers_of(endpoint, active).filter_map(backend));
     }

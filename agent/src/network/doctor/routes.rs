@@ -31,9 +31,11 @@ impl NetworkController {
                 checks.push(check_target(endpoint, &service.backends, port, &config.ingress_device));
             }
         }
+
         if !has_routes {
             return Vec::new();
         }
+
         let mut findings = vec![check_proxy(config.ports.http, proxy_error).await];
         findings.extend(futures::stream::iter(checks).buffered(MAX_CONCURRENT_PROBES).concat().await);
         findings
@@ -45,12 +47,14 @@ async fn check_proxy(port: u16, error: String) -> Finding {
     if !error.is_empty() {
         return Finding::broken("proxy", "", error, advice);
     }
+
     // The kernel accepts connections even for a proxy that hangs, so wait for a response.
     let request = async {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
         stream.write_all(b"HEAD / HTTP/1.1\r\nHost: network-doctor.invalid\r\nConnection: close\r\n\r\n").await?;
         stream.read_u8().await.map(drop)
     };
+
     match tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(()) => Finding::ok("proxy", "", format!("responds on port {port}")),
         Err(error) => Finding::broken("proxy", "", format!("does not respond on port {port}: {error}"), advice),
@@ -63,6 +67,7 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
         let message = format!("no task accepts requests on port {port}: the proxy responds with 503");
         return vec![Finding::broken("route", service, message, format!("run `orca why {service}` for the reason"))];
     }
+
     let probes: Vec<_> = backends.iter().take(MAX_PROBED_TASKS).map(|it| connect(*it, port, device)).collect();
     let results = futures::future::join_all(probes).await;
     let mut findings = Vec::new();
@@ -78,6 +83,7 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
         let message = format!("the proxy cannot reach {task} on port {port}: {error}");
         findings.push(Finding::broken("route", service, message, advice));
     }
+
     if findings.is_empty() {
         let message = format!("the proxy reaches {0} of {0} tasks on port {port}", results.len());
         findings.push(Finding::ok("route", service, message));

@@ -49,6 +49,7 @@ pub async fn import_image(
             "invalid upload stream: the first message of an import must be its header",
         ));
     };
+
     let name = header.reference.filter(|name| !name.is_empty());
     let mut options = ImportOptions {
         name: name.map(|name| name.parse::<Reference>()).transpose().map_err(Error::from)?,
@@ -58,6 +59,7 @@ pub async fn import_image(
         source: "-".into(),
         now: now_seconds(),
     };
+
     let upload: Box<dyn Read + Send> = match header.url.as_deref().map(remote::parse_url).transpose()? {
         Some(url) => {
             options.source = ::registry::endpoint::display_url(&url);
@@ -69,6 +71,7 @@ pub async fn import_image(
             Part::Header(_) => None,
         })),
     };
+
     let store = service.node().images.clone();
     let name = options.name.as_ref().map(ToString::to_string);
     let apply_change = service.parts.apply_change;
@@ -77,6 +80,7 @@ pub async fn import_image(
         Ok(store.import(upload, &options)?)
     })
     .await?;
+
     emit_image_event(service, "import", &id.to_string(), name);
     Ok(wire::ImportImageResponse { id: id.to_string() })
 }
@@ -129,6 +133,7 @@ pub async fn list_images(
         listed.filter_map(|summary| store.unless_removed(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
     })
     .await?;
+
     images.sort_by(|a, b| b.created_at.cmp(&a.created_at).then_with(|| a.id.cmp(&b.id)));
     Ok(wire::ListImagesResponse { images })
 }
@@ -168,6 +173,7 @@ pub async fn missing_images(
         Ok(wanted.into_iter().filter(is_absent).collect::<Vec<String>>())
     })
     .await?;
+
     let check_missing = |image: String| async move {
         let store = &service.node().images;
         let found = match image.parse::<Reference>() {
@@ -179,6 +185,7 @@ pub async fn missing_images(
             Err(error) => wire::MissingImage { image, bytes: 0, error: Some(error.to_string()) },
         }
     };
+
     let images = futures::stream::iter(absent).map(check_missing).buffered(MAX_CONCURRENT_LOOKUPS).collect().await;
     Ok(wire::MissingImagesResponse { images })
 }
@@ -198,6 +205,7 @@ fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) ->
     let config = serde_json::to_string(&image.config);
     let reason =
         |error: serde_json::Error| image::Error::InvalidDocument { what: id.clone(), reason: error.to_string() };
+
     Ok(wire::Image {
         containers: users.get(&id).copied().unwrap_or_default(),
         references: details.repo_tags,
@@ -231,6 +239,7 @@ pub async fn remove_image(
         Ok(store.remove(&request.image, request.force, || node.containers.image_users())?)
     })
     .await?;
+
     for removal in &removals {
         match removal {
             Removal::Untagged(name, id) => {
@@ -243,6 +252,7 @@ pub async fn remove_image(
             Removal::Deleted(id) => emit_image_event(service, "delete", &id.to_string(), None),
         }
     }
+
     let mut reply = wire::RemoveImageResponse::default();
     for removal in removals {
         match removal {

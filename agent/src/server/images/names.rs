@@ -64,12 +64,14 @@ pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Resu
             ),
         }
     }
+
     let rules = PruneOptions { all, filters };
     let node = service.node().clone();
     let pruned =
         blocking("pruning images", move || Ok(node.images.prune(&rules, || node.containers.image_users())?)).await?;
     let mut reply = wire::PruneResponse { reclaimed: pruned.reclaimed, ..wire::PruneResponse::default() };
     let events = &service.node().events;
+
     for removal in pruned.removals {
         match removal {
             Removal::Untagged(name, id) => {
@@ -82,6 +84,7 @@ pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Resu
             }
         }
     }
+
     events.record(EventType::Image, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
     Ok(reply)
 }

@@ -30,6 +30,7 @@ pub async fn pull(
     if all_tags && (reference.tag().is_some() || reference.digest().is_some()) {
         return Err(Status::invalid_argument("tag can't be used with --all-tags/-a"));
     }
+
     let request = PullRequest {
         reference,
         all_tags,
@@ -37,6 +38,7 @@ pub async fn pull(
         credentials: credentials.map(self::credentials),
         now: now_seconds(),
     };
+
     let on_success = event_callback(service, "pull", &request.reference, all_tags);
     let service = service.clone();
     if is_cluster_image(&request.reference) {
@@ -50,6 +52,7 @@ pub async fn pull(
             node.image_sources.pull_from_cluster(&node.images, &node.unpacker, request, &reporter).await
         }));
     }
+
     Ok(stream_progress(on_success, |reporter| async move {
         let store = &service.node().images;
         service.registries().pull(store, &service.node().unpacker, request, &reporter).await
@@ -65,12 +68,14 @@ pub async fn push(
     if all_tags && reference.tag().is_some() {
         return Err(Status::invalid_argument("tag can't be used with --all-tags/-a"));
     }
+
     let platform = platform(wanted.as_deref())?;
     let credentials = credentials.map(self::credentials);
     let on_success = event_callback(service, "push", &reference, all_tags);
     let images = images.iter().map(|id| id.parse::<Digest>()).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
     let request = PushRequest { reference, all_tags, platform, images, credentials };
     let service = service.clone();
+
     if is_cluster_image(&request.reference) {
         if request.all_tags {
             return Err(Status::invalid_argument(
@@ -82,6 +87,7 @@ pub async fn push(
             node.image_sources.push_to_cluster(&node.images, request, &reporter).await
         }));
     }
+
     Ok(stream_progress(on_success, |reporter| async move {
         service.registries().push(&service.node().images, request, &reporter).await
     }))
@@ -129,6 +135,7 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
         _ if cluster => resolve_for_cluster(service, reference.with_default_tag(), credentials.as_ref()).await?,
         _ => service.registries().resolve(&reference, credentials.as_ref()).await.map_err(Error::from)?,
     };
+
     let store = service.node().images.clone();
     let remote = match current.filter(|current| cluster && *current != found.digest) {
         Some(current) => service.node().image_sources.resolve_on_peers(&name.at_digest(current)).await,
@@ -143,6 +150,7 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
         let platforms = if found.platforms.is_empty() { store.platforms(&digest) } else { found.platforms };
         Ok((digest, platforms))
     });
+
     let (digest, platforms) = lookup.await?;
     let platforms = platforms.iter().filter(|platform| !platform.architecture.is_empty());
     let platforms = platforms.map(|platform| format!("{}/{}", platform.os, platform.architecture)).collect();
@@ -165,14 +173,17 @@ async fn resolve_for_cluster(
         let missing = || Status::not_found(format!("no manager has the image {}: push it there", name.familiar()));
         return Ok(known.ok_or_else(missing)?.digest.into());
     }
+
     let mut known = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
     if known.is_none_or(|known| known.pulled) {
         let remote = service.node().image_sources.resolve_on_managers(&name).await;
         known = remote.filter(|other| known.is_none() || !other.pulled).or(known);
     }
+
     if let Some(known) = known.filter(|known| !known.pulled) {
         return Ok(known.digest.into());
     }
+
     let response = tokio::time::timeout(RESOLVE_TIMEOUT, service.registries().resolve(&name, credentials)).await;
     let reason = match (response, known) {
         (Ok(Ok(resolved)), _) => return Ok(resolved),
@@ -180,6 +191,7 @@ async fn resolve_for_cluster(
         (Ok(Err(error)), None) => error.to_string(),
         (Err(_), None) => format!("no response within {} s", RESOLVE_TIMEOUT.as_secs()),
     };
+
     let image = name.familiar();
     Err(Status::not_found(format!(
         "image {image} was not found on any manager or in its registry: {reason}\n\
@@ -232,12 +244,14 @@ where
                 }
             }
         };
+
         let work = async {
             tokio::select! {
                 result = work => result.inspect(|()| on_success()),
                 () = sender.closed() => Ok(()),
             }
         };
+
         let (result, ()) = tokio::join!(work, forward);
         if let Err(error) = result {
             let _ = sender.send(Err(Error::from(error).into())).await;

@@ -21,6 +21,7 @@ pub async fn registry_tunnel(
     let (stream, pump) = tunnel::tunnel(incoming, outgoing, Ok);
     let copies = Arc::clone(service.copies());
     let node = service.node().clone();
+
     // Spawn a separate task, so that blob data already received is still written if the client disconnects.
     tokio::spawn(pump);
     tokio::spawn(async move {

@@ -24,6 +24,7 @@ pub async fn save(
     if request.images.is_empty() {
         return Err(Status::invalid_argument("specify at least one image to save"));
     }
+
     let platform = platform(request.platform.as_deref())?;
     let node = service.node().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);

@@ -51,6 +51,7 @@ fn user_start_and_reboot_reset_restart_count() {
     assert_eq!((harness.machine.phase(), harness.machine.restart_count()), (ContainerPhase::Exited, 3));
     harness.step(Event::Run);
     assert_eq!(harness.machine.restart_count(), 0);
+
     harness.started();
     for _ in 0..5 {
         // The node goes down, and the next daemon finds that the container has exited.
@@ -75,6 +76,7 @@ fn wall_clock_change_affects_neither_restart_window_nor_backoff() {
             harness.after(Duration::ZERO);
             harness.started();
         }
+
         harness.clock_shift = jump;
         assert_eq!(crash(&mut harness, 1), 1, "only the third restart remains");
         // Two short runs, then a long one during which the clock is changed.
@@ -113,15 +115,18 @@ fn container_killed_by_user_stays_stopped() {
             assert_eq!(harness.exited(137), []);
             (harness.machine.phase(), harness.machine.task_state(), harness.machine.is_stopped())
         };
+
         let always = policy(RestartCondition::Always);
         // The managers may replace the task, because they do not know that it was meant to stop.
         assert_eq!(ended(always.clone()), (ContainerPhase::Exited, TaskState::Failed, false));
         let standalone = Policy { standalone: true, ..always.clone() };
         assert_eq!(ended(standalone), (ContainerPhase::Exited, TaskState::Running, true));
+
         let mut swarm_task = always.clone();
         swarm_task.restart.ends_unhealthy = true;
         assert_eq!(ended(swarm_task), (ContainerPhase::Restarting, TaskState::Running, false));
     }
+
     let mut harness = Harness::running(policy(RestartCondition::Always));
     harness.exited(1);
     harness.step(Event::UserSignaled);
@@ -130,6 +135,7 @@ fn container_killed_by_user_stays_stopped() {
         (vec![], TaskState::Failed),
         "the pending restart is cancelled"
     );
+
     let mut harness = Harness::running(policy(RestartCondition::Always));
     assert_eq!(harness.step(kill.clone()), [Action::Signal(9)]);
     assert_eq!(harness.after(10 * SECOND), [Action::Kill], "SIGKILL is resent in case it was lost");
@@ -137,10 +143,12 @@ fn container_killed_by_user_stays_stopped() {
     harness.step(Event::Restart { count: None, options: StopOptions::default() });
     assert_eq!(harness.step(kill.clone()), [Action::Signal(9)]);
     assert_eq!(harness.exited(137), [Action::Start { generation: 2 }], "a kill only makes the restart happen sooner");
+
     let mut harness = Harness::running(policy(RestartCondition::Always));
     harness.exited(1);
     harness.step(kill.clone());
     assert_eq!(harness.machine.task_state(), TaskState::Failed, "the container exited before the kill arrived");
+
     let mut harness = Harness::running(policy(RestartCondition::Always));
     harness.step(Event::Stop(StopOptions::default()));
     harness.step(kill);

@@ -43,6 +43,7 @@ fn unhealthy_service_task_is_stopped_and_fails() {
         assert_eq!(harness.machine.error(), Some("its health check fails: refused"));
         assert_eq!(harness.machine.task_state(), TaskState::Running, "the task is running until the container exits");
         assert_eq!(harness.after(10 * SECOND), [Action::Kill], "the container is killed after its grace period");
+
         // The task fails even if the container exits with code 0.
         assert_eq!(harness.exited(0), []);
         let next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
@@ -59,6 +60,7 @@ fn unhealthy_service_task_is_stopped_and_fails() {
             );
             assert_eq!(machine.error(), Some("its health check fails: refused"));
         }
+
         // A user can start the same container again.
         harness.step(Event::Adopted { restarts: 0 });
         assert_eq!(harness.step(Event::SetDesiredState(DesiredState::Run)), [Action::Start { generation: 2 }]);
@@ -83,11 +85,13 @@ fn pre_stop_hooks_of_unhealthy_container_are_limited_to_grace_period() {
     assert_eq!(probe(&mut harness, &[1, 1]), std::slice::from_ref(&hook));
     let ended = Event::HookFinished { generation: 1, phase: HookPhase::PreStop, index: 0, result: HookResult::Passed };
     assert_eq!(harness.step(ended), [Action::Signal(15)]);
+
     let mut harness = checked(true, on(RestartCondition::Always), 1);
     assert_eq!(probe(&mut harness, &[1, 1]), [hook]);
     assert_eq!(harness.machine.deadline(), Some(harness.at + 10 * SECOND));
     assert_eq!(harness.after(9 * SECOND), []);
     assert_eq!(harness.after(SECOND), [Action::Signal(15)]);
+
     // The next daemon reruns the hook.
     let mut next = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
     let started = Event::Started { generation: 1, pid: 7, started_at: Timestamp(1) };
@@ -101,11 +105,13 @@ fn user_pause_and_stop_take_precedence_over_health() {
     // A paused container cannot respond, so this probe does not count as a failure.
     harness.after(INTERVAL);
     harness.step(Event::Paused(true));
+
     let late = Probe { start: Timestamp(1), end: Timestamp(2), exit_code: -1, output: String::new() };
     assert_eq!(harness.step(Event::Probed(late)), []);
     assert_eq!(harness.step(Event::Paused(false)), []);
     assert_eq!(probe(&mut harness, &[1]), [Action::Signal(15)]);
     assert_eq!(harness.step(Event::Stop(StopOptions::default())), [Action::Signal(15)]);
+
     harness.exited(143);
     assert_eq!(harness.machine.phase(), ContainerPhase::Exited, "the container stays stopped");
 }

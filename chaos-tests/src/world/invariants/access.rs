@@ -30,6 +30,7 @@ impl Invariant for Access {
                 _ => {}
             }
         }
+
         for (ApiUser { name, certificate, expires_at, .. }, is_revoked) in &self.0 {
             let is_valid = !is_revoked && entry.now < *expires_at;
             match world.state().users.authenticate(name, certificate, entry.now) {

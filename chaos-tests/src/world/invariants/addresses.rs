@@ -42,6 +42,7 @@ impl Addresses {
         if is_orphaned(world, (node, container)) {
             return Ok(());
         }
+
         for address in &record.addresses {
             let before = self.0.insert(*address, (node, container));
             let other = before.filter(|other| *other != (node, container) && !is_orphaned(world, *other));

@@ -38,6 +38,7 @@ fn check_placement(state: &State, task: &Task, node: &Node) -> Result<(), String
         && task.spec.container.resources.reservations == model::Reservations::default()
         && service.spec.ports.is_empty()
         && service.spec.placement.max_replicas == 0;
+
     let is_better = |other: &Node| is_healthy(other) && ineligibility(state, other, task).is_none();
     if fits_anywhere && state.nodes.values().any(is_better) {
         return Err(format!("{} was assigned to a node with a condition although a healthy node fits", task.name));
@@ -58,6 +59,7 @@ fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Re
                 .and_then(|task| Backend::from_task(task))
                 .is_some_and(|it| it.is_serving)
     };
+
     let (used, unused): (Vec<&Backend>, Vec<&Backend>) =
         endpoint.backends.iter().filter(could_serve).partition(|backend| backend.is_serving);
     // A route has one target port, so revisions that listen on different ports cannot share its traffic.
@@ -69,6 +71,7 @@ fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Re
     if let Some(backend) = unused.iter().find(|backend| used.is_empty() || is_usable(backend)) {
         return Err(format!("node {from} needlessly sends no traffic to {}", backend.name));
     }
+
     match used.iter().find(|backend| !is_reachable(backend)) {
         Some(backend) if used.iter().any(|other| is_reachable(other)) => {
             Err(format!("node {from} routes to {} through a broken mesh", backend.name))

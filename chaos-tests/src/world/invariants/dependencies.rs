@@ -80,6 +80,7 @@ impl Dependencies {
         let state = world.state();
         let Some(service) = state.services.get(&task.service) else { return Ok(()) };
         let Some(member) = &service.spec.stack else { return Ok(()) };
+
         // Each spec version waits for its dependencies only once. If one of its tasks may run, so may that task's
         // replacements and successors.
         let has_started = |other: &Task| other.spec_version == task.spec_version && other.desired == TaskState::Running;
@@ -87,16 +88,19 @@ impl Dependencies {
         if service.spec.is_swarm() && (has_run || before.tasks_of(service.id).any(has_started)) {
             return Ok(());
         }
+
         // The leader completes a user's restart that raced with the container's exit. As with `docker restart`, such a
         // request does not wait for dependencies.
         let has_open_restart =
             |old: &Task| old.status.container.as_ref().is_some_and(|it| it.restarts_done < old.intent.restarts);
+
         // Neither does the retry of a start that was already allowed.
         let is_retried = |old: &Task| old.desired == TaskState::Running && old.status.failed_to_start();
         let predecessor = task.predecessor.and_then(|id| before.tasks.get(&id));
         if predecessor.is_some_and(|old| has_open_restart(old) || is_retried(old)) {
             return Ok(());
         }
+
         for (key, dependency) in &service.spec.depends_on {
             let Some(other) = state.service_of_stack(&member.stack, key).filter(|other| !other.removing) else {
                 continue;

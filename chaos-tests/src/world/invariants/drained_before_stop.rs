@@ -23,12 +23,14 @@ impl Invariant for DrainedBeforeStop {
             let container = task.status.container.as_ref();
             task.status.state == TaskState::Running && container.is_some_and(|it| it.phase == ContainerPhase::Running)
         };
+
         // A container that has just restarted may not have been announced to any node yet.
         let is_new = |task: &model::Task| {
             let container = task.status.container.as_ref();
             let shim = container.and_then(|it| world.node(task.node?)?.shims.get(&it.id));
             shim.is_none_or(|shim| shim.since + SETTLE_TIME > world.now())
         };
+
         let is_routed = |task: &model::Task| state.routed_services().any(|service| service.id == task.service);
         let is_balanced =
             |task: &model::Task| (!task.spec.has_own_endpoint || is_routed(task)) && runs(task) && !is_new(task);

@@ -26,6 +26,7 @@ impl Invariant for Durability {
             }
             _ => return Ok(()),
         };
+
         if let Observation::Entry { entry, author: Author::User, .. } = observation {
             for command in &entry.commands {
                 match command {
@@ -41,14 +42,17 @@ impl Invariant for Durability {
                 }
             }
         }
+
         if let Observation::Entry { before, entry, author, .. } = observation {
             for name in entry.commands.iter().filter_map(|command| updated_stack(before, *author, command)) {
                 self.0.entry(name.clone()).and_modify(|specs| *specs = declared(state, name).cloned().collect());
             }
         }
+
         if !is_due {
             return Ok(());
         }
+
         let lost =
             |(name, specs): (&String, &Vec<ServiceSpec>)| (!declared(state, name).eq(specs)).then(|| name.clone());
         match self.0.iter().find_map(lost) {

@@ -45,6 +45,7 @@ impl Invariant for Jobs {
                 if self.runs.insert(container, (record.requested_runs, false)) == Some((record.requested_runs, true)) {
                     return Err(format!("{} was run again after it had completed", record.name));
                 }
+
                 let task = world.state().tasks.get(&record.task).filter(|task| task.is_live());
                 let by = task.and_then(|task| {
                     self.done.get(&(task.service, task.run.unwrap_or(task.spec_version), task.slot_key()))

@@ -37,6 +37,7 @@ impl Invariant for Moves {
                         }
                     }
                 }
+
                 for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Cleaning) {
                     let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
                         let left = world.node(moving.source).and_then(|node| node.volume_ids.get(name));

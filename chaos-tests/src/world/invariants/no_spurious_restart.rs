@@ -27,6 +27,7 @@ impl Invariant for NoSpuriousRestart {
             let now = world.state().tasks.get(id);
             let is_orphaned = old.status.state != TaskState::Orphaned
                 && now.is_some_and(|task| task.status.state == TaskState::Orphaned);
+
             if is_orphaned && is_node_reachable(world, old) {
                 return Err(format!(
                     "task {} ({}) was orphaned although its node is reachable",
@@ -34,11 +35,13 @@ impl Invariant for NoSpuriousRestart {
                     old.name
                 ));
             }
+
             let is_stopping = now.is_none_or(|task| !task.is_live());
             let known = base_state.tasks.get(id).filter(|known| **known == *old);
             // The rollback of a canary also restores the replica count.
             let versions = before.services.get(&old.service).zip(world.state().services.get(&old.service));
             let is_surplus = versions.is_some_and(|(was, is)| was.stable().is_some() && !is.has_slot(old.slot));
+
             // A service that a user has pruned is removed later, by the leader.
             let is_pruned = versions.is_some_and(|(was, is)| was.retiring && is.removing);
             if is_stopping
@@ -73,6 +76,7 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
     let container = task.status.container.as_ref();
     let keeps_crashing = container.is_some_and(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
+
     task.is_live()
         && !(keeps_crashing && service.spec.is_swarm())
         && task.status.state == TaskState::Running

@@ -39,14 +39,17 @@ pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> 
     if node.spec.availability != Availability::Active || node.state != NodeState::Ready {
         return Some(format!("{:?} and {:?}", node.spec.availability, node.state));
     }
+
     let placement = state.services.get(&task.service)?.placement_for(task.spec_version);
     if placement.node.is_some_and(|pinned| pinned != node.id) || task.pinned_node.is_some_and(|bound| bound != node.id)
     {
         return Some("not the node that the task is pinned to".into());
     }
+
     if let Some(constraint) = placement.unmet(node) {
         return Some(format!("not matched by the constraint {constraint}"));
     }
+
     let is_other = |other: &&Task| other.node == Some(node.id) && !other.status.state.is_terminal();
     let others = state.tasks_of(task.service).filter(is_other).count();
     let max_replicas = placement.max_replicas as usize;

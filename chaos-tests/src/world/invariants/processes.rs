@@ -25,6 +25,7 @@ impl Invariant for Processes {
             };
             self.0.extend(services.filter(starts_first).map(|service| (service.id, service.spec_version)));
         }
+
         let Observation::Node(index) = *observation else { return Ok(()) };
         let node = &world.nodes[index];
         let mut slots = BTreeMap::new();
@@ -32,6 +33,7 @@ impl Invariant for Processes {
             let Some(record) = node.containers.get(id) else {
                 return Err(format!("node {index}: a process is running without a container ({})", id.short()));
             };
+
             // A terminal task may be replaced, so its process must have exited.
             if record.status.state.is_terminal() {
                 return Err(format!(
@@ -39,10 +41,12 @@ impl Invariant for Processes {
                     record.name, record.status.state
                 ));
             }
+
             // A slot may briefly run twice during a start-first update, or if one task was orphaned.
             if self.may_overlap(world, record) {
                 continue;
             }
+
             let other = slots.insert((record.service, record.slot), record);
             if let Some(other) = other.filter(|other| !is_reschedule(world, other, record)) {
                 return Err(format!("node {index}: {} and {} are running in the same slot", other.name, record.name));
@@ -71,10 +75,12 @@ impl Processes {
             let is_lost = state.tasks.get(&record.task).is_none_or(|task| task.status.state == TaskState::Orphaned);
             return service.is_scheduled() && is_lost;
         }
+
         let Some(task) = state.tasks.get(&record.task) else { return true };
         let is_orphaned = task.status.state == TaskState::Orphaned;
         let declared = std::iter::once(&service.spec).chain(service.previous_spec());
         let mut orders = declared.map(|spec| spec.update_config().map(|update| update.order));
+
         // The next run of a job does not wait for the previous run to exit.
         is_orphaned
             || service.spec.mode.is_job()

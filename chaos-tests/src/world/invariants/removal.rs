@@ -18,6 +18,7 @@ impl Invariant for Removal {
         if let Observation::RemovalReported(node) = *observation {
             self.0.entry(node).or_insert((world.nodes[node].incarnation, world.now()));
         }
+
         for (index, (incarnation, since)) in &mut self.0 {
             let node = &world.nodes[*index];
             if !node.alive || node.incarnation != *incarnation {

@@ -41,12 +41,14 @@ fn exceeded<'a>(node: &NodeDescription, reserved: impl Iterator<Item = &'a Reser
             *generic.entry(kind).or_insert(0) += count;
         }
     }
+
     if nano_cpus > node.nano_cpus {
         return Some("CPU".into());
     }
     if memory > node.memory {
         return Some("memory".into());
     }
+
     let mut kinds = generic.into_iter();
     kinds.find(|(kind, count)| node.generic.get(*kind).is_none_or(|has| has < count)).map(|(kind, _)| kind.clone())
 }

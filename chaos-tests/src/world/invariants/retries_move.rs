@@ -20,6 +20,7 @@ impl Invariant for RetriesMove {
                 };
                 state.tasks_of(task.service).any(|it| it.node == Some(node.id) && failed(it))
             };
+
             // The same entry may prune the task history or fill other nodes.
             let states = [*base_state, world.state()];
             let is_better =

@@ -26,6 +26,7 @@ impl Invariant for RunningCounts {
         if let Observation::Started { node, container } = *observation {
             *self.starts.entry((container, world.nodes[node].incarnation)).or_default() += 1;
         }
+
         let Observation::Entry { touched, .. } = observation else { return Ok(()) };
         for event in *touched {
             let Event::Task(id) = event else { continue };
@@ -35,6 +36,7 @@ impl Invariant for RunningCounts {
             if has_health_check(&task.spec.container) && !self.passed.contains(&container.id) {
                 return Err(format!("{} counts as running, but has never been healthy", task.name));
             }
+
             let Some(node) = task.node.and_then(|node| world.node(node)) else { continue };
             let record = node.containers.get(&container.id).filter(|it| it.status == task.status);
             let keeps_exiting = self.starts.get(&(container.id, node.incarnation)).is_some_and(|starts| *starts > 3)

@@ -23,6 +23,7 @@ impl Invariant for ScaleDown {
             if to >= from || !new.spec.is_swarm() || !new.spec.container.mounts.is_empty() {
                 continue;
             }
+
             let kept: Vec<_> = new.slots.numbers(to).map(|slot| serving_node(before, old, slot)).collect();
             let count = |node| kept.iter().filter(|other| **other == node).count();
             let fullest = kept.iter().map(|node| count(*node)).max().unwrap_or(0);

@@ -17,6 +17,7 @@ impl Invariant for SharedVolumes {
             if base_state.services.get(&task.service).is_none_or(|service| service.spec.placement.max_replicas > 0) {
                 continue;
             }
+
             let is_new = |name: &&String| {
                 !node.description.volumes.contains(*name) && base_state.volumes.get(name, node.id).is_none()
             };

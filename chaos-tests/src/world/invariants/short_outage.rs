@@ -25,10 +25,12 @@ impl Invariant for ShortOutage {
             if let Command::SetNodeState { node, state: NodeState::Down } = command {
                 self.down_since.insert(*node, world.now());
             }
+
             let Command::OrphanTask { task, .. } = command else { continue };
             let Some(task) = base_state.tasks.get(task).filter(|task| task.is_tied_to_node()) else { continue };
             let node = task.node.and_then(|node| base_state.nodes.get(&node)).filter(|it| !base_state.has_left(it));
             let since = node.and_then(|node| self.down_since.get(&node.id));
+
             // A singleton stops when its lease expires.
             let runs = [task.desired, task.status.state] == [TaskState::Running; 2] && task.fencing_token.is_none();
             if runs && since.is_some_and(|since| world.now() < *since + SHORT) {

@@ -21,16 +21,19 @@ impl Invariant for Singletons {
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
         let Some(fence) = record.fencing_token else { return Ok(()) };
         let (newest, runs) = self.0.entry(record.service).or_default();
+
         if matches!(observation, Observation::Exited { .. }) {
             runs.take_if(|known| *known == (node, container));
             return Ok(());
         }
+
         if runs.replace((node, container)).is_some_and(|other| other != (node, container)) {
             return Err(format!("singleton {} is running twice", record.name));
         }
         if fence < *newest {
             return Err(format!("{} started with fencing token {fence} after token {newest} was used", record.name));
         }
+
         *newest = fence;
         Ok(())
     }

@@ -17,6 +17,7 @@ impl Invariant for StaleReplicas {
         if apply.recreate != Recreate::Changed || before.networks != after.networks {
             return Ok(());
         }
+
         for spec in apply.stack.services.iter().filter(|spec| !spec.is_swarm()) {
             let Some((old, new)) = before.service_named(&spec.name).zip(after.service_named(&spec.name)) else {
                 continue;

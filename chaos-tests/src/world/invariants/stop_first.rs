@@ -27,6 +27,7 @@ impl Invariant for StopFirst {
             if !stops_first || before.tasks.get(id).is_some_and(|old| old.desired == TaskState::Running) {
                 continue;
             }
+
             let runs = |other: &&Task| other.id != *id && other.status.state == TaskState::Running;
             let mut others = world.state().tasks_in_slot(task.service, task.slot_key()).filter(runs);
             if let Some(other) = others.find(|other| base_state.tasks.contains_key(&other.id)) {

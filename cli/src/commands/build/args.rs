@@ -153,6 +153,7 @@ pub async fn build(host: &DaemonTarget, args: BuildArgs) -> Result<()> {
     let NamedContexts { sources, files: mut contexts, layouts } = args.contexts()?;
     start.contexts = sources;
     contexts.extend(context.map(|context| (String::new(), context)));
+
     let mut client = Client::connect_or_start(host).await?;
     let mut show = BuildProgress::new(mode, None);
     let cache_from = args.cache_from.clone();
@@ -173,6 +174,7 @@ impl BuildArgs {
         if self.path == "-" {
             return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, &std::env::temp_dir())?);
         }
+
         let text = match &self.file {
             Some(_) if named.as_deref() == Some("-") => {
                 Some(Dockerfile { name: name.to_owned(), text: read_stdin()?, path: None })
@@ -196,13 +198,16 @@ impl BuildArgs {
         if let Output::Named(names) | Output::Pushed(Some(names)) = output {
             tags.extend(names.split(',').map(str::to_owned));
         }
+
         for tag in &tags {
             let parsed = tag.parse::<Reference>();
             parsed.map_err(|error| Error::Flag { flag: "--tag", value: tag.clone(), reason: error.to_string() })?;
         }
+
         if tags.is_empty() && output.is_pushed() {
             return Err(Error::NotConverged("a tag is needed to push the image: set one with --tag".into()));
         }
+
         let source_date_epoch = source_date_epoch(&args)?;
         Ok(BuildStart {
             dockerfile: dockerfile.text.clone(),
@@ -248,6 +253,7 @@ impl BuildArgs {
             cpuset_mems: self.cpuset_mems.clone(),
             ..Limits::default()
         };
+
         ContainerSpec {
             extra_hosts: self.add_host.clone(),
             shm_size: self.shm_size,
@@ -265,10 +271,12 @@ impl BuildArgs {
         if self.check {
             return report_check("", done, mode);
         }
+
         let Some(id) = &done.id else { return Ok(()) };
         if let Some(path) = &self.iidfile {
             write(path, id.clone())?;
         }
+
         if let Some(path) = &self.metadata_file {
             let mut metadata = serde_json::json!({
                 "containerimage.config.digest": id,
@@ -279,12 +287,14 @@ impl BuildArgs {
             }
             write(path, format!("{metadata:#}\n"))?;
         }
+
         if mode == ProgressMode::Quiet {
             return if self.output().is_stdout() { Ok(()) } else { format::write(&format!("{id}\n")) };
         }
         if mode == ProgressMode::Json {
             return Ok(());
         }
+
         let names: BTreeSet<&String> = done.names.iter().collect();
         eprintln!("writing image {id} done");
         names.iter().for_each(|name| eprintln!("naming to {name} done"));
@@ -342,10 +352,12 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
             _ => return Err(invalid(format!("unknown field {field:?}: expected id=, src= or env="))),
         }
     }
+
     let id = id.filter(|id| !id.is_empty()).ok_or_else(|| invalid("id is required".into()))?;
     if is_env && variable.is_none() {
         variable = Some(source.take().unwrap_or_else(|| id.clone()));
     }
+
     let from_env = |name: &str| std::env::var_os(name).map(std::os::unix::ffi::OsStringExt::into_vec);
     let data = match (source, variable) {
         (_, Some(name)) => from_env(&name).ok_or_else(|| invalid(format!("{name} is not set")))?,

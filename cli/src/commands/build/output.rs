@@ -43,6 +43,7 @@ impl Output {
         if !text.contains('=') {
             return Ok(Output::Local(text.into()));
         }
+
         let fields = model::csv::fields(text).map_err(|error| error.to_string())?;
         let mut kind = "";
         let mut dest = None;
@@ -59,6 +60,7 @@ impl Output {
                 (key, _) => return Err(format!("unknown option {key}: expected type, dest or name").into()),
             }
         }
+
         let needed = |dest: Option<PathBuf>| dest.ok_or_else(|| format!("type={kind} needs dest=PATH"));
         match kind {
             "local" => Ok(Output::Local(needed(dest)?)),
@@ -125,6 +127,7 @@ impl Sink {
                         rename: None,
                         keep_directories: false,
                     };
+
                     let mut chunks = ChunkReader { chunks, current: Vec::new(), position: 0, received_any: false };
                     let extracted = extract(&mut chunks, &root, b"", options);
                     // Ignore the extraction error if no data arrived. In that case the build failed, and the build
@@ -170,6 +173,7 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<JoinHa
         false => Box::new(std::fs::File::create(path).map_err(failed(path))?),
     };
     let path = path.to_path_buf();
+
     Ok(tokio::task::spawn_blocking(move || {
         while let Some(chunk) = chunks.blocking_recv() {
             out.write_all(&chunk).map_err(failed(&path))?;

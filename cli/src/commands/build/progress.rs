@@ -134,6 +134,7 @@ impl BuildProgress {
             }
             return;
         }
+
         match event {
             BuildEvent::Step(step) => {
                 let name = step.name.clone();
@@ -161,6 +162,7 @@ impl BuildProgress {
             let line = String::from_utf8_lossy(&line[..end]);
             lines.push(line.trim_end_matches('\r').to_owned());
         }
+
         if let Some(last) = lines.last() {
             step.last_line = printable(last);
         }
@@ -187,6 +189,7 @@ impl BuildProgress {
             None if cached => "CACHED".to_owned(),
             None => format!("DONE {seconds:.1}s"),
         };
+
         step.state = Some(state.clone());
         if !rest.is_empty() {
             self.print_output(number, seconds, &rest);
@@ -224,6 +227,7 @@ impl BuildProgress {
         if self.mode != ProgressMode::Terminal {
             return;
         }
+
         let size = terminal::size();
         let columns = size.map_or(80, |size| size.columns as usize).max(30);
         let rows = size.map_or(24, |size| size.rows as usize).max(5) - 2;
@@ -233,6 +237,7 @@ impl BuildProgress {
             self.finished_steps(),
             self.steps.len()
         )];
+
         for step in self.steps.values() {
             let state =
                 step.state.clone().unwrap_or_else(|| format!("{:.1}s", step.started_at.elapsed().as_secs_f64()));
@@ -240,22 +245,27 @@ impl BuildProgress {
             if step.state.is_some() {
                 continue;
             }
+
             for (id, (started_at, transferred, _)) in step.layers.iter().filter(|(_, (_, _, is_done))| !is_done) {
                 lines.push(printable(&format!(" => => {id}{transferred} {:.1}s", started_at.elapsed().as_secs_f64())));
             }
+
             if !step.last_line.is_empty() {
                 lines.push(format!(" => => # {}", step.last_line));
             }
         }
+
         let overflow = lines.len().saturating_sub(rows);
         lines.drain(1..=overflow.min(lines.len() - 1));
         let mut text = SafeText::default();
         if self.lines_drawn > 0 {
             text.cursor_up(self.lines_drawn).control("\x1b[J");
         }
+
         for line in &lines {
             text.push(&line.chars().take(columns - 1).collect::<String>()).push("\n");
         }
+
         self.lines_drawn = lines.len();
         text.eprint();
     }

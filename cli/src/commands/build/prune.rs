@@ -33,6 +33,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     if !args.force {
         terminal::confirm_pruning("build cache", "all build cache", &filters)?;
     }
+
     let mut client = Client::connect(host).await?;
     let request = PruneBuildCacheRequest { filters: resolved, keep: args.keep_storage };
     let entries = client.builder.prune_build_cache(request).await?.into_inner().entries;

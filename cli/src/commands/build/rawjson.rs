@@ -63,6 +63,7 @@ impl RawJson {
                     ("timestamp", json!(now)),
                     ("started", json!(started)),
                 ];
+
                 status.extend(fields.map(|(name, value)| (name.to_owned(), value)));
                 if is_done {
                     status.insert("completed".to_owned(), json!(now));
@@ -92,6 +93,7 @@ mod tests {
         let started = line(BuildEvent::Step(BuildStep { step: 1, name: "[1/2] FROM x".into() }), "t1");
         let vertex = &started["vertexes"][0];
         assert_eq!((&vertex["name"], &vertex["started"]), (&json!("[1/2] FROM x"), &json!("t1")));
+
         let digest = vertex["digest"].clone();
         let log = line(BuildEvent::Log(BuildLog { step: 1, text: b"hi\n".to_vec(), stderr: true }), "t2");
         assert_eq!(log, json!({"logs": [{"vertex": digest, "stream": 2, "data": "aGkK", "timestamp": "t2"}]}));
@@ -101,11 +103,13 @@ mod tests {
             BuildEvent::Layer(BuildLayer { step: 1, layer: Some(layer) })
         };
         assert_eq!(line(layer(LayerState::Downloading, 4), "t3")["statuses"][0]["current"], 4);
+
         let done = &line(layer(LayerState::Downloaded, 0), "t4")["statuses"][0];
         assert_eq!(
             *done,
             json!({"id": "sha256:a", "vertex": digest, "total": 9, "current": 9, "timestamp": "t4", "started": "t3", "completed": "t4"})
         );
+
         let ended = line(BuildEvent::Ended(BuildStepEnd { step: 1, cached: true, error: None }), "t5");
         let expected =
             json!({"digest": digest, "name": "[1/2] FROM x", "started": "t1", "completed": "t5", "cached": true});

@@ -54,6 +54,7 @@ fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<Cache
     if !text.contains('=') {
         return Ok((Some(name(text)?), None));
     }
+
     let mut kind = String::new();
     let mut reference = None;
     let mut location = None;
@@ -71,6 +72,7 @@ fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<Cache
             }
         }
     }
+
     let missing_key = |key: &str| format!("type={kind} needs {key}=…");
     let cache = match kind.as_str() {
         "inline" => None,
@@ -164,6 +166,7 @@ async fn save(client: &mut Client, id: &str, path: &Path) -> Result<()> {
     while let Some(chunk) = chunks.message().await? {
         sink.write(chunk.chunk).await?;
     }
+
     sink.finish().await?;
     let now = blob_digests(path)?;
     for digest in before.difference(&now) {
@@ -228,10 +231,12 @@ mod tests {
         assert_eq!(CacheLocation::parse("r:5000/app:cache"), registry("r:5000/app:cache"));
         assert_eq!(CacheLocation::parse("type=registry,ref=app"), registry("app"));
         assert_eq!(CacheLocation::parse("type=local,src=/c"), Ok(CacheLocation::Directory("/c".into(), None)));
+
         let export = |text: &str| CacheTo::parse(text).unwrap().export_mode();
         assert_eq!(export("type=inline"), BuildCacheExport::None);
         assert_eq!(export("type=registry,ref=a,image-manifest=true"), BuildCacheExport::Target);
         assert_eq!(export("type=local,dest=/c,mode=max"), BuildCacheExport::All);
+
         for (bad, part) in [
             ("type=gha", "registry, local or inline"),
             ("type=registry", "needs ref"),

@@ -44,6 +44,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     for (name, value) in client.proxies() {
         start.args.entry(name).or_insert(value);
     }
+
     (start.export, start.push) = (output.export_format().into(), output.is_pushed());
     start.cache_from = caches.iter().map(ToString::to_string).collect();
     start.cache_to = cache_to.iter().map(|to| to.export_mode().into()).max().unwrap_or_default();
@@ -53,6 +54,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
         keyring: Box::new(UserKeyring { agents }),
         fetcher: Fetcher { access: git_access(&start), ..Fetcher::for_user() },
     };
+
     let session = Session::new(client, resources).await?;
     let mut sink = Sink::open(&output)?;
     let mut events = session.start(client, start).await?;
@@ -66,6 +68,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
             event => progress.handle_event(&event),
         }
     }
+
     progress.finish();
     sink.finish().await?;
     if let Some(id) = cache {

@@ -48,6 +48,7 @@ impl SshAgent {
         if given.is_empty() {
             return Err(invalid(format!("SSH_AUTH_SOCK is set to {}, which is not a socket", socket.display())));
         }
+
         let (socket, watchdog) = start_with_keys(given).map_err(invalid)?;
         Ok(SshAgent { id, socket, _watchdog: Some(watchdog) })
     }
@@ -68,17 +69,20 @@ fn start_with_keys(files: &str) -> Result<(PathBuf, Watchdog), String> {
     for file in &files {
         std::fs::metadata(file).map_err(|error| format!("{file}: {error}"))?;
     }
+
     let spawn_error = |program: &str, error: std::io::Error| {
         format!("cannot run OpenSSH's {program}, which is required to use key files: {error}")
     };
     let mut agent = Command::new("ssh-agent");
     agent.args(["sh", "-c", WATCHDOG_SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::piped());
+
     let mut watchdog = Watchdog(agent.spawn().map_err(|error| spawn_error("ssh-agent", error))?);
     let mut socket = String::new();
     let bytes_read = watchdog.0.stdout.take().map(|output| BufReader::new(output).read_line(&mut socket));
     if !matches!(bytes_read, Some(Ok(1..))) {
         return Err("ssh-agent did not start".to_owned());
     }
+
     let socket = PathBuf::from(socket.trim_end());
     for file in files {
         let mut add = Command::new("ssh-add");
@@ -102,12 +106,14 @@ fn round_trip(socket: &Path, message: &[u8]) -> std::io::Result<Vec<u8>> {
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     let length = u32::try_from(message.len()).map_err(|_| too_long())?;
     stream.write_all(&[&length.to_be_bytes(), message].concat())?;
+
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length);
     if length > MAX_RESPONSE_BYTES {
         return Err(too_long());
     }
+
     let mut response = vec![0; length as usize];
     stream.read_exact(&mut response)?;
     Ok(response)

@@ -35,10 +35,12 @@ pub fn main(words: impl Iterator<Item = OsString>) -> ExitCode {
     if !list_args.is_empty() {
         found.extend(list_names(&list_args).into_iter().map(|name| (name, String::new())));
     }
+
     let (last, before) = words.split_last().map_or(("", &[][..]), |(last, before)| (last.as_str(), before));
     let typed = value_part(last).unwrap_or(last);
     found.retain(|(word, _)| word.starts_with(typed) && !before.contains(word));
     let lines: String = found.iter().map(|(word, help_text)| format!("{word}\t{help_text}\n")).collect();
+
     // Write errors are ignored, because the output may be a closed pipe.
     let _ = format::write(&format!("{lines}:{}\n", if files { 0 } else { 4 }));
     ExitCode::SUCCESS
@@ -96,6 +98,7 @@ fn candidates(root: &Command, words: &[String]) -> Candidates {
         }
         rest = &rest[count..];
     }
+
     if typed.flags_ended || !last.starts_with('-') {
         let subcommands =
             typed.command.get_subcommands().filter(|subcommand| typed.positionals == 0 && !subcommand.is_hide_set());
@@ -105,6 +108,7 @@ fn candidates(root: &Command, words: &[String]) -> Candidates {
         if typed.is_command_line() {
             return Candidates { files: true, ..Candidates::default() };
         }
+
         let argument = typed.next_positional().map_or_else(Candidates::default, |arg| typed.value(arg));
         return if subcommands.is_empty() {
             argument
@@ -112,9 +116,11 @@ fn candidates(root: &Command, words: &[String]) -> Candidates {
             Candidates { words: subcommands, ..Candidates::default() }
         };
     }
+
     if value_part(last).is_some() {
         return flag(typed.command, last).map_or_else(Candidates::default, |arg| typed.value(arg));
     }
+
     let flags = typed.command.get_arguments().filter(|arg| !arg.is_hide_set());
     let flags = flags.filter_map(|arg| Some((format!("--{}", arg.get_long()?), description(arg.get_help()))));
     Candidates { words: flags.collect(), ..Candidates::default() }
@@ -155,6 +161,7 @@ impl ParseState<'_> {
                 |value: &clap::builder::PossibleValue| (value.get_name().to_owned(), description(value.get_help()));
             return Candidates { words: values.iter().map(value).collect(), ..Candidates::default() };
         }
+
         let list_args =
             arg.get_value_names().and_then(|list_args| list_args.first()).map(|name| name.as_str().to_owned());
         let name = list_args.unwrap_or_else(|| arg.get_id().as_str().to_uppercase());
@@ -170,6 +177,7 @@ impl ParseState<'_> {
         let noun = *path.get(1)?;
         let subcommand = *path.last()?;
         let in_compose = ["compose", "up", "down"].contains(&noun);
+
         // Offer no candidates if the argument is the name of a new object.
         let is_new =
             positional && (subcommand == "create" || subcommand == "rename" && self.positionals > 0) && name != "IMAGE";
@@ -195,12 +203,14 @@ impl ParseState<'_> {
             "NAME" if noun == "context" => &["context", "ls", "--format", "{{.Name}}"],
             _ => return None,
         };
+
         // Pass on the global flags and the Compose flags, so that the same daemon and Compose files are used.
         let mut all = self.path.first()?.1.clone();
         if in_compose {
             all.push("compose".to_owned());
             all.extend(self.path.iter().filter(|(name, _)| *name == "compose").flat_map(|(_, flags)| flags.clone()));
         }
+
         all.extend(list.iter().map(ToString::to_string));
         Some(all)
     }

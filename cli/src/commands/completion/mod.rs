@@ -44,6 +44,7 @@ fn script(shell: Shell, name: &str) -> String {
     if !dynamic.is_empty() {
         return dynamic.replace("@NAME@", name);
     }
+
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut commands::help_command(), name, &mut script);
     String::from_utf8_lossy(&script).into_owned()
@@ -97,11 +98,13 @@ mod tests {
             This page has the output of `--help` for every command. See [Docker commands](docker-commands.md) for the\n\
             commands and flags of Docker that Orca does not support.\n"
                 .to_owned();
+
         write_reference(&mut command, "orca", &mut page);
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/cli.md");
         if std::env::var_os("ORCA_BLESS").is_some() {
             std::fs::write(&path, &page).unwrap();
         }
+
         let is_current = std::fs::read_to_string(&path).is_ok_and(|written| written == page);
         assert!(is_current, "docs/reference/cli.md is out of date; run with ORCA_BLESS=1 to regenerate it");
     }

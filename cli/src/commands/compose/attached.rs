@@ -144,6 +144,7 @@ impl AttachedApp {
         self.announce(&view);
         self.open_streams(&view).await;
         self.update(&view);
+
         let mut started = Box::pin(started);
         let result = loop {
             tokio::select! {
@@ -154,6 +155,7 @@ impl AttachedApp {
                 _ = self.terminations.recv() => break None,
             }
         };
+
         drop(started);
         match result {
             None => self.stop_on_signal().await,
@@ -183,10 +185,12 @@ impl AttachedApp {
                 _ = self.terminations.recv() => return self.stop_on_signal().await,
             }
         }
+
         match self.abort_code {
             Some(_) => self.stop("Aborting on container exit...").await?,
             None => self.drain().await,
         }
+
         match self.selected_code.or(self.abort_code).unwrap_or(0) {
             0 => Ok(()),
             code => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
@@ -238,6 +242,7 @@ impl AttachedApp {
         for (service, task) in self.tasks(view, &self.options.awaited) {
             exits.extend(self.exits.observe(task).into_iter().map(|exit| (service, exit)));
         }
+
         exits.sort_by_key(|(_, exit)| exit.at);
         for (service, exit) in exits.into_iter().filter(|(service, _)| service.spec.step_of.is_none()) {
             if self.options.should_abort(view, service, &exit) {
@@ -264,6 +269,7 @@ impl AttachedApp {
             self.runs.insert(container.id.to_string(), container.started_at);
             started.push((service, label, logs_request(container.id, self.options.started_at)));
         }
+
         self.outputs.set_expected(self.runs.clone(), true);
         for (service, label, request) in started {
             if !self.outputs.contains(&request.container) {
@@ -342,6 +348,7 @@ impl AttachedApp {
             while !replacements.next().await?.has_all_tasks(&keys) {}
             lifecycle.stop(&graph, &named, &mut Progress::new(&session)).await
         });
+
         let mut killed = false;
         loop {
             tokio::select! {

@@ -100,6 +100,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
         no_env_resolution: true,
         ..LoadMode::default()
     })?;
+
     let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
     let overrides = BuildOverrides {
         args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())
@@ -120,15 +121,18 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
         all_platforms: true,
         plain_to_stdout: true,
     };
+
     let builds = ordered_builds(&loaded, |service| keys.contains(service.name))?;
     if builds.is_empty() {
         eprintln!("No services to build");
         return Ok(());
     }
+
     if host.dry_run {
         dry_run::print(builds.into_iter().map(|(_, build)| DryRunStep::new("Image", build.image, "Built")));
         return Ok(());
     }
+
     let mut client = Client::connect_or_start(host).await?;
     let mut checked = Ok(());
     for (service, build) in &builds {
@@ -216,6 +220,7 @@ fn ordered_builds(
         .filter(|service| is_selected(service))
         .map(|service| service.name.to_owned())
         .collect();
+
     while let Some(name) = pending.pop() {
         if found.contains_key(&name) {
             continue;
@@ -226,6 +231,7 @@ fn ordered_builds(
             found.insert(name, build);
         }
     }
+
     wanted.sort();
     // A Dockerfile may start from the image of a service that `depends_on` names.
     let by_dependency = compose_spec::dependency_order(&loaded.project).unwrap_or_default();
@@ -242,6 +248,7 @@ fn ordered_builds(
                 names.join(", ")
             )));
         };
+
         let next = next.clone();
         if let Some(build) = found.remove(&next) {
             order.push((next, build));
@@ -282,6 +289,7 @@ fn build_job(
     {
         return Err(invalid("platforms", format!("must include {platform}, the value of DOCKER_DEFAULT_PLATFORM")));
     }
+
     let inline = build.dockerfile_inline.clone().map(String::into_bytes);
     let inline = inline.map(|text| Dockerfile { name: "dockerfile_inline".into(), text, path: None });
     let mut args = build.args.clone();
@@ -292,12 +300,14 @@ fn build_job(
     let NamedContexts { sources: contexts, files: mut trees, layouts } =
         NamedContexts::read(contexts, build.cache_from.len())?;
     trees.extend(context.map(|context| (String::new(), context)));
+
     let agents =
         build.ssh.iter().chain(&overrides.ssh).map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
     let mut labels = build.labels.clone();
     labels.insert(compose_label::PROJECT.into(), loaded.name().to_owned());
     labels.insert(compose_label::SERVICE.into(), service.to_owned());
     labels.insert(compose_label::VERSION.into(), compose_label::IMPLEMENTED_VERSION.into());
+
     let mut container = build.container.clone();
     container.resources.limits.memory = overrides.memory;
     let source_date_epoch = source_date_epoch(&args)?;
@@ -329,10 +339,12 @@ fn build_job(
         ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
         ..BuildStart::default()
     };
+
     let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
     let cache_from = cache_from.map_err(|error| invalid("cache_from", error.to_string()))?;
     let cache_to = build.cache_to.iter().map(|text| CacheTo::parse(text)).collect::<Result<_, _>>();
     let cache_to = cache_to.map_err(|error| invalid("cache_to", error.to_string()))?;
+
     // As in Compose, an image is pushed only if the service has an explicit `image` name.
     let is_named = loaded.project.services().any(|candidate| candidate.name == service && candidate.image().is_some());
     let output = if overrides.push && is_named { Output::Pushed(None) } else { Output::Image };

@@ -121,6 +121,7 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
         let reason = "the table format requires --variables".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
+
     let pinned = args.resolve_image_digests || args.lock_image_digests;
     let text = if args.variables || args.no_interpolate {
         if let Some(flag) = args.flag_needing_interpolation() {
@@ -137,6 +138,7 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
         }
         render_interpolated(&project, &args)?
     };
+
     match &args.output {
         _ if args.quiet => Ok(()),
         None => write(&text),
@@ -196,12 +198,14 @@ fn render_uninterpolated(model: &UninterpolatedModel, args: &ConfigArgs) -> Resu
     if args.services && !args.variables {
         return Ok(lines(model.service_names()));
     }
+
     if !args.variables {
         if !args.only.is_empty() {
             eprintln!("WARNING: services cannot be selected with --no-interpolate; printing the full model");
         }
         return Ok(if args.json() { format!("{:#}\n", model.config_json()) } else { model.config_yaml() });
     }
+
     let variables = model.variables();
     if args.format.as_deref().is_none_or(|format| format == "table") {
         let mut table = Table::new(&["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]);
@@ -210,6 +214,7 @@ fn render_uninterpolated(model: &UninterpolatedModel, args: &ConfigArgs) -> Resu
         }
         return Ok(table.render());
     }
+
     // Compose uses lower-case keys in YAML output.
     let case = |key: &str| if args.json() { key.to_owned() } else { key.to_lowercase() };
     let object = |v: &compose_spec::Variable| {
@@ -220,6 +225,7 @@ fn render_uninterpolated(model: &UninterpolatedModel, args: &ConfigArgs) -> Resu
         object.insert(case("Required"), v.required.into());
         serde_json::Value::Object(object)
     };
+
     let map: serde_json::Map<String, serde_json::Value> =
         variables.iter().map(|variable| (variable.name.clone(), object(variable))).collect();
     let map = serde_json::Value::Object(map);

@@ -106,6 +106,7 @@ fn prompt_once(summary: &str) -> Result<(), String> {
     {
         return Ok(());
     }
+
     let mut answers = ANSWERS.lock();
     let answer = answers.entry(summary.to_owned()).or_insert_with(|| {
         eprintln!("{summary}");
@@ -115,6 +116,7 @@ fn prompt_once(summary: &str) -> Result<(), String> {
                 "a remote Compose file needs confirmation, but standard input is not a terminal. No changes were made. If you trust its source, {flag}set {TRUST_ENV_VAR}=1"
             ));
         }
+
         match terminal::confirm_on_stderr("Continue only if you trust the source. Continue?") {
             Ok(true) => Ok(()),
             Ok(false) => Err("cancelled: the remote Compose file was not confirmed".into()),
@@ -130,6 +132,7 @@ fn describe_variables(project: &Project, inputs: &Inputs) -> String {
     if names.peek().is_none() {
         return String::new();
     }
+
     let process: BTreeSet<_> = std::env::vars_os().map(|(name, _)| name).collect();
     let mut table = Table::new(&["  VARIABLE", "SOURCE"]);
     for name in names {
@@ -152,6 +155,7 @@ fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
             Some(path) => local_path(path).map(|path| format!("{prefix}: {path}")),
         });
     }
+
     // Check `.env` too, because in a fetched repository it can be a symlink to one of the user's files.
     let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
     let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
@@ -159,6 +163,7 @@ fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
     if lines.is_empty() {
         return String::new();
     }
+
     let lines: String = lines.iter().map(|line| format!("  {}\n", sanitize(line))).collect();
     format!("\nThe project requests these privileges and local files:\n{lines}")
 }

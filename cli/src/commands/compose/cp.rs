@@ -55,6 +55,7 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
                     instead: "the archive can be read only once; select one container with --index".into(),
                 });
             }
+
             for container in found {
                 if host.dry_run {
                     dry_run::print([DryRunStep::new(

@@ -72,6 +72,7 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, false, &recreate_options).await;
     }
+
     let mut deployment = args.create_flags.create(&mut client, &loaded, stack, false, &recreate_options).await?;
     unless_interrupted(deployment.wait_until_created(&reporter::session(&client))).await
 }
@@ -89,6 +90,7 @@ pub async fn prepare_request(
             "their results are known only when they run; use `orca up --dry-run` to preview the other changes".into();
         return Err(Error::Unsupported { what: "a plan with providers or models".into(), instead });
     }
+
     let stack = loaded.stack(&[], false, &[])?;
     let flags = CreateFlags { yes: true, ..CreateFlags::default() };
     let session = reporter::session(client);
@@ -161,6 +163,7 @@ impl CreateFlags {
             yes: self.yes,
             ..Self::default()
         };
+
         let recreate_options = RecreateOptions { services: &services, ..RecreateOptions::default() };
         let mut deployment = options.create(client, loaded, part, true, &recreate_options).await?;
         let need = |(service, condition): &(String, DependencyCondition)| {
@@ -280,6 +283,7 @@ impl CreateFlags {
         } else {
             OrphanPolicy::Warn
         };
+
         CreateOptions {
             start,
             defer_start: self.defer_start,

@@ -18,11 +18,13 @@ pub async fn resolve(host: &DaemonTarget, project: &mut Project) -> Result<()> {
         if let Some(node) = node.get_mut("image") {
             pin_image(&mut client, node).await.map_err(service_error)?;
         }
+
         for step in node.get_mut("pre_start").and_then(Node::as_list_mut).into_iter().flatten() {
             if let Some(node) = step.get_mut("image") {
                 pin_image(&mut client, node).await.map_err(service_error)?;
             }
         }
+
         for mount in node.get_mut("volumes").and_then(Node::as_list_mut).into_iter().flatten() {
             let is_image_mount = mount.get("type").and_then(Node::as_str) == Some("image");
             // The source of an image volume can be a service name, which stands for that service's image.
@@ -65,6 +67,7 @@ pub fn lock_file(project: &Project) -> serde_json::Value {
         }
         serde_json::Value::Object(service)
     };
+
     let mut services: Vec<_> = project.services.iter().map(|(name, node)| (name.clone(), locked(node))).collect();
     services.sort_by(|a, b| a.0.cmp(&b.0));
     json!({ "services": serde_json::Map::from_iter(services) })

@@ -64,12 +64,14 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     if let Some(file) = file.filter(|_| args.rmi.is_some() || args.volumes) {
         file.confirm()?;
     }
+
     let mut providers = provider::selected(&target)?;
     let mut client = Client::connect(host).await?;
     let session = reporter::session(&client);
     if let Some(file) = file {
         compose::name_conflict::check(&session, &file.project, file.is_remote()).await?;
     }
+
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = session.state_with_containers(&target.name).await?;
@@ -87,13 +89,16 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         data.anonymous_volumes = removal::anonymous_volumes(session.connection(), &removed).await?;
         data.named_volumes = down::named_volumes(&session, &target.name, file.map(|file| &file.project)).await?;
     }
+
     if let Some(which) = args.rmi {
         data.images = images_to_remove(&mut client, &target, &containers, which, args.remove_orphans).await?;
     }
+
     let has_data = !data.named_volumes.is_empty() || !data.networks.is_empty();
     if file.is_none() && view.services.is_empty() && containers.is_empty() && !has_data {
         options::warn(&format!("No resource found to remove for project {:?}.", target.name));
     }
+
     if host.dry_run {
         foreign.apply(lifecycle, Action::Remove, true).await?;
         down::dry_run_containers(lifecycle, &view, &services, &one_offs).await?;
@@ -103,11 +108,13 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         data.dry_run(&session);
         return Ok(());
     }
+
     // One-off containers go first, because they may use the services' resources.
     down::remove_one_offs(lifecycle, &one_offs, args.volumes, &mut Progress::new(&session)).await?;
     if target.named.is_empty() {
         providers.shut_down_dependent_providers(lifecycle, &target.graph(&view), ProviderAction::Down).await?;
     }
+
     foreign.apply(lifecycle, Action::Remove, false).await?;
     down::remove_services(lifecycle, &view, &services, &mut Progress::new(&session)).await?;
     providers.shut_down_providers(ProviderAction::Down, false).await?;
@@ -128,6 +135,7 @@ fn containers_to_remove(
     if !remove_orphans {
         return (services, Vec::new());
     }
+
     let orphans = target.file.as_ref().map(|file| Orphans::find(&file.project, view, containers)).unwrap_or_default();
     services.extend(orphans.services);
     let is_removed = |container: &&Container| {
@@ -162,6 +170,7 @@ async fn images_to_remove(
             images.extend(used.filter_map(|container| Some(container.spec.as_ref()?.image.clone())));
         }
     }
+
     for image in client.node.list_images(ListImagesRequest::default()).await?.into_inner().images {
         let labels = docker_types::convert::image_labels(&image);
         let service =

@@ -48,6 +48,7 @@ pub async fn exec(host: &DaemonTarget, project: &ProjectArgs, args: ExecArgs) ->
         dry_run::print([DryRunStep::new("Command", format!("{command:?} in {}", container.name), "Executed")]);
         return Ok(());
     }
+
     let interactive_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
     let mut process = args.process;
     project.resolve_env(&mut process.env)?;

@@ -51,6 +51,7 @@ impl ExitTracker {
         if at <= self.since || seen.is_some_and(|(last, _)| last == at) || !container.started_at.is_set() {
             return Vec::new();
         }
+
         let is_requested = task.intent.restarts > container.restarts_done && !task.intent.stopped;
         let is_final = container.phase != ContainerPhase::Restarting && at >= container.started_at && !is_requested;
         let by_policy = count.saturating_sub(seen.map_or(0, |(_, count)| count)).min(MAX_MISSED_EXITS);

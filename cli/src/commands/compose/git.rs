@@ -42,6 +42,7 @@ fn check_out(repository: &GitRef, cache: &Path, commit: &str, destination: &Path
             Ok(()) => Ok(()),
         }
     });
+
     let _ = fs::remove_dir_all(&staging);
     result
 }

@@ -47,16 +47,19 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
         if container.image_id.is_empty() {
             continue;
         }
+
         if !known.contains_key(&container.image_id)
             && let Some(image) = registry::find_image(&mut client, &container.image_id).await?
         {
             known.insert(container.image_id.clone(), image);
         }
+
         // `rmi --force` can remove the image of an existing container.
         let removed = || Image { id: container.image_id.clone(), ..Image::default() };
         let image = known.get(&container.image_id).cloned().unwrap_or_else(removed);
         rows.push(row(container, image));
     }
+
     let now = clock::now();
     let ids = args.quiet.then(|| {
         let ids: std::collections::BTreeSet<&str> = rows.iter().map(|row| row.image.id.as_str()).collect();

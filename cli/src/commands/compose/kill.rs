@@ -33,9 +33,11 @@ pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) ->
     if containers.is_empty() {
         eprintln!("No container to kill");
     }
+
     for container in containers.iter().filter(|_| !host.dry_run) {
         progress::report("Container", &container.name, "Killing", false);
     }
+
     select::for_each_container(host, &mut client, containers, "Killed", async |client, container| {
         let signal = args.signal.clone();
         client.node.kill_container(KillContainerRequest { container, signal }).await?;

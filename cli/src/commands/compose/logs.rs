@@ -48,6 +48,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
             reason: "--index requires one service to be selected".into(),
         });
     }
+
     let target = Target::new(project, &args.services)?;
     let name = target.name.clone();
     let request = args.flags.request(String::new())?;
@@ -57,12 +58,14 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     containers.retain(|it| {
         is_shown(&target, containers::service(it)) && index.is_none_or(|index| containers::replica_index(it) == index)
     });
+
     if let Some(index) = index.filter(|_| containers.is_empty()) {
         return Err(Error::NotConverged(format!(
             "service {:?} is not running container #{index}",
             args.services.concat()
         )));
     }
+
     let mut watch = open_watch(&mut client, &name, request.follow).await;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
@@ -83,6 +86,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
         outputs,
         printer,
     };
+
     reader.start(&containers, watch.is_some());
     let mut deadline = std::pin::pin!(wait_until(reader.request.until));
     // After the project watch ends, keep following the containers that still run until they exit.
@@ -102,6 +106,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
         }
         reader.printer.print_exits(&mut reader.pending, &reader.project, Some(&reader.outputs));
     }
+
     match reader.outputs.is_complete() {
         true => Ok(()),
         // The missing logs have already been reported.
@@ -201,6 +206,7 @@ impl LogReader {
         let tasks = services.iter().flat_map(|service| view.current_tasks(service)).filter(is_local);
         let tasks: Vec<&Task> = tasks.filter(|task| self.index.is_none_or(|index| task.slot == index)).collect();
         self.pending.extend(tasks.iter().flat_map(|task| self.exits.observe(task)));
+
         // Keep following while a service is waiting for a replacement container.
         let may_continue = !view.has_all_tasks(&keys)
             || services.iter().any(|service| service.has_active_schedule())
@@ -209,6 +215,7 @@ impl LogReader {
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
         self.runs.extend(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)));
         self.outputs.set_expected(self.runs.clone(), may_continue);
+
         for (task, container) in runs {
             let id = container.id.to_string();
             if !self.outputs.contains(&id) {

@@ -53,6 +53,7 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let containers = client.node.list_containers(request).await?.into_inner().containers;
     let mut projects = projects(&containers);
     projects.retain(|name, _| filters.matches("name", name));
+
     let names = args.quiet.then(|| projects.keys().map(|name| (*name).to_owned()).collect());
     let table = || {
         let mut table = Table::new(&["NAME", "STATUS", "CONFIG FILES"]);
@@ -61,6 +62,7 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
         }
         table
     };
+
     let rows = projects.iter().map(|(name, project)| to_json(name, project)).collect();
     format::print(&args.format, names, rows, table)
 }

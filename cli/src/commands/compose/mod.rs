@@ -172,6 +172,7 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
     project.read_only = command.is_read_only();
     project.configure()?;
     let host = &project.host(host);
+
     match command {
         Command::Up(args) => up::up(host, &project, *args).await,
         Command::Create(args) => create::create(host, &project, *args).await,

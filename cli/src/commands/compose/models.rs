@@ -27,6 +27,7 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         Err(Error::NotConverged(format!("{} {}: {stderr}", program.display(), args.join(" "))))
     };
+
     let json = async |args: [&str; 2]| {
         let bytes = run(&args.map(str::to_owned)).await?;
         let value: Result<Value, _> = serde_json::from_slice(&bytes);
@@ -34,6 +35,7 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
             Error::NotConverged(format!("invalid JSON from {} {}: {error}", program.display(), args.join(" ")))
         })
     };
+
     let installed = tags(&json(["ls", "--json"]).await?);
     for model in &models {
         if !installed.contains(&model.model) {
@@ -43,6 +45,7 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
         }
         run(&configure_args(model)).await?;
     }
+
     let status = json(["status", "--json"]).await?;
     let endpoint = status["endpoint"].as_str().unwrap_or_default();
     if endpoint.is_empty() {

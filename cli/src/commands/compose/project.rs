@@ -81,6 +81,7 @@ impl Files for LocalFiles {
             }
             Err(source) => return Err(error(source.to_string())),
         };
+
         let mut bytes = Vec::new();
         file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(|source| error(source.to_string()))?;
         if bytes.len() as u64 > FILE_MAX {
@@ -207,6 +208,7 @@ impl ProjectArgs {
         let all_resources = false;
         let compatibility = false;
         let manner = OutputArgs::default();
+
         Self {
             file,
             project_name,
@@ -247,6 +249,7 @@ impl ProjectArgs {
         let loaded = compose_spec::load(&options, &LocalFiles).map_err(|errors| Error::Compose(errors.to_string()))?;
         warn_once(loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
+
         let inputs = Inputs { variables: loaded.variables, files: loaded.files_read };
         let absolute = self.env_file.iter().filter_map(|path| std::path::absolute(path).ok());
         let env_files = absolute.map(|path| path.display().to_string()).collect();
@@ -286,6 +289,7 @@ impl ProjectArgs {
         };
         let mut env: BTreeMap<String, String> = std::env::vars_os().filter_map(variable).collect();
         env.entry("PWD".to_owned()).or_insert_with(|| working_dir.to_string_lossy().into_owned());
+
         let profiles = if mode.all_profiles { vec!["*".into()] } else { self.profile.clone() };
         let local =
             |path: &PathBuf| path.to_str().and_then(remote::fetch_if_remote).unwrap_or_else(|| Ok(path.clone()));
@@ -402,12 +406,14 @@ fn read_stdin() -> Result<Vec<u8>> {
     if let Some(bytes) = &*cached {
         return Ok(bytes.clone());
     }
+
     let mut bytes = Vec::new();
     let read = std::io::stdin().lock().take(FILE_MAX + 1).read_to_end(&mut bytes);
     let error = |source| Error::File { action: "read", path: "standard input".into(), source };
     if read.map_err(error)? as u64 > FILE_MAX {
         return Err(error(std::io::Error::other("the input is larger than 16 MiB")));
     }
+
     *cached = Some(bytes.clone());
     Ok(bytes)
 }
@@ -492,6 +498,7 @@ impl LoadedProject {
         if !self.all_resources {
             return Ok(Default::default());
         }
+
         let unused =
             compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
         match unused.networks.iter().find(|network| network.driver == "overlay") {
@@ -532,6 +539,7 @@ impl LoadedProject {
         let stack = self.translate(&options)?;
         let providers = compose_spec::providers(&self.project, &options);
         let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
+
         if dry_run {
             dry_run::print(
                 providers.into_iter().map(|provider| DryRunStep::new("Service", provider.service, "Provided")),
@@ -541,6 +549,7 @@ impl LoadedProject {
             );
             return Ok(stack);
         }
+
         options.variables = models::ensure(&self.project).await?;
         for provider in &providers {
             if !provider.depends_on.is_empty() && !no_deps {
@@ -553,6 +562,7 @@ impl LoadedProject {
                 needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();
                 before(self.translate(&needed)?, provider).await?;
             }
+
             let provided = provider::run(&self.project, provider, provider::ProviderAction::Up).await?;
             provider::inject_env(&self.project, provider, &provided, &mut options.variables);
         }
@@ -571,6 +581,7 @@ impl LoadedProject {
             is_daemon_remote: self.is_daemon_remote,
             ..options.clone()
         };
+
         let translation = compose_spec::translate(&self.project, &options, &LocalFiles);
         let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
         warn_once(translation.warnings.iter());

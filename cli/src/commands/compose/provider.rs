@@ -69,6 +69,7 @@ pub fn find(kind: &str) -> Option<PathBuf> {
     if kind.is_empty() || kind.starts_with('.') || !is_name {
         return None;
     }
+
     let path = std::env::var_os("PATH").unwrap_or_default();
     let in_path = |name: String| std::env::split_paths(&path).map(move |dir| dir.join(&name)).collect::<Vec<_>>();
     let plugins =
@@ -105,6 +106,7 @@ pub async fn run(project: &Project, provider: &Provider, action: ProviderAction)
     if action == ProviderAction::Stop && metadata.get("stop").is_none() {
         return Ok(ProviderEnv::default());
     }
+
     let options = options(provider, &metadata, action).map_err(failed)?;
     let mut command = self::command(&program, project);
     command.arg("compose").arg(format!("--project-name={}", project.name)).arg(action.as_str());
@@ -137,6 +139,7 @@ async fn handle_messages(
             }
         }
     });
+
     let mut provided = ProviderEnv::default();
     let result = loop {
         let mut line = String::new();
@@ -146,6 +149,7 @@ async fn handle_messages(
             Ok(_) => {}
             Err(error) => break Err(format!("cannot read from the provider: {error}")),
         }
+
         match parse_message(&line).and_then(|message| handle_message(message, provider, &mut provided)) {
             Ok(false) => {}
             Ok(true) => {
@@ -155,10 +159,12 @@ async fn handle_messages(
             Err(reason) => break Err(reason),
         }
     };
+
     drop(responses);
     if result.is_err() {
         writer.abort();
     }
+
     let _ = writer.await;
     result
 }
@@ -182,6 +188,7 @@ fn handle_message(
         pair.filter(|(key, _)| !key.is_empty())
             .ok_or_else(|| format!("invalid variable {text:?} from the provider: expected KEY=VALUE"))
     };
+
     match kind.as_str() {
         "error" => return Err(printable(&text)),
         "info" => eprintln!(" {}  {}", provider.service, printable(text.lines().next().unwrap_or_default())),
@@ -215,6 +222,7 @@ fn options(provider: &Provider, metadata: &Value, action: ProviderAction) -> Res
             return Err(format!("provider {:?} requires the option {name:?}", provider.kind));
         }
     }
+
     let given =
         provider.options.iter().filter(|(key, _)| no_metadata || known.iter().any(|parameter| named(parameter, key)));
     Ok(given.flat_map(|(key, values)| values.iter().map(move |value| format!("--{key}={value}"))).collect())
@@ -315,6 +323,7 @@ mod tests {
         assert_eq!(handle(r#"{"type":"rawsetenv","message":"PLAIN=1"}"#), Ok(false));
         assert_eq!(handle(r#"{"type":"get-service-config"}"#), Ok(true));
         assert_eq!(handle(r#"{"type":"error","message":"no quota"}"#), Err("no quota".into()));
+
         for bad in [
             "hello",
             "{}",
@@ -324,6 +333,7 @@ mod tests {
         ] {
             assert!(handle(bad).is_err(), "{bad}");
         }
+
         assert_eq!(provided.prefixed["URL"], "https://x?a=b");
         assert_eq!(provided.raw["PLAIN"], "1");
     }

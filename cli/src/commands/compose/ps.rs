@@ -63,6 +63,7 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
     for status in &args.status {
         filters.add("status", status);
     }
+
     filters.check_values("status", STATES)?;
     let target = Target::new(project, &args.only)?;
     let client = Client::connect(host).await?;
@@ -73,15 +74,18 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
     });
     containers.retain(|container| args.orphans || target.enables(service(container)));
+
     let now = clock::now();
     if args.quiet {
         return format::write(&containers.iter().map(|container| format!("{}\n", container.id)).collect::<String>());
     }
+
     if args.services {
         let mut seen = std::collections::BTreeSet::new();
         let names: Vec<&str> = containers.iter().map(service).filter(|name| seen.insert(*name)).collect();
         return format::write(&(names.join("\n") + "\n"));
     }
+
     let row = |container: &Container| {
         let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
         Value::row(&to_json(container, now, args.no_trunc), labels)
@@ -110,6 +114,7 @@ fn publishers(container: &Container) -> Vec<Json> {
         let entry = |ip| (port.target, summary::protocol(port).to_owned(), ip, port.published.unwrap_or(0));
         ports.extend(summary::host_addresses(container, port).into_iter().map(entry));
     }
+
     for exposed in summary::exposed(container) {
         let Some((Ok(target), protocol)) = exposed.split_once('/').map(|(port, protocol)| (port.parse(), protocol))
         else {
@@ -119,6 +124,7 @@ fn publishers(container: &Container) -> Vec<Json> {
             ports.push((target, protocol.to_owned(), String::new(), 0));
         }
     }
+
     ports.sort_by_key(|port| port.0);
     let to_json = |(target, protocol, ip, published): (u32, String, String, u32)| json!({ "URL": ip, "TargetPort": target, "PublishedPort": published, "Protocol": protocol });
     ports.into_iter().map(to_json).collect()

@@ -86,6 +86,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     if !confirm_sensitive_data(&loaded, &bundle, &args)? {
         return Err(Error::NotConverged("publishing has been cancelled".into()).with_exit_code(INTERRUPTED));
     }
+
     push::push_built_images(host, &loaded).await?;
     let mut parts = bundle.parts(args.with_env)?;
     if args.resolve_image_digests {
@@ -93,10 +94,12 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
         let text = compose_spec::yaml(&digests::lock_file(&loaded.project));
         parts.push(compose_file("image-digests.yaml", text));
     }
+
     if host.dry_run {
         dry_run::print([DryRunStep::new("Application", args.repository, "Published")]);
         return Ok(());
     }
+
     eprintln!(" {} publishing", args.repository);
     let credentials = registry::lookup_credentials(&reference)?;
     let created = [("org.opencontainers.image.created".to_owned(), clock::now().to_rfc3339())];
@@ -108,6 +111,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     if args.oci_version.as_deref() == Some("1.0") {
         artifact.artifact_type = ArtifactType::Config(EMPTY_CONFIG_MEDIA_TYPE);
     }
+
     let registries = registry::direct_client(Vec::new());
     let to = RemoteRef { reference, credentials };
     // Copy the images first, so that a published application never refers to missing images.
@@ -124,6 +128,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     if args.app {
         put_index(&registries, &images, &to, &pushed).await?;
     }
+
     eprintln!(" {} published", args.repository);
     crate::output::format::write(&format!("{}@{}\n", to.reference.with_default_tag().familiar(), pushed.digest))
 }
@@ -157,6 +162,7 @@ async fn put_index(
         "subject": application,
         "annotations": { (VERSION_ANNOTATION): env!("CARGO_PKG_VERSION") },
     });
+
     let bytes = index.to_string().into_bytes();
     let descriptor = Descriptor::new(MEDIA_INDEX, Digest::sha256(&bytes), bytes.len() as u64);
     let name = to.reference.at_digest(descriptor.digest);
@@ -175,6 +181,7 @@ impl Bundle {
             if bundle.sources.iter().any(|source| source.path == path && source.extended_as == extended_as) {
                 continue;
             }
+
             let source = SourceFile::read(path, base, extended_as)?;
             for named in &source.contents.extends {
                 let path = source.base.join(&named.path);
@@ -183,6 +190,7 @@ impl Bundle {
                 let name = hashed_name(&path, "yaml");
                 todo.push_back((path, own, Some(name)));
             }
+
             for path in source.contents.env_files.iter().map(|named| source.base.join(&named.path)) {
                 let name = hashed_name(&path, "env");
                 bundle.env_files.insert(path, name);
@@ -211,6 +219,7 @@ impl Bundle {
             }
             parts.push(part);
         }
+
         for (path, name) in self.env_files.iter().filter(|_| with_env) {
             // An optional env file may be missing.
             if let Some(content) = read(path)? {
@@ -235,17 +244,20 @@ impl SourceFile {
                 instead: "save it to a file first".into(),
             });
         }
+
         let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
         let failed = |source| Error::File { action: "read", path: path.clone(), source };
         let bytes = read(&path)?.ok_or_else(|| failed(missing()))?;
         let contents = summarize(&path.display().to_string(), &bytes);
         let contents = contents.map_err(|errors| Error::Compose(errors.to_string()))?;
+
         if let Some(include) = contents.includes.first() {
             return Err(Error::Unsupported {
                 what: format!("publishing {}, which includes the local file {include}", path.display()),
                 instead: "publish the included file first, and include it as oci://…".into(),
             });
         }
+
         let mut named = contents.env_files.iter().chain(&contents.extends);
         if let Some(named) = named.find(|named| named.path.contains('$')) {
             return Err(Error::Unsupported {
@@ -317,19 +329,23 @@ fn confirm_sensitive_data(loaded: &LoadedProject, bundle: &Bundle, args: &Publis
     if !args.with_env && !variables.is_empty() {
         questions.push(("these declarations (env files are included only with --with-env)", variables));
     }
+
     let configs = bundle.sources.iter().flat_map(|source| &source.contents.inline_configs);
     let configs: Vec<String> = configs.map(|config| format!("config {config:?}")).collect();
     if !configs.is_empty() {
         questions.push(("the inline content of these configs", configs));
     }
+
     let binds = bind_mount_warnings(loaded);
     if !binds.is_empty() {
         questions.push(("these bind mount paths (but not their contents)", binds));
     }
+
     let secrets = secret_warnings(bundle, args.with_env)?;
     if !secrets.is_empty() {
         questions.push(("possible secrets", secrets));
     }
+
     for (what, lines) in questions {
         eprintln!("WARNING: this publishes {what}:\n{}", lines.join("\n"));
         if !args.yes && !terminal::confirm("Publish them?")? {
@@ -370,9 +386,11 @@ fn secret_warnings(bundle: &Bundle, with_env: bool) -> Result<Vec<String>> {
     for source in &bundle.sources {
         scan(&source.path, &source.contents.text);
     }
+
     for path in bundle.env_files.keys().filter(|_| with_env) {
         scan(path, &String::from_utf8_lossy(&read(path)?.unwrap_or_default()));
     }
+
     if lines.len() > MAX_SECRETS_SHOWN {
         let more = lines.len() - MAX_SECRETS_SHOWN;
         lines.truncate(MAX_SECRETS_SHOWN);

@@ -184,6 +184,7 @@ fn required_images(
         let (own_policy, policy) = policies_of(&service);
         let own = service.image().map(|image| (image.to_owned(), own_policy));
         let platform = loaded.project.platform(service);
+
         // Images that are mounted as volumes are pulled only if they are missing.
         let mounted = mounted_images(&service).into_iter().map(|image| (image, policy.min(PullPolicy::Missing)));
         let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
@@ -274,6 +275,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
         no_env_resolution: true,
         ..LoadMode::default()
     };
+
     let loaded = project.load_with(mode)?;
     let wanted = |service: &Service<'_>| !args.ignore_buildable || service.node.get("build").is_none();
     let keys: BTreeSet<&str> = loaded.project.services().filter(wanted).map(|service| service.name).collect();
@@ -281,11 +283,13 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
     let policy = |service: &Service<'_>| explicit_pull_policy(args.policy.as_deref(), service);
     let due =
         filter_due(&client, required_images(&loaded, &keys, |service| (policy(service), policy(service)))).await?;
+
     if host.dry_run {
         let images: BTreeSet<String> = due.into_iter().map(|need| need.image).collect();
         dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
         return Ok(());
     }
+
     let mut skipped = ProgressBars::compose(args.quiet, false);
     for service in loaded.project.services() {
         let reason = match service.image() {
@@ -297,6 +301,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
         };
         skipped.update_line(&service.image().map_or_else(|| service.name.to_owned(), line_id), reason.into(), true);
     }
+
     let failures = pull_all(&client, due, args.quiet, true).await;
     let buildable = failures.iter().flat_map(|(need, _)| builders(&loaded, &keys, &need.image));
     let buildable: Vec<&str> = buildable.map(|service| service.name).collect();
@@ -306,6 +311,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
             "Some service image(s) must be built from source by running:\n    orca compose build {services}"
         ));
     }
+
     match fail_if_any(&loaded, failures) {
         Err(error) if args.ignore_pull_failures => options::warn(&error.to_string()),
         result => result?,
@@ -348,10 +354,12 @@ async fn pull_all(
     let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
     let start_pull = |need: RequiredImage| pull_image(client.clone(), need, progress_tx.clone());
+
     for need in waiting.by_ref().take(options::max_parallel()) {
         bars.update_line(&line_id(&need.image), "Pulling".into(), true);
         running.push(start_pull(need));
     }
+
     while !running.is_empty() {
         tokio::select! {
             Some((line, progress)) = progress_rx.recv() => if shows_layers {
@@ -391,6 +399,7 @@ async fn pull_image(
         }
         Ok(())
     };
+
     let result = result.await;
     (need, result)
 }
@@ -432,6 +441,7 @@ mod tests {
             let due = (when.should_pull(None, now), when.should_pull(ago(60), now), when.should_pull(ago(day), now));
             assert_eq!(due, (missing, fresh, old), "{policy:?}");
         }
+
         let refresh = |period| PullPolicy::parse(Some("refresh"), Some(period));
         let period = Duration::from_secs(604_800 + 172_800 + 10_800 + 240 + 5);
         assert_eq!(refresh("1w2d3h4m5s"), PullPolicy::OlderThan(period));

@@ -35,6 +35,7 @@ pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) ->
         no_env_resolution: true,
         ..LoadMode::default()
     };
+
     let loaded = project.load_with(mode)?;
     let failures = push_all(host, &loaded, args.quiet).await?;
     if args.ignore_push_failures {
@@ -60,6 +61,7 @@ async fn push_all(host: &DaemonTarget, loaded: &LoadedProject, quiet: bool) -> R
         Style::Json => eprintln!("{}", serde_json::json!({ "id": service, "status": "Working", "text": status })),
         _ => eprintln!(" {service} {status}"),
     };
+
     let mut failures = Vec::new();
     for service in loaded.project.services() {
         let image = service.image().filter(|_| service.node.get("build").is_some());
@@ -67,10 +69,12 @@ async fn push_all(host: &DaemonTarget, loaded: &LoadedProject, quiet: bool) -> R
             report(service.name, "Skipped");
             continue;
         };
+
         if host.dry_run {
             dry_run::print([DryRunStep::new("Image", image, "Pushed")]);
             continue;
         }
+
         report(service.name, "Pushing");
         match registry::push_image(&mut client, image, quiet).await {
             Ok(()) => report(service.name, "Pushed"),

@@ -63,11 +63,13 @@ pub fn fetch_if_remote(path: &str) -> Option<Result<PathBuf>> {
         let enabled = settings::require_remotes("OCI", "COMPOSE_EXPERIMENTAL_OCI_REMOTE");
         return Some(enabled.and_then(|()| fetch_once(path, || registry::block_on(fetch(name)))));
     }
+
     if let Some(repository) = GitRef::parse(path) {
         return Some(
             repository.map_err(Error::from).and_then(|repository| fetch_once(path, || git::fetch(&repository))),
         );
     }
+
     compose_spec::publish::is_remote(path).then(|| {
         Err(Error::Unsupported {
             what: format!("the Compose file {path}"),
@@ -115,6 +117,7 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     let reference: Reference = name.parse().map_err(|error| Error::Registry(format!("{SCHEME}{name}: {error}")))?;
     let cache = cache_path("compose")?;
     create_private_dir(&cache)?;
+
     // The project name defaults to the repository name, unless the file sets one.
     let base = reference.path().rsplit('/').next().unwrap_or_default().to_owned();
     if let Some(digest) = reference.digest()
@@ -122,6 +125,7 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     {
         return Ok(found);
     }
+
     let registries = registry::direct_client(Vec::new());
     let credentials = registry::lookup_credentials(&reference)?;
     let (digest, manifest) = registries.artifact(&reference, credentials.as_ref(), PROJECT_ARTIFACT_TYPE).await?;
@@ -130,6 +134,7 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     if let Some(found) = cached_file(&digest_dir.join(&base)) {
         return Ok(found);
     }
+
     let parts = registries.artifact_layers(&reference, credentials.as_ref(), &manifest).await?;
     let mut files = files(name, &parts)?;
     absolutize_paths(&mut files, &digest_dir.join(&base));
@@ -164,12 +169,14 @@ pub fn files(name: &str, parts: &[ArtifactLayer]) -> Result<BTreeMap<String, Vec
             ENV_FILE_MEDIA_TYPE => annotation(ENV_FILE_NAME_ANNOTATION),
             _ => continue,
         };
+
         let is_plain = Path::new(file).file_name().is_some_and(|plain| plain == file) && file.len() < 256;
         // Only top-level Compose files may use the main file's name.
         let is_main = part.media_type == FILE_MEDIA_TYPE && !part.annotations.contains_key(EXTENDS_ANNOTATION);
         if !is_plain || (file == MAIN_FILE) != is_main {
             return Err(Error::Registry(format!("{SCHEME}{name}: invalid file name {file:?} in the artifact")));
         }
+
         let content = files.entry(file.to_owned()).or_default();
         if file == MAIN_FILE && !content.is_empty() {
             // Additional files become additional YAML documents, which the loader merges.
@@ -179,6 +186,7 @@ pub fn files(name: &str, parts: &[ArtifactLayer]) -> Result<BTreeMap<String, Vec
         }
         content.extend_from_slice(&part.content);
     }
+
     match files.contains_key(MAIN_FILE) {
         true => Ok(files),
         false => Err(Error::Registry(format!("{SCHEME}{name} has no Compose file"))),
@@ -208,6 +216,7 @@ pub fn cache_path(subdir: &str) -> Result<PathBuf> {
             "cannot locate the cache for remote Compose files: set XDG_CACHE_HOME or HOME to an absolute path".into(),
         )
     })?;
+
     // Resolve `..` here, because the loader also resolves it in the paths of fetched files, and `is_fetched` compares
     // those paths with this one.
     let has_parent = cache.components().any(|part| part == std::path::Component::ParentDir);
@@ -237,6 +246,7 @@ fn store(cache: &Path, digest_dir: &Path, base: &str, files: &BTreeMap<String, V
         let file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
         file.and_then(|mut file| file.write_all(content)).map_err(file_error("write", &path))?;
     }
+
     create_private_dir(digest_dir)?;
     let destination = digest_dir.join(base);
     if let Err(error) = sys::fs::rename(&staging, &destination) {
@@ -272,6 +282,7 @@ pub fn check_paths(project: &Project) -> Result<()> {
         let binds = binds.filter_map(|mount| text(mount, "source"));
         let watched = service.list(&["develop", "watch"]).iter().filter_map(|item| text(item, "path"));
         let context = service.node.get("build").and_then(|build| text(build, "context"));
+
         if let Some(path) = binds.chain(watched).chain(context).find(|path| path.starts_with(&cache)) {
             let inside: PathBuf = path.strip_prefix(&cache).unwrap_or(&path).components().skip(2).collect();
             return Err(Error::NotConverged(format!(
@@ -303,6 +314,7 @@ mod tests {
             &[(FILE_NAME_ANNOTATION, "a.yml")],
             "services: {a: {env_file: x.env, extends: {service: b, file: b.yaml}}}",
         );
+
         let parts = [
             main.clone(),
             part(FILE_MEDIA_TYPE, &[(FILE_NAME_ANNOTATION, "override.yml")], "name: n"),
@@ -310,12 +322,14 @@ mod tests {
             part(ENV_FILE_MEDIA_TYPE, &[(ENV_FILE_NAME_ANNOTATION, "x.env")], "A=1"),
             part("something/else", &[], "never written"),
         ];
+
         let mut found = files("host/x", &parts).unwrap();
         assert_eq!(found.keys().collect::<Vec<_>>(), ["b.yaml", MAIN_FILE, "x.env"]);
         absolutize_paths(&mut found, Path::new("/cache/x"));
         let text = String::from_utf8(found[MAIN_FILE].clone()).unwrap();
         assert!(text.contains("env_file: /cache/x/x.env, extends: {service: b, file: /cache/x/b.yaml}"), "{text}");
         assert!(text.ends_with("\n---\nname: n"), "{text}");
+
         let long = "x".repeat(300);
         for name in ["", ".", "..", "../x", "/x", "a/b", "x/", MAIN_FILE, long.leak()] {
             assert!(files("host/x", &[main.clone(), extended(name)]).is_err(), "{name}");

@@ -33,6 +33,7 @@ pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartAr
     let (view, containers) = session.state_with_containers(&target.name).await?;
     let graph = target.graph(&view).restart_edges();
     target.require_named(&graph)?;
+
     let graph = if no_deps { graph.only(&target.named) } else { graph.with_dependents(&target.named) };
     let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || graph.contains(key));
     foreign.apply(lifecycle, Action::Restart, host.dry_run).await?;

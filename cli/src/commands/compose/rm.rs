@@ -46,6 +46,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
             false => lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?,
         }
     }
+
     let replicas = target.replicas(&session, true).await?;
     // The containers of `pre_start` steps are removed with the last container of their service.
     let is_removable = |container: &&Container| {
@@ -53,12 +54,14 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         let is_replica = containers::project_of_replica(container).is_some() || containers::is_foreign(container);
         is_stopped && is_replica && !containers::is_step(container)
     };
+
     let stopped: Vec<&Container> = replicas.iter().filter(is_removable).collect();
     let names: Vec<&str> = stopped.iter().map(|container| container.name.as_str()).collect();
     if names.is_empty() {
         eprintln!("No stopped containers");
         return Ok(());
     }
+
     let anonymous =
         if args.volumes { removal::anonymous_volumes(session.connection(), &stopped).await? } else { Vec::new() };
     if host.dry_run {
@@ -66,12 +69,14 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         dry_run::print(anonymous.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
         return Ok(());
     }
+
     let question = format!("Going to remove {}", names.join(", "));
     if args.force {
         format::write(&(question + "\n"))?;
     } else if !terminal::confirm(&question)? {
         return Ok(());
     }
+
     let (foreign, stopped): (Vec<&Container>, Vec<_>) = stopped.into_iter().partition(|it| containers::is_foreign(it));
     ForeignReplicas::select(foreign, |_| true)
         .apply(Lifecycle::new(&session, &target.name), Action::Remove, false)

@@ -115,11 +115,13 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     if args.quiet {
         options::silence_progress();
     }
+
     let requested = std::slice::from_ref(&args.service);
     let loaded = project.load(requested)?;
     let build = build::BuildFlags { build: args.build, no_build: false, quiet_build: args.quiet_build || args.quiet };
     let create_flags = CreateFlags::for_run(args.pull, args.quiet_pull || args.quiet, build, args.remove_orphans);
     let mut stack = create_flags.stack(host, &loaded, requested, args.no_deps).await?;
+
     // As in Compose, `pre_start` steps do not run for one-off containers.
     stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
     let (mut service, contents) = find_service(&stack, &args.service)?;
@@ -128,11 +130,13 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     if tty && args.interactive {
         terminal::require_tty()?;
     }
+
     let depends_on = service.depends_on.clone();
     let mut client = Client::connect_or_start(host).await?;
     if !client::projects::containers::list(&client, &loaded.project.name, requested, false).await?.is_empty() {
         clear_static_addresses(&mut service.network);
     }
+
     let request = create_request(&args, &loaded, service, contents, tty)?;
     let recreate = RecreateOptions { one_off: Some(&args.service), ..RecreateOptions::default() };
     let name = request.name.clone().unwrap_or_default();
@@ -141,12 +145,14 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
         dry_run::print(["Created", "Started"].map(|action| DryRunStep::new("Container", name.clone(), action)));
         return Ok(());
     }
+
     let mut deployment = create_flags.create(&mut client, &loaded, stack, true, &recreate).await?;
     deployment.await_dependencies(&args.service, depends_on);
     deployment.create_and_start(&reporter::session(&client), false).await?;
     progress::report("Container", &name, "Creating", false);
     let created = create_container(&mut client, &request).await?;
     progress::done("Container", &name, "Created");
+
     if args.detach {
         let started = client.node.start_container(StartContainerRequest { container: created.id.clone() }).await;
         if let Err(status) = started {
@@ -155,12 +161,14 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
         }
         return format::write(&format!("{}\n", created.id));
     }
+
     let stdin = args.interactive;
     let detach = Some(stdio::detach_keys(None)?);
     let options = stdio::AttachOptions { stdin, tty, detach, ..stdio::AttachOptions::default() };
     let size = if tty { terminal::size() } else { None };
     let start =
         AttachStart { container: created.id.clone(), stdin, start_container: true, size, ..AttachStart::default() };
+
     match attach::attach_streams(&mut client, start, options).await {
         Ok(code) => attach::exit_result(code),
         Err(error) => {
@@ -204,6 +212,7 @@ fn find_service(stack: &Stack, key: &str) -> Result<(ServiceSpec, SecretsAndConf
             "{name} is a template, which can be rendered only for service tasks, not for one-off containers"
         )));
     }
+
     let missing = |kind: &'static str, name: &str| Error::NotFound { kind, name: name.to_owned() };
     let secret = |name: &str| {
         let spec = stack.secrets.iter().find(|spec| spec.name == name);
@@ -240,6 +249,7 @@ fn create_request(
         stderr: attached,
         ..AttachConfig::default()
     };
+
     let mut spec = apply_overrides(args, service.container, &loaded.project.environment, tty)?;
     spec.labels.insert(compose_label::SLUG.into(), slug);
     Ok(CreateContainerRequest {
@@ -316,6 +326,7 @@ fn apply_overrides(
     if !args.command.is_empty() {
         spec.command = Some(args.command.clone());
     }
+
     if let Some(command) = &args.entrypoint {
         let words = compose_spec::shell_words(command).map_err(|error| error.to_string());
         let invalid = |reason| Error::Flag { flag: "--entrypoint", value: command.clone(), reason };
@@ -323,6 +334,7 @@ fn apply_overrides(
         // As in Docker, overriding the entrypoint discards the service's command.
         spec.command = (!args.command.is_empty()).then(|| args.command.clone());
     }
+
     let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
     for text in &args.volume {
         let mount = mounts::volume(text, &cwd);
@@ -331,6 +343,7 @@ fn apply_overrides(
         spec.mounts.retain(|other| other.target != mount.target);
         spec.mounts.push(mount);
     }
+
     spec.user = args.user.clone().or(spec.user);
     spec.working_dir = args.workdir.clone().or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));

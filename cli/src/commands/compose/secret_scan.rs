@@ -58,6 +58,7 @@ mod tests {
         ] {
             assert_eq!(find_secrets(line).first().map(|(_, name)| *name), expected, "{line}");
         }
+
         assert_eq!(PATTERNS.len(), 10, "every pattern must compile");
         assert_eq!(find_secrets("a\nPASSWORD=hunter22\n")[0].0, 2);
     }

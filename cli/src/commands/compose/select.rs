@@ -58,6 +58,7 @@ pub async fn containers_of_service(
         !containers::is_step(container) && (index == 0 || containers::replica_index(container) == index)
     });
     found.sort_by_key(|container| (containers::is_one_off(container), containers::replica_index(container)));
+
     if found.is_empty() {
         let what = match (index, all) {
             (0, true) => "has no container".to_owned(),
@@ -85,6 +86,7 @@ where
         dry_run::print(containers.into_iter().map(|container| DryRunStep::new("Container", container.name, done)));
         return Ok(());
     }
+
     let mut failures = 0;
     for container in containers {
         match action(client, container.id).await {

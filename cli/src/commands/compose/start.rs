@@ -33,10 +33,12 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
     let lifecycle = Lifecycle::new(&session, &target.name);
     let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || needed.contains(key));
     foreign.apply(lifecycle, Action::Start, host.dry_run).await?;
+
     let is_empty = view.tasks.is_empty() && !view.services.iter().any(|service| service.is_scheduled());
     if is_empty && !foreign.0.is_empty() {
         return Ok(());
     }
+
     if is_empty {
         let reason = match (&target.file, needed.keys(&[]).first()) {
             (Some(_), Some(service)) => format!("service {service:?} has no container to start"),
@@ -44,6 +46,7 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
         };
         return Err(Error::NotConverged(format!("{reason}; create the containers with `orca up`")));
     }
+
     target.require_named(&graph)?;
     let needed = foreign.remove_from(needed, &view);
     if host.dry_run {

@@ -36,6 +36,7 @@ pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) ->
     ForeignReplicas::select(&containers, |key| target.selects(key))
         .apply(lifecycle, Action::Stop, host.dry_run)
         .await?;
+
     if host.dry_run {
         lifecycle.dry_run_stop(&view, &graph, &target.named).await?;
     } else {

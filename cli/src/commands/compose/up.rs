@@ -91,6 +91,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
         return Err(Error::NotConverged(reason.into()));
     }
+
     let mut args = UpArgs { services: loaded.project.expand(&args.services), ..args };
     args.create_flags.apply_orphan_variables(&loaded)?;
     let flags = &args.create_flags;
@@ -103,11 +104,13 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         }
         false => flags.stack(host, &loaded, services, args.no_deps).await?,
     };
+
     if let Some(service) = &args.exit_code_from
         && !stack.services.iter().any(|spec| spec.key() == service)
     {
         return Err(Error::Compose(format!("no such service: {service}")));
     }
+
     let shown = attached_services(&args, &loaded, &stack)?;
     let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
     let mut client = Client::connect_or_start(host).await?;
@@ -118,17 +121,20 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
     }
+
     let unlogged = match args.detach || args.wait {
         true => BTreeSet::new(),
         false => attached::unlogged_services(&mut client, &stack, &shown).await?,
     };
     args.create_flags.defer_start = !unlogged.is_empty();
+
     let mut deployment =
         args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
     let session = reporter::session(&client);
     if args.no_start || deployment.stack.services.is_empty() {
         return unless_interrupted(deployment.wait_until_created(&session)).await;
     }
+
     if args.detach || args.wait {
         let started = async {
             deployment.wait_until_created(&session).await?;
@@ -136,6 +142,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         };
         return unless_interrupted(started).await;
     }
+
     let options = attached::AttachOptions {
         awaited: awaited_services(&args, &shown, &deployment.stack),
         abort: match (args.abort_on_container_failure, args.abort_on_container_exit || args.exit_code_from.is_some()) {
@@ -153,9 +160,11 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         unlogged,
         named: args.services,
     };
+
     let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;
     foreground.wait_created(deployment.wait_until_created(&session)).await?;
     deployment.progress.stop_redrawing();
+
     // Wait only until the containers have started. If one fails afterwards, the attached output reports it.
     foreground.wait_started(deployment.start(&session, false)).await?;
     let Some(watching) = watching else { return foreground.run().await };
@@ -176,6 +185,7 @@ fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Re
         let reason = "not one of the services being started".into();
         return Err(Error::Flag { flag: "--attach", value: other.clone(), reason });
     }
+
     let mut shown = keys;
     if !args.attach.is_empty() {
         shown.retain(|key| args.attach.contains(key));
@@ -184,6 +194,7 @@ fn attached_services(args: &UpArgs, loaded: &LoadedProject, stack: &Stack) -> Re
         let named = |key: &String| args.services.is_empty() || args.attach_dependencies || args.services.contains(key);
         shown.retain(|key| named(key) && !silent.contains(key));
     }
+
     shown.retain(|key| !args.no_attach.contains(key));
     Ok(shown)
 }

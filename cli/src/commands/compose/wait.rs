@@ -34,6 +34,7 @@ pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) ->
             "no containers for project {name:?}: nothing is running for {services}"
         )));
     }
+
     let mut waits = tokio::task::JoinSet::new();
     for container in containers.into_iter().filter(|_| !host.dry_run) {
         let mut node = client.node.clone();
@@ -41,12 +42,14 @@ pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) ->
             WaitContainerRequest { container: container.id.clone(), condition: WaitCondition::NotRunning.into() };
         waits.spawn(async move { (container.id, node.wait_container(wait).await) });
     }
+
     let mut last = None;
     while let Some(Ok((id, reply))) = waits.join_next().await {
         let code = reply?.into_inner().exit_code;
         let _ = format::write(&format!("container {id:?} exited with status code {code}\n"));
         last = Some(code);
     }
+
     if args.down_project {
         down::down(host, &project.only_name(&name), down::DownArgs::with_orphans()).await?;
     }

@@ -129,6 +129,7 @@ async fn attach_and_start(
     let id = start.container.clone();
     // The channel is empty, so this cannot fail.
     let _ = inputs.try_send(AttachInput { input: Some(attach_input::Input::Start(start)) });
+
     // Start waiting before the container starts, so that the exit code of an auto-removed container is not missed.
     let mut waiter = client.node.clone();
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
@@ -140,6 +141,7 @@ async fn attach_and_start(
         }
         Ok(output)
     };
+
     match stdio::attach(connect, inputs, None, options).await? {
         AttachEnd::Exited(code) => Ok(Some(code)),
         AttachEnd::Detached => Ok(None),

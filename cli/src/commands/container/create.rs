@@ -222,10 +222,12 @@ pub async fn create_container(
             spec.env.entry(name).or_insert(value);
         }
     }
+
     let reply = registry::create_container(client, request, pull).await?;
     for warning in &reply.warnings {
         eprintln!("WARNING: {warning}");
     }
+
     if let Some(file) = cidfile {
         file.write(&reply.id)?;
     }

@@ -79,6 +79,7 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
     if args.tty && args.interactive {
         terminal::require_tty()?;
     }
+
     let mut process = args.process;
     process.env.splice(0..0, flags::env_files(&args.env_file)?);
     let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
@@ -102,6 +103,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         value: exec.process.env.join(" "),
         reason: error.to_string(),
     })?;
+
     let detach = Some(stdio::detach_keys(exec.keys.detach_keys.as_deref())?);
     let offer = if exec.tty || exec.detach { None } else { client.exec_pipes().await };
     let start = ExecStart {
@@ -119,6 +121,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         kill_on_disconnect: false,
         pipes_ticket: offer.as_ref().map(|offer| offer.ticket.to_vec()).unwrap_or_default(),
     };
+
     let (inputs, requests) = mpsc::channel::<ExecInput>(8);
     // The channel is empty, so this cannot fail.
     let _ = inputs.try_send(ExecInput { input: Some(exec_input::Input::Start(start)) });
@@ -126,6 +129,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     if exec.detach {
         return Ok(());
     }
+
     let pipes = match offer {
         Some(offer) => offer.into_streams().await,
         None => None,
@@ -137,6 +141,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         detach,
         ..stdio::AttachOptions::default()
     };
+
     match stdio::attach(async { Ok(outputs) }, inputs, pipes, options).await? {
         AttachEnd::Exited(0) => Ok(()),
         AttachEnd::Detached => Err(Error::Detached),

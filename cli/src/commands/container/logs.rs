@@ -55,6 +55,7 @@ impl LogsFlags {
                 Err(error) => Err(Error::Flag { flag, value: text.clone(), reason: error.to_string() }),
             },
         };
+
         // As in Docker, anything but a number of lines means all lines.
         let tail = self.tail.parse().ok();
         Ok(LogsRequest {
@@ -87,6 +88,7 @@ pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     let (mut client, container) = locate::find(&Client::connect(host).await?, &args.container).await?;
     let request = LogsRequest { container, ..request };
     let mut batches = client.node.logs_batched(request).await?.into_inner();
+
     // Write to the file descriptors directly. The data is already whole lines, so the line buffering of
     // `std::io::Stdout` would only add a needless scan for newlines.
     let mut stdout = file(std::io::stdout())?;

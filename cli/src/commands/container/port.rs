@@ -37,6 +37,7 @@ pub fn format_ports(container: &Container, private: Option<&str>) -> Result<Stri
             reason: error.to_string(),
         })
     });
+
     let private = private.transpose()?;
     let mut lines = Vec::new();
     for port in container.ports.iter().filter(|_| summary::is_up(container)) {
@@ -51,6 +52,7 @@ pub fn format_ports(container: &Container, private: Option<&str>) -> Result<Stri
             }
         }
     }
+
     match private {
         Some((port, protocol)) if lines.is_empty() => {
             Err(Error::NotFound { kind: "published port", name: format!("{port}/{protocol} of {}", container.name) })
@@ -80,6 +82,7 @@ mod tests {
             host_ip: host_ip.map(Into::into),
             ..PortSpec::default()
         };
+
         let mut status = ContainerStatus::default();
         status.set_phase(ContainerPhase::Running);
         let ports_given = vec![port(80, 8080, None), port(443, 8443, Some("127.0.0.1"))];
@@ -91,9 +94,11 @@ mod tests {
         );
         assert_eq!(format_ports(&container, Some("443")).unwrap(), "127.0.0.1:8443\n");
         assert_eq!(format_ports(&container, Some("80/tcp")).unwrap(), "0.0.0.0:8080\n[::]:8080\n");
+
         for bad in ["81", "80/udp", "0", "x", "80/icmp"] {
             assert!(format_ports(&container, Some(bad)).is_err(), "{bad}");
         }
+
         container.status = None;
         assert_eq!(format_ports(&container, None).unwrap(), "");
     }

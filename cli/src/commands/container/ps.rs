@@ -60,6 +60,7 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     if args.quiet && args.format.is_some() {
         eprintln!("WARNING: --format is ignored because --quiet is also set");
     }
+
     let format = listing_format(args.format, args.quiet, |config| &config.ps_format)?;
     let mut client = Client::connect(host).await?;
     let size = args.size || format.mentions(".Size");
@@ -67,11 +68,13 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     if !args.quiet {
         replace_moved_images(&mut client, &mut containers, args.no_trunc).await;
     }
+
     let now = clock::now();
     let rows: Vec<Value> = containers.iter().map(|container| value(container, now, args.no_trunc)).collect();
     if args.quiet {
         return Listing::default().print(&Format::Template("{{.ID}}".into()), &rows);
     }
+
     let columns = format!("{COLUMNS}\t{{{{.Size}}}}");
     Listing { kind: KIND, headers: HEADERS, columns: if args.size { &columns } else { COLUMNS } }.print(&format, &rows)
 }
@@ -108,6 +111,7 @@ pub fn row(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
             false => name.chars().take(14).chain(['…']).collect(),
         }
     };
+
     let mounts: Vec<String> = container.mounts.iter().map(mount).collect();
     let volumes = container.mounts.iter().filter(|mount| mount.kind == "volume").count();
     json!({

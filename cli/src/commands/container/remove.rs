@@ -42,6 +42,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         });
         return report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     }
+
     let mut found = Vec::new();
     let mut failures = 0;
     let mut failed = |name: &str, error: Error| {
@@ -56,6 +57,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             Err(error) => failed(name, error),
         }
     }
+
     let removed_ids = remove_replicas(&mut client, found.iter().map(|(_, container)| container), &args).await;
     let removed_ids = removed_ids.unwrap_or_else(|error| {
         failed("containers of Compose projects", error);

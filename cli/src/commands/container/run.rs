@@ -66,6 +66,7 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
         let reason = "cannot specify both --attach and --detach".into();
         return Err(Error::Flag { flag: "--attach", value: stream.clone(), reason }.with_exit_code(1));
     }
+
     let AttachConfig { stdout, stderr, .. } = streams.attach_config(args.create.interactive, args.detach);
     let options = stdio::AttachOptions {
         stdin: args.create.interactive,
@@ -75,10 +76,12 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
         signals: args.proxy.sig_proxy,
         detach: Some(stdio::detach_keys(args.keys.detach_keys.as_deref())?),
     };
+
     if options.tty && options.stdin && !args.detach {
         // Docker exits with 1 here, not with 125.
         terminal::require_tty().map_err(|error| error.with_exit_code(1))?;
     }
+
     let cidfile = streams.id_file();
     let pull = args.create.pull.clone();
     let request = args.create.request(args.detach)?;
@@ -92,6 +95,7 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
     } else {
         start_and_attach(&mut client, &id, options.clone()).await
     };
+
     match result {
         Ok(_) if args.detach => format::write(&format!("{id}\n")),
         Ok(code) => attach::exit_result(code),
@@ -107,6 +111,7 @@ async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachO
         // No output is attached, so print the ID instead.
         format::write(&format!("{id}\n"))?;
     }
+
     let start = AttachStart {
         container: id.into(),
         stdin: options.stdin,

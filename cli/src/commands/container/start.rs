@@ -46,6 +46,7 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
             instead: "start them without --attach and --interactive, then `orca attach` to one".into(),
         });
     };
+
     let mut client = Client::connect(host).await?;
     let container = inspect(&mut client, name).await?;
     let start = AttachStart {
@@ -54,6 +55,7 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
         start_container: !is_up(&container),
         ..AttachStart::default()
     };
+
     match attach::attach_to(&mut client, &container, start, &args.keys, true).await {
         // Unlike `run`, `start` exits with 1 whatever keeps the container from starting.
         Err(error @ Error::Daemon { .. }) => Err(error.with_exit_code(1)),

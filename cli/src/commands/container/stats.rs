@@ -50,6 +50,7 @@ pub async fn stats(host: &DaemonTarget, args: StatsArgs) -> Result<()> {
             None => nodes.push(NodeQuery { client, containers: vec![container] }),
         }
     }
+
     if nodes.is_empty() {
         nodes.push(NodeQuery { client, containers: Vec::new() });
     }
@@ -75,6 +76,7 @@ async fn show_all(nodes: Vec<NodeQuery>, show: &DisplayArgs) -> Result<()> {
         let request = StatsRequest { containers, all: show.all, once: show.no_stream, details: false };
         streams.push(client.node.stats(request).await?.into_inner());
     }
+
     let redraw =
         !show.no_stream && matches!(format, Format::Table | Format::Columns(_)) && terminal::stdout_is_terminal();
     loop {
@@ -124,6 +126,7 @@ fn cells(usage: &ContainerUsage, reply: &StatsResponse, no_trunc: bool) -> [Stri
     };
     let memory_percent = if limit == 0 { 0.0 } else { memory as f64 / limit as f64 * 100.0 };
     let pair = |one, other| format!("{} / {}", human::size(one), human::size(other));
+
     [
         id,
         usage.name.clone(),
@@ -171,6 +174,7 @@ mod tests {
             block_written: 1,
             details: None,
         };
+
         let reply = StatsResponse {
             system_cpu: 4_000_000_000,
             system_cpu_before: 2_000_000_000,
@@ -178,11 +182,13 @@ mod tests {
             memory: 1 << 30,
             containers: vec![usage.clone()],
         };
+
         let row = cells(&usage, &reply, false);
         assert_eq!(row[2..], ["50.00%", "2MiB / 8MiB", "25.00%", "1.23kB / 0B", "5MB / 1B", "3"]);
         assert_eq!(row[0].len(), 12);
         let unlimited = ContainerUsage { memory_limit: None, ..usage.clone() };
         assert_eq!(cells(&unlimited, &reply, true)[3], "2MiB / 1GiB");
+
         let idle = ContainerUsage { name: "idle".into(), ..ContainerUsage::default() };
         assert_eq!(cells(&idle, &reply, true)[2..5], ["0.00%", "0B / 0B", "0.00%"]);
     }

@@ -37,6 +37,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
             instead: "you must provide one or more flags when using this command".into(),
         });
     }
+
     for_each_container(host, &args.containers, "update", 1, async |client, container| {
         let request = UpdateContainerRequest {
             container: container.id,

@@ -21,6 +21,7 @@ pub async fn wait(host: &DaemonTarget, args: ContainerNames) -> Result<()> {
             tokio::spawn(async move { node.wait_container(wait).await })
         })
         .collect();
+
     let mut failures = 0;
     for wait in waits {
         match wait.await {

@@ -50,6 +50,7 @@ pub fn create(store: &Store, options: &ConnectionOptions, args: CreateArgs) -> R
     if let Some(description) = args.description {
         context.description = description;
     }
+
     store.add(&context)?;
     print_success(&args.name, "Successfully created context")
 }
@@ -60,6 +61,7 @@ pub fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>>
     if given.is_empty() {
         return Ok(None);
     }
+
     let endpoint = given.join(",");
     let invalid = |reason: &str| Error::Flag { flag: "--docker", value: endpoint.clone(), reason: reason.into() };
     let pairs = model::csv::fields(&endpoint).map_err(|error| invalid(&error.to_string()))?;
@@ -85,6 +87,7 @@ pub fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>>
             }
         }
     }
+
     let host = host.ok_or_else(|| invalid("expected host=ADDRESS"))?;
     let is_tcp = matches!(api::client::Endpoint::parse(&host)?, api::client::Endpoint::Tcp { .. });
     match (is_tcp, files) {

@@ -27,6 +27,7 @@ pub async fn inspect_contexts(store: &Store, options: &ConnectionOptions, args: 
             true => json!({}),
             false => json!({ "Description": context.description }),
         };
+
         Ok(json!({
             "Name": context.name,
             "Metadata": metadata,

@@ -35,10 +35,12 @@ pub fn list(store: &Store, options: &ConnectionOptions, args: ListArgs) -> Resul
     if !names.contains(&in_use) {
         names.push(in_use.clone());
     }
+
     names.sort_by(|a, b| natural_key(a).cmp(&natural_key(b)));
     if args.quiet {
         return format::write(&names.iter().map(|name| format!("{name}\n")).collect::<String>());
     }
+
     let row = |name: &String| {
         let (context, error) = match find(store, options, name) {
             Ok(context) => (context, String::new()),

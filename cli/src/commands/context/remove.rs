@@ -32,6 +32,7 @@ pub fn remove(store: &Store, options: &ConnectionOptions, args: RemoveArgs) -> R
                 removed => removed,
             },
         };
+
         match result {
             Ok(()) => format::write(&format!("{name}\n"))?,
             Err(error) => {

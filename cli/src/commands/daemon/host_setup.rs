@@ -22,6 +22,7 @@ pub fn prepare(program: &Path) {
     if has_docker() {
         return;
     }
+
     match write_docker_command(program) {
         Ok(()) => eprintln!("{DOCKER_COMMAND} now runs Orca, so that Docker's clients can connect over SSH"),
         Err(error) => eprintln!(

@@ -77,6 +77,7 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
     if args.print {
         return crate::output::format::write(&unit);
     }
+
     if !Path::new("/run/systemd/system").is_dir() {
         return Err(Error::Start {
             action: "be installed",
@@ -85,6 +86,7 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
                 .into(),
         });
     }
+
     std::fs::write(UNIT, unit).map_err(|source| Error::File { action: "write", path: UNIT.into(), source })?;
     super::host_setup::prepare(&program);
     for arguments in [&["daemon-reload"][..], &["enable", "--now", "orca.service"]] {
@@ -95,6 +97,7 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
             return Err(Error::Start { action: "be installed", reason });
         }
     }
+
     eprintln!("orca.service is installed and running");
     Ok(())
 }
@@ -110,6 +113,7 @@ mod tests {
         let log = LogConfig { driver: LogDriver::Local, options };
         let logged = unit(&log);
         assert!(logged.contains("/run/orca\" --log-driver local --log-opt \"tag=a %%\\\"b\\\"\"\n"), "{logged}");
+
         let log = LogConfig::default();
         let unit = unit(&log);
         assert!(unit.contains("\nKillMode=process\n"));

@@ -181,15 +181,18 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         unit_args.extend(args.addresses.to_args());
         unit_args.extend(args.no_auto_prune.then(|| "--no-auto-prune".into()));
         unit_args.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
+
         if let Some(user) = &args.userns_remap {
             unit_args.extend(["--userns-remap".into(), user.clone()]);
             unit_args.extend(args.idmap_binds.then(|| "--idmap-binds".into()));
         }
         return install::install(&args.data_dir, &args.run_dir, &default, &unit_args, install);
     }
+
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
+
     logging::init_daemon(filter, Path::new(autostart::LOG_PATH));
     let logging = daemon::Logging { default, journal: args.journal_socket };
     let runtimes = args.add_runtime.into_iter().collect();

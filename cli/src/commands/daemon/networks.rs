@@ -88,6 +88,7 @@ impl NetworkArgs {
             (!self.icc).then(|| "--icc=false".into()),
             (!self.ip_masq).then(|| "--ip-masq=false".into()),
         ];
+
         let lists = self.default_address_pool.iter().map(pool).chain(self.default_network_opt.iter().map(option));
         let mut args: Vec<String> = lists.chain(single.into_iter().flatten()).collect();
         args.extend(self.dns.iter().map(|server| format!("--dns={server}")));
@@ -103,6 +104,7 @@ impl NetworkArgs {
         if let Some(subnet) = self.fixed_cidr_v6.filter(IpSubnet::is_ipv4) {
             return Err(invalid("--fixed-cidr-v6", subnet, "expected an IPv6 subnet".into()));
         }
+
         let router_v4 = self.default_gateway.map(IpAddr::V4);
         let bridge = DefaultBridge {
             address: self.bip,
@@ -118,6 +120,7 @@ impl NetworkArgs {
                 self.ip.into(),
             ),
         };
+
         let given = self.fixed_cidr.map(|it| ("--fixed-cidr", it)).or(self.bip.map(|(_, it)| ("--bip", it)));
         if let Some((flag, subnet)) = given {
             let space = AddressSpace { pools: default_pools(), ..AddressSpace::default() };
@@ -126,6 +129,7 @@ impl NetworkArgs {
             let ipv4_only = DefaultBridge { ipv6: false, routers, ..bridge.clone() };
             ipv4_only.pools(&[], &space).map_err(|error| invalid(flag, subnet, error.to_string()))?;
         }
+
         let default_options = self.default_network_opt.iter().cloned().collect();
         Ok(LocalNetworkConfig {
             pools: self.default_address_pool.clone(),
@@ -152,6 +156,7 @@ fn parse_pool(text: &str) -> Result<AddressPool, String> {
             _ => return Err(EXPECTED.into()),
         }
     }
+
     let (base, prefix) = base.zip(prefix).ok_or(EXPECTED)?;
     check_routable(base).map_err(|error| error.to_string())?;
     match base.block(prefix, 0) {

@@ -55,6 +55,7 @@ impl RegistryArgs {
             .insecure_registry
             .iter()
             .map(|text| InsecureRegistry::parse(text).map_err(invalid_flag("--insecure-registry", text)));
+
         Ok(Settings {
             mirrors: mirrors.collect::<Result<_>>()?,
             insecure: insecure.collect::<Result<_>>()?,

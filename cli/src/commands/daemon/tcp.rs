@@ -84,12 +84,14 @@ fn address(text: &str) -> Result<SocketAddr> {
         Some(("unix", _)) => return Err(invalid("the daemon's Unix socket is always orca.sock in --run-dir")),
         _ => return Err(invalid("expected tcp://ADDRESS[:TLS_PORT]")),
     };
+
     let authority = authority.trim_end_matches('/');
     let authority =
         authority.strip_prefix("localhost").map_or_else(|| authority.to_owned(), |port| format!("127.0.0.1{port}"));
     let authority =
         if authority.is_empty() || authority.starts_with(':') { format!("0.0.0.0{authority}") } else { authority };
     let bare = || authority.trim_matches(['[', ']']).parse().map(|ip| SocketAddr::new(ip, TLS_PORT));
+
     authority
         .parse()
         .or_else(|_| bare())

@@ -40,6 +40,7 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     let (sent, accepted) = tokio::join!(send(program, chunks), client.upgrade(ReceiverStream::new(stream)));
     let release = accepted?.into_inner().release;
     sent.map_err(failed)?;
+
     let now = wait_for_restart(host, &before).await?;
     if !now.rollback_reason.is_empty() {
         let message = format!(
@@ -48,6 +49,7 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
         );
         return Err(Error::Daemon { message, code: None, missing: false });
     }
+
     let is_locked = Client::connect(host).await?.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked;
     format::write(&success_message(&before.release, &now.release, is_locked))
 }
@@ -83,6 +85,7 @@ async fn wait_for_restart(host: &DaemonTarget, before: &GetDaemonResponse) -> Re
             }
         }
     };
+
     tokio::time::timeout(RESTART_TIMEOUT, again).await.map_err(|_| Error::Start {
         action: "be reached after the upgrade",
         reason: format!("no response for {} s; see the daemon's log", RESTART_TIMEOUT.as_secs()),

@@ -29,6 +29,7 @@ impl Browser {
         let program = variable("BROWSER").filter(|program| !program.contains([':', ' ']));
         ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().find_map(&variable)?;
         let mut command = Command::new(program.as_deref().unwrap_or("xdg-open"));
+
         // In its own process group, the browser survives the Ctrl+C that stops the dashboard.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let id = |name: &str| variable(name)?.parse::<u32>().ok();

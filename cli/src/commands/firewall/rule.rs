@@ -60,6 +60,7 @@ pub async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAct
         }
         None => None,
     };
+
     let rule =
         FirewallRule { clients: FirewallMatch { source, port, node }, access: access.unwrap_or(FirewallAction::Deny) };
     let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };

@@ -64,6 +64,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
             instead: "this target stores only one platform; select it with --platform".into(),
         });
     }
+
     let wanted = args.platform.as_deref().map(str::parse::<Platform>).transpose().map_err(failed)?;
     let work = async {
         let source = source(host, &from).await?;
@@ -71,6 +72,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
         let platform = wanted.or_else(|| to.is_single_platform().then(Platform::host));
         let names: Vec<&Reference> = [&from, &to].into_iter().filter_map(Location::name).collect();
         let copied = args.trust.registries(&names).copy(&source, &target, platform.as_ref()).await?;
+
         match (target, &to) {
             (CopyEndpoint::Layout(layout, _), Location::Archive { path, docker, .. }) => {
                 let path = path.clone();
@@ -85,6 +87,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
         }
         Ok::<_, Error>(copied.digest)
     };
+
     let digest = tokio::select! {
         digest = work => digest?,
         Ok(()) = tokio::signal::ctrl_c() => return Err(Error::Exit(130)),
@@ -109,6 +112,7 @@ async fn source(host: &DaemonTarget, from: &Location) -> Result<CopyEndpoint> {
             let (mut client, image) = node_client(Client::connect(host).await?, from).await?;
             let found = client.node.inspect_image(InspectImageRequest { image: image.clone() }).await?.into_inner();
             let digest = found.digest.parse::<Digest>().map_err(|error| Error::Registry(error.to_string()))?;
+
             // An untagged image is requested by its digest alone.
             let name = found.references.first().map_or("unnamed", String::as_str);
             let name: Reference = name.parse().map_err(failed)?;
@@ -147,6 +151,7 @@ async fn pinned_source(dialer: TunnelDialer, wanted: &str, reported: Reference) 
     {
         return Ok(CopyEndpoint::Node(dialer, reported));
     }
+
     match Digest::from_hex(hex) {
         // If `wanted` is the digest of an index, the node reports the manifest for its own platform instead. Request
         // the index by digest, which the copy then verifies.

@@ -85,6 +85,7 @@ impl HistoryArgs {
             true if created <= EARLIEST_REAL_TIME => "N/A".into(),
             true => human::ago(created, now),
         };
+
         json!({
             "Comment": step.comment,
             "CreatedAt": created.to_rfc3339(),

@@ -45,6 +45,7 @@ pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
         platform: args.platform,
         url: None,
     };
+
     let first = import_image_request::Part::Header(header);
     let wrap = |part| ImportImageRequest { part: Some(part) };
     let (parts, requests) = mpsc::channel(4);

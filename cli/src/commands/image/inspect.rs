@@ -44,6 +44,7 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
         })
         .await;
     }
+
     let mut client = Client::connect(host).await?;
     format::print_all(args.format.as_deref(), &args.images, async |name| {
         let image = fetch(&mut client, name).await?;

@@ -66,6 +66,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let request = ListImagesRequest { all: true, reference };
     let mut images = client.node.list_images(request).await?.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at));
+
     let images = select(images, &filters, now)?;
     // Split rows by digest only if digests are shown, because one tag can have several digests.
     let with_digests = args.digests || format.mentions(".Digest");
@@ -74,12 +75,14 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     if let Some(subcommand) = subcommand.filter(|_| rows.is_empty()) {
         eprintln!("No images found matching {subcommand:?}: did you mean \"orca image {subcommand}\"?");
     }
+
     let values: Vec<Value> = rows.iter().map(|row| Value::from(&describe(row, now, args.no_trunc))).collect();
     if args.quiet && format == Format::Table {
         let mut ids: Vec<String> = rows.iter().map(|row| display_id(&row.image.id, args.no_trunc)).collect();
         ids.dedup();
         return format::write(&ids.into_iter().map(|id| id + "\n").collect::<String>());
     }
+
     let columns = if args.digests { DIGESTS } else { PLAIN };
     let format = match format {
         Format::Columns(text) if args.digests && !text.contains(".Digest") => Format::Columns(text + "\t{{.Digest}}"),
@@ -102,6 +105,7 @@ fn rows(image: &Image, with_digests: bool) -> Vec<Row<'_>> {
         tag: tag.into(),
         digest: digest.into(),
     };
+
     let digests: Vec<(&str, &str)> = image.digests.iter().filter_map(|own| own.split_once('@')).collect();
     let mut rows = Vec::new();
     for reference in &image.references {
@@ -116,6 +120,7 @@ fn rows(image: &Image, with_digests: bool) -> Vec<Row<'_>> {
             rows.extend(own.into_iter().map(|digest| row(repository, tag, digest)));
         }
     }
+
     let is_tagged = |name: &str| rows.iter().any(|row: &Row<'_>| row.repository == name);
     let untagged: Vec<(&str, &str)> = digests.into_iter().filter(|(name, _)| !is_tagged(name)).collect();
     rows.extend(untagged.into_iter().map(|(name, digest)| row(name, NONE, if with_digests { digest } else { NONE })));

@@ -38,6 +38,7 @@ pub async fn load(host: &DaemonTarget, args: LoadArgs) -> Result<()> {
         }
         None => Source::stdin(),
     };
+
     let mut client = Client::connect_or_start(host).await?;
     let first = load_image_request::Part::Header(LoadHeader { platform: args.platform });
     let wrap = |part| LoadImageRequest { part: Some(part) };
@@ -45,6 +46,7 @@ pub async fn load(host: &DaemonTarget, args: LoadArgs) -> Result<()> {
     let upload = upload(&mut source, parts, wrap(first), |chunk| wrap(load_image_request::Part::Chunk(chunk)));
     let (reply, sent) = tokio::join!(client.node.load_image(ReceiverStream::new(requests)), upload);
     sent?;
+
     let loaded = reply?.into_inner().loaded;
     if args.quiet {
         return Ok(());

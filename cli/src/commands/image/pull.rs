@@ -34,12 +34,14 @@ pub async fn pull(host: &DaemonTarget, args: PullArgs) -> Result<()> {
     if with_tag {
         bars.print_message("Using default tag: latest");
     }
+
     let request = PullRequest {
         reference: args.image,
         platform: args.platform,
         all_tags: args.all_tags,
         credentials: credentials(&reference)?,
     };
+
     pull_with(&mut client, request, &mut bars).await?;
     let name = if args.all_tags { reference } else { reference.with_default_tag() };
     format::write(&format!("{name}\n"))

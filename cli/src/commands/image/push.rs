@@ -33,6 +33,7 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
     if with_tag {
         bars.print_message("Using default tag: latest");
     }
+
     let request = PushRequest {
         credentials: credentials(&reference)?,
         reference: args.image,
@@ -40,6 +41,7 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
         platform: args.platform,
         images: Vec::new(),
     };
+
     bars.follow(client.images.push(request).await?.into_inner()).await?;
     if args.quiet {
         let name = if args.all_tags { reference } else { reference.with_default_tag() };

@@ -32,9 +32,11 @@ pub async fn save(host: &DaemonTarget, args: SaveArgs) -> Result<()> {
             instead: "use the -o flag or redirect standard output".into(),
         });
     }
+
     let mut client = Client::connect(host).await?;
     let request = SaveRequest { images: args.images, platform: args.platform };
     let mut chunks = client.images.save(request).await?.into_inner();
+
     // Write nothing until the daemon has found every image.
     let first = chunks.message().await?;
     let chunks = stream::iter(first.map(Ok)).chain(chunks).map_ok(|message: SaveChunk| message.chunk);

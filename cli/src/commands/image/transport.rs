@@ -49,6 +49,7 @@ impl Location {
             path => Ok(PathBuf::from(path)),
         };
         let label = || name.map(|name| LayoutRef::RefName(name.to_owned()));
+
         match kind {
             "oci" => Ok(Self::Layout(file()?, label())),
             "oci-archive" => Ok(Self::Archive { path: file()?, label: label(), docker: false }),
@@ -121,6 +122,7 @@ mod tests {
         ] {
             assert_eq!(Location::parse(text).unwrap(), expected, "{text}");
         }
+
         for (text, reason) in [
             ("oci:", "names no file"),
             ("docker-archive::app", "names no file"),

@@ -53,6 +53,7 @@ pub async fn upload<T>(
     if parts.send(first).await.is_err() {
         return Ok(());
     }
+
     loop {
         let chunk = read_chunk(&mut *source.reader).await;
         match chunk.map_err(|error| Error::File { action: "read", path: source.path.clone(), source: error })? {
@@ -81,6 +82,7 @@ mod tests {
             assert!(client.read(&mut [0; 4096]).unwrap() > 0);
             client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nroot").unwrap();
         });
+
         let mut text = String::new();
         Source::fetch(&url).await.unwrap().reader.read_to_string(&mut text).await.unwrap();
         assert_eq!(text, "root");

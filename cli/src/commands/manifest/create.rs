@@ -33,11 +33,13 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
             return Err(Error::NotConverged("refusing to amend an existing manifest list with no --amend flag".into()));
         }
     };
+
     for manifest in &args.manifests {
         let location = parse_with_credentials(manifest)?;
         let registries = super::connect(host, &args.trust, &[&location.reference]).await?;
         list.add(entry(&registries, &location).await?);
     }
+
     store::write(&name, &list)?;
     format::write(&format!("Created manifest list {name}\n"))
 }

@@ -46,9 +46,11 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
         },
         _ => return Ok(()),
     };
+
     let mut bytes = Vec::new();
     let tabs = serde_json::ser::PrettyFormatter::with_indent(b"\t");
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, tabs);
+
     // Writing into memory cannot fail.
     let _ = serde::Serialize::serialize(&value, &mut serializer);
     format::write(&format!("{}\n", String::from_utf8_lossy(&bytes)))
@@ -69,6 +71,7 @@ async fn fetch_manifest(
     if !args.verbose {
         return Ok(value);
     }
+
     let Some(manifests) = value["manifests"].as_array().filter(|_| document.descriptor.is_index()) else {
         let descriptor_json = known.map_or_else(|| json!(document.descriptor), |known| json!(known));
         return Ok(verbose_json(&location.reference.to_string(), &descriptor_json, &document, value));

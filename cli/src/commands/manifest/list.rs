@@ -109,6 +109,7 @@ impl ManifestList {
         platform.os = os.unwrap_or(std::mem::take(&mut platform.os));
         platform.os_version = os_version.or(platform.os_version.take());
         platform.variant = variant.or(platform.variant.take());
+
         for feature in os_features {
             if !platform.os_features.contains(&feature) {
                 platform.os_features.push(feature);
@@ -156,6 +157,7 @@ mod tests {
         list.add(entry("host/a:1", image::manifest::MEDIA_DOCKER_MANIFEST, "amd64"));
         list.add(entry("host/b:1", image::manifest::MEDIA_DOCKER_MANIFEST, ""));
         assert_eq!((list.index().0, list.missing_platform()), (MEDIA_DOCKER_LIST, Some("host/b:1")));
+
         let annotation = Annotation {
             architecture: Some("arm64".into()),
             variant: Some("v8".into()),
@@ -164,10 +166,12 @@ mod tests {
         };
         assert!(list.annotate("host/b:1", annotation));
         assert!(!list.annotate("host/c:1", Annotation::default()));
+
         let platform = &list.index().1["manifests"][1]["platform"];
         let expected =
             serde_json::json!({ "architecture": "arm64", "os": "linux", "os.features": ["x"], "variant": "v8" });
         assert_eq!((platform, list.missing_platform()), (&expected, None));
+
         list.add(entry("host/a:1", MEDIA_MANIFEST, "amd64"));
         assert_eq!((list.index().0, list.entries.len()), (MEDIA_INDEX, 2));
         assert_eq!(ManifestList::parse(&serde_json::to_vec(&list).unwrap()).unwrap(), list);

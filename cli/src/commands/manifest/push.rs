@@ -34,6 +34,7 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
         );
         return Err(Error::NotConverged(reason));
     }
+
     for entry in &list.entries {
         // Copy by digest, because the tag may have moved since the manifest was added.
         let named = parse(&entry.reference)?;
@@ -42,16 +43,19 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
         registries.copy(&CopyEndpoint::Registry(from), &CopyEndpoint::Repository(to.clone()), None).await?;
         format::write(&format!("Pushed ref {}@{}\n", to.reference.name(), entry.descriptor.digest))?;
     }
+
     let (media_type, index) = list.index();
     let bytes = serde_json::to_vec_pretty(&index).map_err(|error| Error::Registry(error.to_string()))?;
     let descriptor = Descriptor::new(media_type, Digest::sha256(&bytes), bytes.len() as u64);
     let digest = descriptor.digest;
     let registries = super::connect(host, &args.trust, &[&to.reference]).await?;
     registries.put_manifest(&to, &Document { bytes, descriptor }).await?;
+
     if to.reference.domain() == CLUSTER_DOMAIN {
         // As with `image copy`, replicate the image from the manager that received it to the other managers.
         registry::push_image(&mut Client::connect(host).await?, &to.reference.to_string(), false).await?;
     }
+
     if args.purge {
         store::remove(&to.reference)?;
     }

@@ -57,6 +57,7 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
     if let Some(text) = args.aux_address.iter().find(|text| !text.contains('=')) {
         return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
     }
+
     let mut client = Client::connect_or_start(host).await?;
     let request = CreateRequest {
         name: args.network,
@@ -74,6 +75,7 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         cluster_subnets: Default::default(),
         ipam_options: flags::labels(&args.ipam_opt),
     };
+
     let CreateResponse { id, warnings } = networks::create(&mut client, request).await?;
     for warning in warnings {
         eprintln!("WARNING: {warning}");

@@ -90,12 +90,14 @@ impl ClusterView {
         if conditions.any(|it| it.mesh_unreachable || it.peer_unreachable || it.disk_failed) {
             return Vec::new();
         }
+
         let finding = |has: &ServiceBackends| {
             let id: model::ServiceId = has.service.parse().ok()?;
             let service = self.services.iter().find(|service| service.id == id)?;
             let expected = self.serving.get(&has.service);
             let has = Some(BTreeSet::from_iter(has.tasks.iter().cloned())).filter(|tasks| !tasks.is_empty());
             let is_stale = expected == now.get(&service.id.to_string()) && expected != has.as_ref();
+
             is_stale.then(|| Finding {
                 hop: "endpoint".into(),
                 subject: service.spec.name.clone(),
@@ -131,6 +133,7 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
         Err(_) if is_worker => return diagnose_local_node(&mut client, args, None).await,
         Err(error) => return diagnose_local_node(&mut client, args, Some(error)).await,
     };
+
     let (nodes, services) = select_targets(&cluster, args.name.as_deref(), &own)?;
     let requests = nodes.into_iter().map(|node| {
         let client = client.clone();
@@ -138,6 +141,7 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
         let is_local = node.id.to_string() == own;
         async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
     });
+
     let mut findings = cluster.duplicate_addresses();
     let replies: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_NODES).collect().await;
     let now = serving_tasks(&mut client).await?;
@@ -159,6 +163,7 @@ async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Opt
                 .into();
         return Err(Error::Unsupported { what: format!("checking {name:?} from this node"), instead });
     }
+
     let reply = client.networks.diagnose(DiagnoseRequest::default()).await?.into_inner();
     let manager_error = manager_error.map(|error| Finding {
         hop: "managers".into(),
@@ -166,6 +171,7 @@ async fn diagnose_local_node(client: &mut Client, args: Args, manager_error: Opt
         message: error.to_string(),
         advice: "start the managers that are down and check that they can reach each other on the manager port (2377 by default); only this node was checked".into(),
     });
+
     let findings = manager_error.into_iter().chain(reply.findings);
     print(&Args { name: None, ..args }, findings.map(|finding| ("self".to_owned(), finding)).collect())
 }
@@ -188,6 +194,7 @@ fn select_targets<'a>(cluster: &'a ClusterView, name: Option<&str>, own: &str) -
     if !named.is_empty() {
         return Ok((named, Vec::new()));
     }
+
     match services::find(&cluster.services, name) {
         Ok(service) => Ok((members, vec![service.id.to_string()])),
         Err(Error::NotFound { name, .. }) => Err(Error::NotFound { kind: "node or service", name }),
@@ -207,6 +214,7 @@ async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Ve
     if node.state == NodeState::Down && !is_local {
         return unreachable("the node is down: no heartbeat received".into());
     }
+
     let client = if is_local { Ok(client) } else { client.for_node(&node.id.to_string()) };
     let requests =
         async { Ok::<_, Error>(client?.networks.diagnose(DiagnoseRequest { services }).await?.into_inner()) };
@@ -229,6 +237,7 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
             BTreeMap::new(),
         )
     };
+
     let shown = findings.iter().filter(|(_, finding)| !args.quiet || is_broken(finding));
     let rows: Vec<Value> = shown.map(row).collect();
     if !rows.is_empty() || !args.quiet {
@@ -237,6 +246,7 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
     if broken.is_empty() {
         return Ok(());
     }
+
     if args.format == Format::Table {
         let advice = |(node, finding): &&(String, Finding)| {
             let of = if finding.subject.is_empty() { String::new() } else { format!(" {}", finding.subject) };

@@ -44,11 +44,13 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut networks = networks::list(&mut client, super::warn).await?;
     networks.sort_by(|a, b| natural_key(networks::name(a)).cmp(&natural_key(networks::name(b))));
     networks.retain(|network| filter.matches(network));
+
     if args.verbose {
         for network in networks.iter_mut().filter(|network| network.stack.is_some()) {
             find_services(&mut client, network).await?;
         }
     }
+
     let length = if args.no_trunc { usize::MAX } else { 12 };
     let id = |network: &LocalNetwork| network.id.chars().take(length).collect::<String>();
     let local = || networks.iter().filter_map(|network| Some((network, network.network.as_ref()?)));
@@ -65,6 +67,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     if args.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
+
     let listing = if args.verbose { VERBOSE } else { LISTING };
     listing.print(&format, &rows)
 }
@@ -101,6 +104,7 @@ fn add_summary(row: &mut Value, network: &Network) {
     };
     let mut vips: Vec<String> = network.services.iter().filter_map(vips).collect();
     vips.sort();
+
     let version = network.services.iter().map(|service| service.version).max();
     row["Attachments"] = json!(network.endpoints.len().to_string());
     row["Backends"] =

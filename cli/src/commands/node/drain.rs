@@ -41,10 +41,12 @@ pub async fn drain(host: &DaemonTarget, args: Args) -> Result<()> {
     let failing = volume_move::failing_slots(&mut client, node.id).await?;
     let mut drain = Drain { client, node, failing, slots: BTreeSet::new(), waiting: BTreeMap::new() };
     let timeout = args.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
+
     match tokio::time::timeout(timeout, drain.run(args.move_volumes)).await {
         Ok(done) => done?,
         Err(_) => return Err(drain.error("did not finish draining in time", "Run the command again to continue.")),
     }
+
     progress::done("Node", &drain.node.name(), "Drained");
     format::write(&format!("{}\n", args.node))
 }
@@ -66,24 +68,29 @@ impl Drain {
         if moves_volumes {
             self.move_volumes().await?;
         }
+
         let (tasks, _) = self.tasks().await?;
         self.note_slots(&tasks);
         let edit = |node: &Node| Some(NodeSpec { availability: Availability::Drain, ..node.spec.clone() });
         update_spec(&mut self.client, &self.node.id.to_string(), edit).await?;
+
         // Other volumes may have been created on the node, or moved to it, meanwhile.
         if moves_volumes {
             self.move_volumes().await?;
         }
+
         self.wait_for_tasks().await?;
         let name = self.node.name();
         let volumes = self.volumes().await?;
         for volume in &volumes {
             progress::done("Volume", &volume.name, &format!("Stays on {name}"));
         }
+
         self.report_containers().await;
         if self.waiting.is_empty() {
             return Ok(());
         }
+
         let mut hint = format!("They start again after `orca node update --availability active {name}`.");
         if volumes.iter().any(|volume| !volume.users.is_empty()) {
             hint += " To move their volumes instead, run this command with --move-volumes.";
@@ -102,6 +109,7 @@ impl Drain {
         let nodes = vec![self.node.id.to_string()];
         let request = ListTasksRequest { nodes, whole_slots: true, ..Default::default() };
         let (mut tasks, mut reasons) = list_tasks(&mut self.client, &request).await?;
+
         // A slot is no longer found through the node once the task history has dropped its old task.
         let found = BTreeSet::from_iter(tasks.iter().map(|task| (task.service, task.slot)));
         let missing = &self.slots - &found;
@@ -134,6 +142,7 @@ impl Drain {
             volume_move::wait_for_tasks(&mut self.client, &cluster, &moving, &self.failing).await?;
             moved.extend(moving.volumes.into_keys());
         }
+
         self.waiting.clear();
         Ok(())
     }
@@ -179,12 +188,14 @@ impl Drain {
                 if task.node.is_some() {
                     last_progress = tokio::time::Instant::now();
                 }
+
                 let key = ("Task", task.name.clone());
                 if self.waiting.get(&key) != Some(&state) {
                     progress::report("Task", &task.name, &state, false);
                 }
                 waiting.insert(key, state);
             }
+
             self.waiting = waiting;
             if self.waiting.is_empty() || last_progress.elapsed() > PLACEMENT_TIMEOUT {
                 return Ok(());

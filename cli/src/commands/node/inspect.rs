@@ -39,6 +39,7 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|node| pretty(&nodes, node)).collect();
         format::write(&texts.join("\n"))?;
@@ -74,10 +75,12 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
         let _ = writeln!(text, "{label}{value}");
     };
     line("ID:\t\t\t", &node.id.to_string());
+
     if !node.spec.labels.is_empty() {
         line("Labels:", "");
         node.spec.labels.iter().for_each(|(key, value)| line(" - ", &format!("{key}={value}")));
     }
+
     line("Hostname:              \t", &description.hostname);
     line("Joined at:             \t", &clock::docker_time(node.meta.created_at));
     line("Status:", "");
@@ -87,6 +90,7 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     for (name, message) in node.describe_conditions(&nodes.nodes) {
         line(" Condition:\t\t", &format!("{name}: {message}"));
     }
+
     if let Some(manager) = &node.manager {
         let status = nodes.manager_status(node);
         line("Manager Status:", "");
@@ -94,6 +98,7 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
         line(" Raft Status:\t\t", if status == "Unreachable" { "Unreachable" } else { "Reachable" });
         line(" Leader:\t\t", if status == "Leader" { "Yes" } else { "No" });
     }
+
     line("Platform:", "");
     line(" Operating System:\t", &description.os);
     line(" Architecture:\t\t", &description.architecture);
@@ -101,6 +106,7 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line(" CPUs:\t\t\t", &(description.nano_cpus / 1_000_000_000).to_string());
     line(" Memory:\t\t", &human::binary_size(description.memory));
     line("Engine Version:\t\t", &description.engine_version);
+
     if !description.labels.is_empty() {
         line("Engine Labels:", "");
         description.labels.iter().for_each(|(key, value)| line(" - ", &format!("{key}={value}")));

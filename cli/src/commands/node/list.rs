@@ -44,10 +44,12 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let nodes = ClusterNodes::fetch(&mut client).await?;
     let mut shown: Vec<&Node> = nodes.nodes.iter().filter(|node| node_matches(&filters, node)).collect();
     shown.sort_by_cached_key(|node| (format::natural_key(&node.description.hostname), node.id));
+
     let rows: Vec<Value> = shown.iter().map(|node| Value::row(&row(&nodes, node), Default::default())).collect();
     if args.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
+
     LISTING.print(&format, &rows)?;
     if format == Format::Table {
         let suspects = explain::nodes_sharing_an_address(&nodes.nodes);
@@ -59,11 +61,13 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             let other = &other.description.hostname;
             eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");
         }
+
         for node in &shown {
             for (name, message) in node.describe_conditions(&nodes.nodes) {
                 eprintln!("node {} has the condition {name}: {message}", node.name());
             }
         }
+
         if !nodes.reschedule_notice.is_empty() {
             eprintln!("{}", nodes.reschedule_notice);
         }

@@ -60,6 +60,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     let request = ListTasksRequest { nodes: wanted.iter().map(|it| it.id.to_string()).collect(), ..Default::default() };
     let tasks = if wanted.is_empty() { Vec::new() } else { client.control.tasks(request).await?.tasks };
     let mut rows = Vec::new();
@@ -73,6 +74,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             rows.push(row(&task, &node, args.no_trunc, clock::now()));
         }
     }
+
     rows.sort_by(|a, b| a["Name"].as_str().map(format::natural_key).cmp(&b["Name"].as_str().map(format::natural_key)));
     let rows: Vec<Value> = rows.iter().map(|row| Value::row(row, Default::default())).collect();
     if args.quiet && format == Format::Table {
@@ -100,6 +102,7 @@ pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
         if no_trunc || error.chars().count() <= 30 { error } else { error.chars().take(29).chain(['…']).collect() };
     let state = capitalize(&current_state(task, now));
     let since: Duration = now.since(task.status.at);
+
     json!({
         "CurrentState": format!("{state} {} ago", human::duration(since)),
         "DesiredState": capitalize(desired_state(task)),

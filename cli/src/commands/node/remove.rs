@@ -46,6 +46,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             }
             Err(error) => Err(error),
         };
+
         match removed {
             Ok(()) => format::write(&format!("{name}\n"))?,
             Err(error) => failed.push(error.to_string()),

@@ -34,6 +34,7 @@ pub async fn wait_for_demotion(client: &mut Client, name: &str) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+
     if tokio::time::timeout(DEMOTE_TIMEOUT, demoted).await.is_err() {
         eprintln!(
             "node {name} is still a member of the Raft group: it can be removed once `orca node ls` shows it as a worker"

@@ -43,6 +43,7 @@ pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -
             spec: Some(spec.into()),
             expected_version: node.meta.version,
         };
+
         match client.control.update_node(request).await {
             Ok(_) => return Ok(true),
             Err(status) if retries.should_retry(&status) => {}
@@ -62,6 +63,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         }
         added.push((key.to_owned(), value.to_owned()));
     }
+
     let mut client = Client::connect(host).await?;
     if !args.label_rm.is_empty() {
         let nodes = ClusterNodes::fetch(&mut client).await?;
@@ -71,6 +73,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
             return Err(Error::Flag { flag: "--label-rm", value: missing.clone(), reason });
         }
     }
+
     let edit = |node: &Node| {
         let mut spec = node.spec.clone();
         spec.availability = args.availability.unwrap_or(spec.availability);
@@ -79,6 +82,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         spec.labels.extend(added.iter().cloned());
         Some(spec)
     };
+
     update_spec(&mut client, &args.node, edit).await?;
     if args.role == Some(NodeRole::Worker) {
         wait_for_demotion(&mut client, &args.node).await;

@@ -30,16 +30,19 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let session = reporter::session(&client);
     let created = networks::create(&session, None, saved.networks).await?;
     let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
+
     // After a lost connection, the managers may have applied the plan.
     if reply.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
         networks::discard(&session, created).await;
     }
+
     let reply = reply.map_err(service::change_failed)?.into_inner();
     let plan = Plan {
         name: reply.stack.clone(),
         reply: PlanResponse { services: reply.services, ..PlanResponse::default() },
         nodes,
     };
+
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| reply.declared.contains(&service.spec.name);
     let operation = service::Operation::Update;

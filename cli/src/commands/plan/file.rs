@@ -64,6 +64,7 @@ pub fn read(path: &Path) -> Result<SavedPlan> {
     std::fs::File::open(path).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)).map_err(error)?;
     let invalid = |reason: &str| error(std::io::Error::other(format!("{reason}: create one with `orca plan -o FILE`")));
     let document: Value = serde_json::from_str(&text).map_err(|_| invalid("not a plan file"))?;
+
     match document["orcaPlan"].as_u64() {
         Some(FORMAT) => {}
         Some(other) => {
@@ -71,6 +72,7 @@ pub fn read(path: &Path) -> Result<SavedPlan> {
         }
         None => return Err(invalid("not a plan file")),
     }
+
     let encrypted = document["sealed"].as_str().and_then(|text| STANDARD.decode(text).ok());
     let image_ids = serde_json::from_value::<Option<ResolvedImages>>(document["imageIds"].clone());
     let networks = serde_json::from_value::<Option<Vec<NetworkSpec>>>(document["localNetworks"].clone());
@@ -103,6 +105,7 @@ mod tests {
             read(&path).unwrap(),
             SavedPlan { encrypted: vec![1, 2, 255], image_ids, networks, is_project: true }
         );
+
         for (text, reason) in [
             ("", "not a plan file"),
             ("{}", "not a plan file"),

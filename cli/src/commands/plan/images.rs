@@ -55,6 +55,7 @@ async fn resolve_ids(client: &Client, required: BTreeMap<&str, BTreeSet<&str>>) 
     if required.is_empty() {
         return Ok(resolved);
     }
+
     let own = client.clone().node.get_node(GetNodeRequest {}).await?.into_inner().id;
     for (node, images) in required {
         let mut node_client = client_for(client, &own, node)?;
@@ -93,6 +94,7 @@ pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> 
     if required.is_empty() {
         return Ok(Vec::new());
     }
+
     let own = client.clone().node.get_node(GetNodeRequest {}).await?.into_inner().id;
     let query = |(node, images): (&str, BTreeSet<&str>)| {
         let name = plan.node_name(node).to_owned();
@@ -106,6 +108,7 @@ pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> 
                 }
                 Err(error) => Err(error.to_string()),
             };
+
             match reply {
                 Ok(reply) => {
                     let missing = reply.into_inner().images.into_iter().map(|found| {
@@ -118,6 +121,7 @@ pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> 
             }
         }
     };
+
     let results: Vec<Vec<MissingImage>> =
         futures::stream::iter(required).map(query).buffered(MAX_CONCURRENT).collect().await;
     Ok(results.into_iter().flatten().collect())

@@ -64,6 +64,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
     };
+
     if let (true, Some(step)) = (saves, pre_steps.first()) {
         return Err(Error::Unsupported {
             what: format!("saving a plan that needs a preparatory step ({})", step.summary()),
@@ -72,11 +73,13 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                     .into(),
         });
     }
+
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
     let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&project, error))?;
     let kind = PlanKind::Network.into();
     let action = PlanAction::Created.into();
     planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));
+
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
         // Record image IDs only for a Compose project. The images of a stack are already pinned to digests.
@@ -87,6 +90,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         };
         file::write(path, &planned, &images, &image_ids, &networks, host.for_projects)?;
     }
+
     format::write(&match args.format.as_str() {
         "json" => format!("{}\n", render::json(&planned, &images, &pre_steps)),
         _ => render::text(&planned, &images, &pre_steps),

@@ -23,15 +23,19 @@ pub fn text(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Stri
     for step in before {
         let _ = writeln!(text, "First: {}", printable(&step.summary()));
     }
+
     for step in object_changes(&plan.reply) {
         let _ = writeln!(text, "{} {} {}", verb(step.action()), kind(step.kind()), printable(&step.name));
     }
+
     for service in &plan.reply.services {
         let _ = writeln!(text, "{} service {}{}", verb(service.action()), service.name, changes(plan, service));
     }
+
     if text.is_empty() {
         return format!("Nothing would change in {}\n", plan.name);
     }
+
     let mut nodes: BTreeMap<&str, u64> = BTreeMap::new();
     for missing in images {
         match &missing.bytes {
@@ -44,6 +48,7 @@ pub fn text(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Stri
             }
         }
     }
+
     for (node, bytes) in nodes {
         let _ = writeln!(text, "Node {node} would download {} of images", human::size(bytes));
     }
@@ -77,6 +82,7 @@ pub fn json(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Valu
             "waits": task.pending_reason,
         })
     };
+
     let service = |service: &ServicePlan| {
         let difference = |difference: &FieldDiff| json!({ "key": difference.key, "before": difference.before, "after": difference.after });
         json!({
@@ -88,6 +94,7 @@ pub fn json(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Valu
             "kept": service.kept,
         })
     };
+
     let object =
         |step: &PlanStep| json!({ "kind": kind(step.kind()), "name": step.name, "action": action_name(step.action()) });
     let image = |missing: &MissingImage| {
@@ -96,6 +103,7 @@ pub fn json(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Valu
             "error": missing.bytes.as_ref().err(),
         })
     };
+
     json!({
         "name": plan.name,
         "version": plan.reply.version,
@@ -123,6 +131,7 @@ mod tests {
             before: Some(before.into()),
             after: Some(after.into()),
         };
+
         let service = ServicePlan {
             name: "shop_web".into(),
             action: PlanAction::Updated.into(),
@@ -143,6 +152,7 @@ mod tests {
             "Updating service shop_web (image web:1 -> web:2, environment): replace 2 tasks on a, b; move 1 task \
              from a to c; 1 task will wait: no node fits\n"
         );
+
         let reply = PlanResponse { services: vec![service], ..PlanResponse::default() };
         let plan = Plan { reply, ..plan };
         assert_eq!(json(&plan, &[], &[])["services"][0]["tasks"][2]["to"], "c");

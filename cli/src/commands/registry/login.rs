@@ -39,6 +39,7 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
     if args.password.is_some() {
         eprintln!("WARNING! Using --password via the CLI is insecure. Use --password-stdin.");
     }
+
     // If no credentials were given, try the stored ones first.
     let stored = logins.get(&domain)?.filter(|_| args.username.is_none() && args.password.is_none());
     let mut client = Client::connect_or_start(host).await?;
@@ -49,6 +50,7 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
             return format::write("Login Succeeded\n");
         }
     }
+
     let username = match args.username {
         Some(username) => username,
         None => prompt("Username: ", false)?,
@@ -61,12 +63,14 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
     if username.is_empty() || password.is_empty() {
         return Err(Error::Registry("username and password are required".into()));
     }
+
     let mut credentials = Credentials::Password { username, password };
     let request = LoginRequest { registry: domain.clone(), credentials: Some(to_proto(credentials.clone())) };
     let reply = client.images.login(request).await?.into_inner();
     if let Some(token) = reply.identity_token.filter(|token| !token.is_empty()) {
         credentials = Credentials::IdentityToken(token);
     }
+
     if logins.set(&domain, &credentials)? {
         eprintln!(
             "\nWARNING! Your credentials are stored unencrypted in '{}'.\nConfigure a credential helper (credsStore) to remove this warning.\n",
@@ -98,6 +102,7 @@ fn prompt(question: &str, secret: bool) -> Result<String> {
             instead: "use --username and --password-stdin".into(),
         });
     }
+
     SafeText::new(question).eprint();
     let hidden = if secret { Some(terminal::HiddenInput::enter()?) } else { None };
     let mut input = String::new();
@@ -106,6 +111,7 @@ fn prompt(question: &str, secret: bool) -> Result<String> {
     if secret {
         eprintln!();
     }
+
     read?;
     Ok(input.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -76,6 +76,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
         let reason = "anyone who can reach the port could read and replace images: specify --tlscert, --tlskey and --htpasswd, or pass --insecure to accept this";
         return Err(Error::Flag { flag: "--listen", value: args.listen.to_string(), reason: reason.into() });
     }
+
     let tls = match (&args.tlscert, &args.tlskey) {
         (Some(cert), Some(key)) => Some(crate::server_tls::load(cert, key)?.0),
         _ => None,
@@ -90,6 +91,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
     let listener = TcpListener::bind(args.listen).await.map_err(start_error("listen"))?;
     let address = listener.local_addr().map_err(start_error("listen"))?;
     eprintln!("Serving {} at {address}", args.data_dir.display());
+
     let mut terminate = signal(SignalKind::terminate()).map_err(start_error("install a signal handler"))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(start_error("install a signal handler"))?;
     // Raise the soft limit on open files, which is often 1024, because the connection limits are derived from it.
@@ -99,6 +101,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
     let handshakes = Handshakes::default();
     let hashing = FairQueue::new(CONCURRENT_HASHES);
     let server = Arc::new(Server { registry: registry.clone(), gate, tls, handshakes, hashing });
+
     tokio::select! {
         _ = Admission::new("registry").serve(listener, |socket| server.clone().serve(socket)) => {}
         () = collect_garbage(registry, args.delete_untagged) => {}

@@ -49,6 +49,7 @@ pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
     if args.detach {
         return format::write(&format!("{host}\n"));
     }
+
     let CertificateStatus { issuer, expires_at, error, next_attempt, .. } = loop {
         let reply = client.control.get_certificate(GetCertificateRequest { host: host.clone() }).await?.into_inner();
         if !reply.is_renewing {
@@ -56,6 +57,7 @@ pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+
     let time = |at: Timestamp| at.to_utc().strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
     if !error.is_empty() {
         let retry = time(next_attempt);
@@ -63,6 +65,7 @@ pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
             "cannot renew the certificate of {host}: {error}; next attempt at {retry}"
         )));
     }
+
     format::write(&format!(
         "Renewed the certificate of {host}: issued by {issuer}, valid until {}.\n",
         time(expires_at)

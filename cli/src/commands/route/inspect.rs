@@ -44,6 +44,7 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
             "NextAttempt": time(it.next_attempt),
         })
     });
+
     json!({
         "Name": route.spec.name(),
         "URL": route.url,

@@ -45,6 +45,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     if args.quiet {
         return table.routes.iter().try_for_each(|route| format::write(&format!("{}\n", route.spec.name())));
     }
+
     let now = clock::now();
     LISTING.print(&args.format, &table.routes.iter().map(|route| row(route, now)).collect::<Vec<_>>())?;
     table.problems().iter().for_each(|problem| options::warn(&format!("the {problem}")));

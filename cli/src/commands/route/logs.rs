@@ -82,9 +82,11 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
             _ => {}
         }
     }
+
     if !last.iter().all(print) {
         return Ok(());
     }
+
     if args.follow {
         let mut batches = futures::stream::select_all(sources.iter_mut().map(|source| Box::pin(source.follow())));
         while let Some(entries) = batches.next().await {

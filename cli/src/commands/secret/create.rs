@@ -42,6 +42,7 @@ pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
         (None, Some(file)) => read(file, limit).await?,
         (None, None) => Vec::new(),
     };
+
     let name = args.name;
     let labels = flags::labels(&args.label);
     let template = args.template_driver.is_some();

@@ -35,6 +35,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();
         format::write(&texts.join("\n"))?;
@@ -63,6 +64,7 @@ fn pretty(kind: Kind, content: &SecretOrConfig) -> String {
     if *template {
         text += "Templating:\t\tgolang\n";
     }
+
     text +=
         &format!("Created at:\t\t{}\nUpdated at:\t\t{}\n", meta.created_at.to_rfc3339(), meta.updated_at.to_rfc3339());
     if let Some(data) = data {

@@ -53,6 +53,7 @@ pub async fn list(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
             && filters.matches("name", &content.name)
             && filters.matches_labels(&content.labels)
     };
+
     let now = crate::clock::now();
     let found: Vec<SecretOrConfig> = list_all(&mut client, kind).await?.into_iter().filter(is_match).collect();
     let rows: Vec<Value> =
@@ -75,6 +76,7 @@ fn row(kind: Kind, content: &SecretOrConfig, now: Timestamp) -> Json {
         "Name": content.name,
         "UpdatedAt": human::ago(content.meta.updated_at, now),
     });
+
     if kind == Kind::Secret {
         // Leave `Driver` empty. In Docker it names a secrets plugin, but Orca always stores secrets on the managers.
         row["Driver"] = "".into();

@@ -132,6 +132,7 @@ async fn list_all(client: &mut Client, kind: Kind) -> Result<Vec<SecretOrConfig>
             configs?.into_iter().map(SecretOrConfig::from).collect()
         }
     };
+
     found.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
     Ok(found)
 }

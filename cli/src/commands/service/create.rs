@@ -24,6 +24,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
             args.image_and_command.first().map_or("", String::as_str),
         ),
     };
+
     let resolves = !args.common.no_resolve_image;
     let with_registry_auth = args.common.with_registry_auth;
     let mut spec = args.spec(name)?;
@@ -34,6 +35,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     if with_registry_auth {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
+
     let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec.into()) }).await;
     let reply = reply.map_err(change_failed)?.into_inner();
     reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));

@@ -38,6 +38,7 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();
         format::write(&texts.join("\n"))?;

@@ -55,6 +55,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let mut shown = client.control.counted_services(stack).await?;
     shown.retain(|(service, _)| service.spec.is_swarm() && select::service_matches(&filters, service));
     shown.sort_by(|(a, _), (b, _)| format::natural_key(&a.spec.name).cmp(&format::natural_key(&b.spec.name)));
+
     // Without a scheduled job, the output is the same as Docker's.
     let shows_runs =
         shown.iter().any(|(it, _)| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
@@ -66,10 +67,12 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
         }
         Value::row(&fields, service.spec.labels.clone())
     };
+
     let rows: Vec<Value> = shown.iter().map(to_row).collect();
     if flags.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
+
     let columns = [LISTING.columns, if shows_runs { "\t{{.LastRun}}\t{{.NextRun}}" } else { "" }].concat();
     Listing { columns: &columns, ..LISTING }.print(&format, &rows)
 }

@@ -64,6 +64,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     if printer.request.follow && task.is_none() {
         check_followable(&view, &args.service)?;
     }
+
     let mut following = printer.update(&view).await;
     while following || printer.outputs.is_active() {
         tokio::select! {
@@ -77,6 +78,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
             }
         }
     }
+
     match printer.request.follow {
         // Warnings about the incomplete streams have already been printed.
         true if !printer.outputs.is_complete() => Err(Error::Exit(1)),
@@ -182,6 +184,7 @@ impl LogPrinter {
                 node if node == self.local_node => Ok(self.client.clone()),
                 node => self.client.for_node(&node),
             };
+
             // This cannot fail, because `node` is a valid node ID.
             let Ok(client) = client else { continue };
             let line_prefix = self.line_prefix(service, task, node);
@@ -192,6 +195,7 @@ impl LogPrinter {
                 task.status.state.is_terminal(),
             );
         }
+
         // `--tail` does not apply to containers that start later, because all of their lines are new.
         self.request.tail = None;
         following
@@ -231,6 +235,7 @@ impl LogPrinter {
                 return true;
             }
         };
+
         lines.chunk_by(|(_, one), (_, next)| one.stderr == next.stderr).all(|lines| {
             let mut text = Vec::new();
             for (number, line) in lines {
@@ -254,6 +259,7 @@ fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&st
         (_, true) => format!(".{}", task.id),
         _ => format!(".{:.12}", task.id),
     };
+
     let source = match (args.no_resolve, task.node) {
         (true, Some(node)) => format!("{}.{}{id}@{node}", service.id, task.slot),
         _ => format!("{name}{id}@{host}"),

@@ -16,10 +16,12 @@ pub fn pretty(service: &Service) -> String {
     };
     line("\nID:\t\t", &service.id.to_string());
     line("Name:\t\t", &spec.name);
+
     if !spec.labels.is_empty() {
         line("Labels:", "");
         spec.labels.iter().for_each(|(key, value)| line(" ", &format!("{key}={value}")));
     }
+
     let (mode_name, counts) = match spec.mode {
         ServiceMode::Replicated { replicas } => ("Replicated", vec![format!(" Replicas:\t{replicas}")]),
         ServiceMode::Global => ("Global", Vec::new()),
@@ -29,6 +31,7 @@ pub fn pretty(service: &Service) -> String {
         ),
         ServiceMode::GlobalJob => ("Global Job", Vec::new()),
     };
+
     line("Service Mode:\t", mode_name);
     counts.iter().for_each(|count| line(count, ""));
     crate::output::schedule::details(service, clock::now()).iter().for_each(|text| line(text, ""));
@@ -38,6 +41,7 @@ pub fn pretty(service: &Service) -> String {
     if spec.singleton {
         line(" Singleton:\t", "at most one container at a time");
     }
+
     if let Some(update) = &service.update {
         line("UpdateStatus:", "");
         line(" State:\t\t", update.state.as_str());
@@ -48,19 +52,23 @@ pub fn pretty(service: &Service) -> String {
         line(" Message:\t", &update.message);
         explain::canary::report(service).iter().flat_map(|it| it.lines()).for_each(|text| line(" ", text));
     }
+
     line("Placement:", "");
     let placement = &spec.placement;
     if !placement.constraints.is_empty() {
         let constraints: Vec<String> = placement.constraints.iter().map(ToString::to_string).collect();
         line(" Constraints:\t", &format!("[{}]", constraints.join(" ")));
     }
+
     if !placement.preferences.is_empty() {
         let spread: Vec<String> = placement.preferences.iter().map(|over| format!("spread={over}")).collect();
         line(" Preferences:\t", &spread.join(", "));
     }
+
     if placement.max_replicas > 0 {
         line(" Max Replicas Per Node:\t", &placement.max_replicas.to_string());
     }
+
     for (title, config) in [("UpdateConfig:", spec.update_config()), ("RollbackConfig:", spec.rollback)] {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
             line(title, "");
@@ -70,6 +78,7 @@ pub fn pretty(service: &Service) -> String {
             }
         }
     }
+
     line("ContainerSpec:", "");
     container(service).iter().for_each(|words| line(" ", words));
     line("Resources:", "");
@@ -78,17 +87,20 @@ pub fn pretty(service: &Service) -> String {
     if !networks.is_empty() {
         line("Networks: ", &networks.join(" "));
     }
+
     line("Endpoint Mode:\t", if spec.endpoint_mode == EndpointMode::Vip { "vip" } else { "dnsrr" });
     let ports = if service.endpoint.ports.is_empty() { &spec.ports } else { &service.endpoint.ports };
     if !ports.is_empty() {
         line("Ports:", "");
     }
+
     for port in ports {
         line(" PublishedPort = ", &port.published.unwrap_or_default().to_string());
         line("  Protocol = ", &port.protocol.to_string());
         line("  TargetPort = ", &port.target.to_string());
         line("  PublishMode = ", if port.mode == PublishMode::Host { "host" } else { "ingress" });
     }
+
     if !spec.routes.is_empty() {
         line("Routes:", "");
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
@@ -116,6 +128,7 @@ fn route(route: &model::RouteSpec) -> Vec<String> {
         ("ResponseTimeout", route.response_timeout.map(|it| format!("{it:?}"))),
         ("MaxBodySize", route.max_body_size.map(human::binary_size)),
     ];
+
     let given = settings.into_iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value?)));
     [route.name()].into_iter().chain(given).collect()
 }
@@ -125,6 +138,7 @@ fn update_config(config: UpdateConfig) -> Vec<String> {
     if !config.delay.is_zero() {
         lines.push(format!("Delay:\t\t{:?}", config.delay));
     }
+
     lines.push(format!("On failure:\t{}", config.failure_action));
     lines.push(format!("Monitoring Period: {:?}", config.monitor));
     lines.push(format!("Max failure ratio: {}", f64::from(config.max_failure_ratio) / 1e6));
@@ -144,6 +158,7 @@ fn container(service: &Service) -> Vec<String> {
             lines.push(format!("{title}:\t\t{}", words.join(" ")));
         }
     };
+
     words("Command", container.entrypoint.as_deref().unwrap_or_default());
     words("Args", container.command.as_deref().unwrap_or_default());
     words("Env", &container.env.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>());
@@ -153,9 +168,11 @@ fn container(service: &Service) -> Vec<String> {
     for mount in &container.mounts {
         lines.push(format!("Mount:\t\tTarget: {}, ReadOnly: {}", mount.target, mount.read_only));
     }
+
     for secret in &container.secrets {
         lines.push(format!("Secret:\t\t{} -> {}", secret.secret, secret.file.path));
     }
+
     for config in &container.configs {
         lines.push(format!("Config:\t\t{} -> {}", config.config, config.file.path));
     }
@@ -177,6 +194,7 @@ fn resources(service: &Service) -> Vec<String> {
         }
         lines.extend(reserved.generic.iter().map(|(kind, count)| format!(" {kind}:\t\t{count}")));
     }
+
     let limits = &resources.limits;
     if limits.nano_cpus.is_some() || limits.memory.is_some() {
         lines.push("Limits:".to_owned());

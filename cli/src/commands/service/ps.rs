@@ -68,6 +68,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     if !wanted.is_empty() {
         print_tasks(&mut client, &wanted, &args.flags).await?;
     }
@@ -94,6 +95,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
             _ => String::new(),
         }
     };
+
     let name = |task: &Task| {
         let service = services.get(&task.service);
         service.map_or_else(|| task.name.clone(), |service| short_name(service, task))
@@ -106,6 +108,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
             && filters.any("node", node)
             && filters.any("desired-state", |wanted| desired_state(task) == wanted)
     };
+
     let mut shown: Vec<&Task> = reply.tasks.iter().filter(matches).collect();
     let newest_first = |task: &Task| (!task.is_live(), std::cmp::Reverse(task.meta.created_at), task.id);
     // Sort by slot number rather than by task name, so that 2 comes before 10.
@@ -114,6 +117,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
         service.map(|service| format::natural_key(&service.spec.name))
     };
     shown.sort_by_cached_key(|task| (service_name(task), task.slot_key(), newest_first(task)));
+
     let now = clock::now();
     let mut seen: BTreeMap<(model::ServiceId, SlotKey), ()> = BTreeMap::new();
     let rows = shown.into_iter().map(|task| {
@@ -126,6 +130,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
         row["Name"] = if earlier && quoted { format!(" \\_ {}", name(task)).into() } else { name(task).into() };
         Value::row(&row, Default::default())
     });
+
     let rows: Vec<Value> = rows.collect();
     if flags.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);

@@ -34,6 +34,7 @@ pub async fn rebalance(host: &DaemonTarget, args: Args) -> Result<()> {
     for found in &moves {
         format::write(&format!("{}: {} -> {} ({})\n", found.task, found.from, found.to, found.reason))?;
     }
+
     // If the user named services, report why any of them was skipped.
     let skipped: Vec<String> =
         stays.iter().map(|(name, reason)| format!("cannot rebalance service {name}: {reason}")).collect();

@@ -39,12 +39,14 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     if args.detach {
         return format::write(&format!("{number}\n"));
     }
+
     let status = follow(&client, &job, &started).await?;
     let code = match status.state {
         RunState::Succeeded => return Ok(()),
         RunState::TimedOut => TIMED_OUT,
         _ => status.exit_code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1).max(1),
     };
+
     let message = format!("run {number} of {} {}", job.spec.name, schedule::result(&status));
     Err(Error::NotConverged(message).with_exit_code(code))
 }
@@ -59,18 +61,21 @@ async fn follow(client: &Client, job: &Service, started: &RunJobResponse) -> Res
         if view.version < started.version {
             continue;
         }
+
         let is_busy = view.tasks.iter().any(|task| !task.status.state.is_terminal());
         view.tasks.retain(|task| {
             task.run == started.run && (task.run.is_some() || task.spec_version == started.spec_version)
         });
         let status = status(&view, started);
         let is_stopping = |task: &Task| !task.status.state.is_terminal() && task.run.is_some();
+
         if status.state.is_finished() && !view.tasks.iter().any(is_stopping) {
             let has_exited = |task: &Task| task.status.state.is_terminal() && task.status.state != TaskState::Orphaned;
             let limit = if view.tasks.iter().all(has_exited) { Duration::MAX } else { LOG_TIMEOUT };
             let _ = tokio::time::timeout(limit, printer.finish(&view)).await;
             return Ok(status);
         }
+
         printer.update(&view).await;
         let queued = (status.state == RunState::Queued && is_busy).then_some("waiting for the previous run to end");
         let waiting = view.tasks.iter().filter_map(|task| view.waiting.get(&task.id)).map(String::as_str);
@@ -90,9 +95,11 @@ fn status(view: &ProjectState, started: &RunJobResponse) -> RunStatus {
         let unknown = || RunStatus::new(RunState::Failed, "its result is no longer in the history");
         return job.runs.get(number).map_or_else(unknown, |run| run.status.clone());
     }
+
     if job.spec_version != started.spec_version || job.is_scheduled() {
         return cancelled("the service was updated");
     }
+
     let live = || view.tasks.iter().filter(|task| task.is_live());
     let is_complete = live().count() >= job.spec.mode.slots().unwrap_or(1) as usize
         && live().all(|task| task.status.state == TaskState::Complete);

@@ -32,6 +32,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
         };
         scales.push(parsed.filter(|(name, _)| !name.is_empty()).ok_or_else(invalid)?);
     }
+
     let mut client = services::connect_to_owner(host, scales.first().map_or("", |(name, _)| name)).await?;
     let mut failed = Vec::new();
     let mut changed = Vec::new();
@@ -44,6 +45,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
             })?;
             Ok(ServiceSpec { mode, ..service.spec.clone() })
         });
+
         match scaled.await {
             Ok((service, since)) => {
                 format::write(&format!("{name} scaled to {count}\n"))?;
@@ -57,6 +59,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
+
     let waited = progress::wait_for_services(&mut client, &changed, version, Operation::Scale, &args.wait).await;
     if changed.is_empty() { combine_errors(failed) } else { partial_result(failed, waited) }
 }

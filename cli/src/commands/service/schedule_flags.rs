@@ -36,6 +36,7 @@ impl ScheduleFlags {
         if *self == Self::default() {
             return Ok(());
         }
+
         let Some(before) = spec.schedule.take().or_else(|| self.schedule.as_ref().map(Schedule::new)) else {
             let reason = "the service has no schedule; add one with --schedule".into();
             return Err(Error::Flag { flag: "--schedule-*", value: String::new(), reason });
@@ -48,6 +49,7 @@ impl ScheduleFlags {
             timeout: self.schedule_timeout.or(before.timeout).filter(|limit| !limit.is_zero()),
             history: self.schedule_history.unwrap_or(before.history),
         });
+
         schedule.validate().map_err(|error| {
             let (flag, value) = match error.key {
                 "timezone" => ("--schedule-timezone", schedule.timezone.clone()),

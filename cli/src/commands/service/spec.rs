@@ -99,6 +99,7 @@ impl CommonFlags {
             start_period: self.health_start_period,
             start_interval: self.health_start_interval,
         };
+
         if self.no_healthcheck {
             if given != Healthcheck::default() {
                 return Err(invalid("--no-healthcheck", "")("conflicts with --health-* options".into()));
@@ -106,6 +107,7 @@ impl CommonFlags {
             container.healthcheck = Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() });
             return Ok(());
         }
+
         let Healthcheck { test, interval, timeout, retries, start_period, start_interval } = given;
         check.test = test.or(check.test);
         check.interval = interval.or(check.interval);
@@ -168,6 +170,7 @@ impl CreateArgs {
             kind: ServiceKind::Swarm(UpdateConfig::default()),
             ..ServiceSpec::default()
         };
+
         spec.placement.constraints = self.constraint;
         spec.placement.preferences = self.placement_pref;
         spec.network = service_flags::networks(self.network).map_err(invalid("--network", ""))?;
@@ -175,6 +178,7 @@ impl CreateArgs {
         for port in &self.publish {
             spec.ports.extend(service_flags::publish(port).map_err(invalid("--publish", port))?);
         }
+
         let mut variables = flags::env_files(&self.env_file)?;
         variables.extend(self.env.iter().cloned());
         let env = flags::environment(&variables, |key| std::env::var(key).ok());
@@ -183,6 +187,7 @@ impl CreateArgs {
         let mut argv = self.image_and_command.into_iter();
         let image = argv.next().unwrap_or_default();
         let command: Vec<String> = argv.collect();
+
         spec.container = ContainerSpec {
             image,
             command: (!command.is_empty()).then_some(command),
@@ -203,6 +208,7 @@ impl CreateArgs {
             ulimits: self.ulimit.into_iter().collect(),
             ..ContainerSpec::default()
         };
+
         spec.container.resources.reservations.generic = self.generic_resource.into_iter().collect();
         // A scheduled job is retried only on request.
         let restarts = common.schedule.schedule.is_none() || common.restart_max_attempts.is_some();

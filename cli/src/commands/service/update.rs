@@ -71,6 +71,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     if args.rollback_to_previous {
         return rollback_service(&mut client, &args.service, &wait).await;
     }
+
     let added = ServiceSpec { routes: args.route_add.clone(), ..ServiceSpec::default() };
     compose::routes::check_proxy_ports(&reporter::session(&client), None, &[added]).await?;
     let mut image = ServiceSpec::default();
@@ -80,6 +81,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
             pin_image(&mut client, &mut image).await?;
         }
     }
+
     if args.common.with_registry_auth {
         let reference = match &args.image {
             Some(_) => image.container.image.clone(),
@@ -87,6 +89,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         };
         pull_private(&mut client, [reference].into(), !wait.shows_progress()).await?;
     }
+
     let edit = |service: &Service| {
         let mut spec = args.edit(service)?;
         if args.image.is_some() {
@@ -95,6 +98,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
         }
         Ok(spec)
     };
+
     let (service, since) = update_with_retry(&mut client, &args.service, edit).await?;
     format::write(&format!("{}\n", args.service))?;
     let operation = if args.common.replicas.is_some() { Operation::Scale } else { Operation::Update };

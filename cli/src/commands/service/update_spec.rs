@@ -189,6 +189,7 @@ impl UpdateArgs {
             service,
             ..Self::default()
         };
+
         match self.rollback_to_previous && *self != rollback_only {
             true => Err(invalid("--rollback", "")("other flags may not be combined with --rollback".into())),
             false => Ok(()),
@@ -202,6 +203,7 @@ impl UpdateArgs {
         spec.force_update += u64::from(self.force);
         spec.schedule.take_if(|_| self.schedule_rm);
         edit_map(&mut spec.labels, &self.label_rm, flags::labels(&self.label_add));
+
         let placement = &mut spec.placement;
         edit_list(&mut placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
         edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
@@ -241,6 +243,7 @@ impl UpdateArgs {
             let reason = "the service has no such route: see `orca route ls`".into();
             routes.remove(index.ok_or_else(|| Error::Flag { flag: "--route-rm", value: text.clone(), reason })?);
         }
+
         for added in &self.route_add {
             match find(&routes, added) {
                 Some(index) => routes[index] = added.clone(),
@@ -254,6 +257,7 @@ impl UpdateArgs {
         for removed in &self.publish_rm {
             ports.retain(|port| (port.target, port.protocol) != *removed);
         }
+
         for text in &self.publish_add {
             for port in service_flags::publish(text).map_err(invalid("--publish-add", text))? {
                 let same = |other: &PortSpec| {
@@ -271,11 +275,13 @@ impl UpdateArgs {
         if self.network_add.is_empty() && self.network_rm.is_empty() {
             return Ok(network);
         }
+
         let mut attachments = match network {
             NetworkMode::Networks(attachments) => attachments,
             NetworkMode::Host => vec![service_flags::network("host").map_err(invalid("--network-add", "host"))?],
             _ => Vec::new(),
         };
+
         attachments.retain(|attachment| !self.network_rm.contains(&attachment.network));
         for added in &self.network_add {
             attachments.retain(|attachment| attachment.network != added.network);
@@ -292,6 +298,7 @@ impl UpdateArgs {
         if let Some(args) = &self.args {
             container.command = (!args.is_empty()).then(|| args.clone());
         }
+
         edit_map(&mut container.labels, &self.container_label_rm, flags::labels(&self.container_label_add));
         let env = flags::environment(&self.env_add, |key| std::env::var(key).ok());
         edit_map(&mut container.env, &self.env_rm, env.map_err(invalid("--env-add", &self.env_add.join(" ")))?);
@@ -299,6 +306,7 @@ impl UpdateArgs {
             container.env.remove(&key);
             container.unset_env.extend((!container.unset_env.contains(&key)).then_some(key));
         }
+
         container.unset_env.retain(|key| !container.env.contains_key(key) && !self.env_rm.contains(key));
         edit_map(&mut container.sysctls, &self.sysctl_rm, flags::labels(&self.sysctl_add));
         edit_map(&mut container.ulimits, &self.ulimit_rm, self.ulimit_add.iter().cloned());
@@ -308,15 +316,18 @@ impl UpdateArgs {
         edit_list(&mut container.dns, &self.dns_rm, self.dns_add.iter().cloned());
         edit_list(&mut container.dns_options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
         edit_list(&mut container.dns_search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
+
         // Adding a capability removes it from the drop list, and vice versa.
         edit_list(&mut container.cap_add, &self.cap_drop, self.cap_add.iter().cloned());
         edit_list(&mut container.cap_drop, &self.cap_add, self.cap_drop.iter().cloned());
         self.hosts(&mut container.extra_hosts);
         container.secrets.retain(|file| !self.secret_rm.contains(&file.secret));
+
         for added in &self.secret_add {
             container.secrets.retain(|file| file.file.path != added.file.path);
             container.secrets.push(added.clone());
         }
+
         container.configs.retain(|file| !self.config_rm.contains(&file.config));
         for added in &self.config_add {
             container.configs.retain(|file| file.file.path != added.file.path);
@@ -413,11 +424,13 @@ mod tests {
         assert!(spec.ports.is_empty());
         assert!(spec.labels["x"] == "y");
         assert!(spec.force_update == 1);
+
         let spec = edited(spec, "--constraint-rm node.role==worker --cap-add NET_ADMIN").unwrap();
         assert!(spec.placement.constraints.is_empty());
         let spec = edited(spec, "--cap-drop NET_ADMIN").unwrap();
         assert!(spec.container.cap_add.is_empty());
         assert!(spec.container.cap_drop == ["NET_ADMIN"]);
+
         let spec = edited(spec, "--network-add back").unwrap();
         let spec = edited(spec, "--network-add front --network-rm back").unwrap();
         assert_eq!(spec.network.attachments()[0].network, "front");
@@ -437,6 +450,7 @@ mod tests {
             canary: None,
             order: UpdateOrder::StartFirst,
         };
+
         let rolling = || ServiceSpec { kind: ServiceKind::Swarm(UpdateConfig::default()), ..ServiceSpec::default() };
         let with_update = edited(rolling(), flags).unwrap();
         assert_eq!((with_update.update_config(), with_update.rollback), (Some(config), Some(UpdateConfig::default())));
@@ -445,6 +459,7 @@ mod tests {
             (with_rollback.update_config(), with_rollback.rollback),
             (Some(UpdateConfig::default()), Some(config))
         );
+
         let invalid_args = ["update", "--rollback-failure-action", "rollback", "web"];
         assert!(TestCli::try_parse_from(invalid_args).is_err(), "a failed rollback cannot be rolled back");
     }

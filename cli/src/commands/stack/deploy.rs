@@ -62,6 +62,7 @@ pub async fn build_request(
     let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());
     let awaited: BTreeSet<String> =
         dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
+
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
         // As in Swarm, the default restart condition in a stack is to always restart. The exceptions are jobs and
@@ -76,10 +77,12 @@ pub async fn build_request(
             service.container.restart.max_attempts = is_awaited.then_some(MAX_RESTARTS);
         }
     }
+
     // Networks default to the overlay driver, as with `network create -d overlay`.
     for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_shared_link()) {
         network.driver = "overlay".into();
     }
+
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
@@ -103,6 +106,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
             instead: "nodes can only fetch images from each other by digest, so omit one of the two flags".into(),
         });
     }
+
     assume_yes(args.yes);
     let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
@@ -113,12 +117,14 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     let plan = plan.map_err(|error| routes::locate_rejection(&project, error))?;
     let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
     let routed = routed.map(|service| service.name.clone()).collect();
+
     if args.with_registry_auth {
         let containers =
             request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
         let images = containers.map(|container| container.image.clone()).collect();
         pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }
+
     let reply = client.control.apply_stack(request).await.map_err(service::change_failed)?.into_inner();
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);

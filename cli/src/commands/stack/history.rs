@@ -51,10 +51,12 @@ fn row(release: &ReleaseSummary, stack: &str) -> Value {
         };
         format!("{sign}{name}{}", plan_summary::changes(&planned, service))
     };
+
     let mut changes: Vec<String> = release.services.iter().map(describe).collect();
     if release.rollback_of > 0 {
         changes.insert(0, format!("rollback to release {}", release.rollback_of));
     }
+
     let row = json!({
         "Release": release.number,
         "Deployed": human::ago(Timestamp(release.at), clock::now()),

@@ -29,6 +29,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
             *stacks.entry(member.stack.clone()).or_default() += 1;
         }
     }
+
     let row = |(name, count): (&String, &usize)| {
         let row = json!({ "Name": name, "Namespace": "", "Orchestrator": "Swarm", "Services": count.to_string() });
         Value::row(&row, Default::default())

@@ -27,6 +27,7 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing && !service.retiring;
+
     service::wait_for_stack(
         &mut client,
         &args.stack,

@@ -40,11 +40,13 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     if !args.rotate {
         return format::write(&fetch_ca_and_nodes(&mut client).await?.0.ca);
     }
+
     if let Some(expiry) = args.cert_expiry {
         let request =
             UpdateClusterRequest { certificate_expiry: Some(nanos(expiry)), ..UpdateClusterRequest::default() };
         update_cluster(&mut client, request).await?;
     }
+
     start_rotation(&mut client, args.external_ca.as_ref()).await?;
     if args.detach {
         return Ok(());
@@ -116,6 +118,7 @@ mod tests {
             let node = Node::new(NodeId::from_random(number), Meta::default(), description, state);
             Node { key: vec![1], ..node }
         };
+
         let half_joined = node(1, "", 0, NodeState::Unknown);
         let remove = format!("`orca node rm --force {}`", half_joined.id);
         let nodes = [node(2, "web1", 2, NodeState::Ready), node(3, "web2", 1, NodeState::Ready), half_joined];

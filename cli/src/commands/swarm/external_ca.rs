@@ -21,6 +21,7 @@ impl std::str::FromStr for ExternalCa {
         if text.is_empty() {
             return Err("the value is empty: to switch back to an internal CA, run `orca swarm ca --rotate`".into());
         }
+
         let mut protocol = None;
         let mut address = None;
         let mut certificate = None;
@@ -33,9 +34,11 @@ impl std::str::FromStr for ExternalCa {
                 _ => return Err(format!("unknown key {key:?}: expected protocol, url or cacert")),
             }
         }
+
         if protocol != Some("cfssl") {
             return Err("expected protocol=cfssl, the only supported protocol".into());
         }
+
         let address = address.ok_or("expected url=https://HOST:PORT/api/v1/cfssl/sign")?;
         let url = url::Url::parse(address).map_err(|error| format!("invalid URL {address:?}: {error}"))?;
         if url.scheme() != "https" || url.host_str().is_none() {

@@ -62,11 +62,13 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
         address_pools: pools.into_iter().map(Into::into).collect(),
         force_new_cluster: args.force_new_cluster,
     };
+
     let rotation = args.external_ca.as_ref().map(|other| external_ca::rotation_request(Some(other))).transpose()?;
     let mut reply = client.swarm.init(request).await?.into_inner();
     if !reply.warning.is_empty() {
         crate::output::options::warn(&reply.warning);
     }
+
     // The swarm already exists at this point. Even if the CA rotation fails, finish the other steps and print their
     // output.
     let rotated = match rotation {
@@ -78,6 +80,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
         true => format!("Swarm recovered: current node ({node}) is now its only manager."),
         false => format!("Swarm initialized: current node ({node}) is now a manager."),
     };
+
     format::write(&format!(
         "{done}\n\n\
          To add a worker to this swarm, run the following command:\n\n    \
@@ -85,6 +88,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
          To add a manager to this swarm, run 'orca swarm join-token manager' and follow the instructions.\n\n",
         reply.worker_token, reply.address
     ))?;
+
     if args.autolock {
         let key = unlock_key::change_key(&mut client, UnlockKeyChange::On).await?;
         format::write(&unlock_key::instructions(&key))?;

@@ -59,6 +59,7 @@ pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
         value: redact_token(&args.token),
         reason: error.to_string(),
     })?;
+
     let request = JoinRequest {
         token: args.token,
         managers: resolve(&args.managers).await?,
@@ -68,6 +69,7 @@ pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
         discard: args.discard,
         data_path_address: args.addresses.data_path,
     };
+
     let mut client = Client::connect_or_start(host).await?;
     let reply = client.swarm.join(request).await?.into_inner();
     let role = if reply.role == i32::from(api::types::NodeRole::Manager) { "manager" } else { "worker" };

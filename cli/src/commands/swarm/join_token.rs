@@ -30,6 +30,7 @@ pub async fn token(host: &DaemonTarget, args: TokenArgs) -> Result<()> {
     if args.quiet {
         return format::write(&format!("{token}\n"));
     }
+
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     let address = swarm.managers.iter().find(|manager| manager.starts_with(&swarm.address)).or(swarm.managers.first());
     let rotated = if args.rotate { format!("Successfully rotated {role} join token.\n\n") } else { String::new() };

@@ -70,6 +70,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
             }
             next = read_chunk(&mut file).await.map_err(failed)?.map(|chunk| wrap(restore_request::Part::Chunk(chunk)));
         }
+
         drop(parts);
         Ok(())
     };

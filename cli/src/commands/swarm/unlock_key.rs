@@ -26,9 +26,11 @@ pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
         let message = "no unlock key is set: enable autolock with `orca swarm update --autolock`".into();
         return Err(Error::Daemon { message, code: None, missing: false });
     }
+
     if args.quiet {
         return format::write(&format!("{key}\n"));
     }
+
     let rotated = if args.rotate { "Successfully rotated manager unlock key.\n\n" } else { "" };
     format::write(&format!("{rotated}{}", instructions(&key)))
 }

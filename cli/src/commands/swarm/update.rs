@@ -106,17 +106,20 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     if changes == UpdateClusterRequest::default() {
         return Ok(());
     }
+
     let cluster = client.control.cluster().await?.cluster;
     // On a standalone node, accept only the proxy's ports, because a later `swarm init` would discard the other
     // settings. `swarm init` has its own flags for them.
     let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes };
     let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
+
     cluster.ok_or_else(|| {
         Error::NotConverged(
             "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
         )
     })?;
+
     client.control.update_cluster(changes).await?;
     Ok(())
 }
@@ -129,6 +132,7 @@ pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
     if args.external_ca.is_some() {
         start_rotation(&mut client, args.external_ca.as_ref()).await?;
     }
+
     let lock = args.autolock.map(|lock| if lock { UnlockKeyChange::On } else { UnlockKeyChange::Off });
     let key = match lock {
         Some(lock) => unlock_key::change_key(&mut client, lock).await?,

@@ -29,6 +29,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
                 .into(),
         ));
     }
+
     let mut states = fetch_states(&client, &managers).await;
     for _ in 1..MAX_ATTEMPTS {
         if all_agree(&states, |state| state.version) {
@@ -37,6 +38,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
         tokio::time::sleep(RETRY_INTERVAL).await;
         states = fetch_states(&client, &managers).await;
     }
+
     let mut table = Table::new(&["MANAGER", "VERSION", "FEATURE LEVEL", "STATE"]);
     let mut unreachable = Vec::new();
     for (node, state) in managers.iter().zip(&states) {
@@ -52,6 +54,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
             }
         }
     }
+
     format::write(&table.render())?;
     let problem = match (all_agree(&states, |state| state.version), all_agree(&states, |state| state.digest.clone())) {
         (true, true) if unreachable.is_empty() => return Ok(()),

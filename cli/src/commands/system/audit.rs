@@ -42,6 +42,7 @@ pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
         value: args.since.clone().unwrap_or_default(),
         reason: error.to_string(),
     })?;
+
     let mut client = Client::connect(host).await?;
     let events = all_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
     let matches = |(node, event): &&NodeEvent| {
@@ -52,6 +53,7 @@ pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
             && filters.any("kind", |kind| event.kind == kind)
             && filters.matches("name", &event.name)
     };
+
     let rows: Vec<Value> = events.iter().filter(matches).map(row).collect();
     LISTING.print(&args.format, &rows)
 }
@@ -75,6 +77,7 @@ async fn all_events(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEve
     if let Some(mut projects) = client.project_manager().await? {
         events.extend(audit_events(&mut projects, since).await?.into_iter().map(|event| ("(local)".into(), event)));
     }
+
     events.sort_by_key(|(_, event)| event.at);
     Ok(events)
 }

@@ -49,6 +49,7 @@ async fn read_other(client: &Client, node: &Node, since: Timestamp) -> Vec<NodeE
             Err(_) => "the node did not respond".to_owned(),
         },
     };
+
     eprintln!("WARNING: the local changes and denials of node {name} are missing: {reason}");
     Vec::new()
 }

@@ -41,11 +41,13 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     if let (true, Some(wanted)) = (first.is_empty(), &wanted) {
         return Err(Error::NotFound { kind: "node", name: wanted.join(", ") });
     }
+
     let filters = request.filters.clone().into_iter().map(|(key, values)| (key, values.values));
     let filters = Filters::new(filters.collect()).map_err(|error| Error::NotConverged(error.to_string()))?;
     request.filters.remove(NODE_ATTRIBUTE);
     let (sender, items) = mpsc::channel(QUEUE_CAPACITY);
     tokio::spawn(follow_managers(client.control.clone(), filters, request.clone(), sender.clone()));
+
     let client = client.clone();
     tokio::spawn(async move {
         let mut new = first;
@@ -57,13 +59,16 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
                 let _ = sender.send(StreamItem::Missing(format!("{} nodes", new.len()), status)).await;
                 return;
             }
+
             for source in new {
                 tokio::spawn(source.follow(request.clone(), sender.clone()));
             }
+
             let is_past_until = || request.until.is_some_and(|until| until <= clock::now().0);
             if is_past_until() {
                 return;
             }
+
             tokio::time::sleep(POLL_INTERVAL).await;
             if is_past_until() || sender.is_closed() {
                 return;
@@ -99,6 +104,7 @@ async fn discover_nodes(
         None => audit_request.control.cluster_with_all_nodes().await.ok()?,
     };
     reply.cluster.and_then(|cluster| cluster.identity)?;
+
     let local_node = audit_request.swarm.get_swarm(GetSwarmRequest {}).await.ok()?.into_inner().node;
     let mut sources = Vec::new();
     for node in reply.nodes {
@@ -128,9 +134,11 @@ impl NodeSource {
                     return;
                 }
             }
+
             if is_past_until || sender.is_closed() {
                 return;
             }
+
             request.since.get_or_insert(start);
             tokio::time::sleep(POLL_INTERVAL).await;
         }

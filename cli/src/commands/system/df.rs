@@ -50,6 +50,7 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
     let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
     let volumes = ListVolumesRequest { size: true, ..Default::default() };
     let mut containers = client.node.list_containers(containers).await?.into_inner().containers;
+
     // Exclude the image from each container's size, because images are counted separately.
     containers.iter_mut().for_each(|container| container.size_root_fs = None);
     let disk_usage = DiskUsage {
@@ -58,6 +59,7 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
         volumes: client.node.list_volumes(volumes).await?.into_inner().volumes,
         cache: build::cache_entries(&mut client).await?,
     };
+
     match (args.verbose, &args.format) {
         (false, format) => SUMMARY.print(format, &summary(&disk_usage).iter().map(Value::from).collect::<Vec<_>>()),
         (true, Format::Table) => format::write(&verbose(&disk_usage)?),
@@ -86,6 +88,7 @@ fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
             "Reclaimable": reclaimable,
         })
     };
+
     let layers = Layers::from_images(&disk_usage.images);
     let used = disk_usage.images.iter().filter(|image| image.containers > 0).count();
     let size_rw = |container: &&Container| container.size_rw.unwrap_or(0);
@@ -93,6 +96,7 @@ fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
     let bytes = |volume: &&Volume| volume.size.unwrap_or(0);
     let unused = disk_usage.volumes.iter().filter(|volume| volume.used_by.is_empty());
     let active = disk_usage.containers.iter().filter(|container| summary::is_up(container)).count();
+
     vec![
         row("Images", disk_usage.images.len(), used, layers.size(), layers.unused_size()),
         row(
@@ -186,16 +190,19 @@ fn verbose(disk_usage: &DiskUsage) -> Result<String> {
             ("UniqueSize", "UNIQUE SIZE"),
         ],
     };
+
     let containers = Listing {
         kind: "*formatter.ContainerContext",
         columns: "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.LocalVolumes}}\t{{.Size}}\t{{.RunningFor}}\t{{.Status}}\t{{.Names}}",
         headers: &[("ID", "CONTAINER ID"), ("RunningFor", "CREATED")],
     };
+
     let volumes = Listing {
         kind: "*formatter.volumeContext",
         columns: "{{.Name}}\t{{.Links}}\t{{.Size}}",
         headers: &[("Name", "VOLUME NAME")],
     };
+
     let cache = Listing {
         kind: "*formatter.buildCacheContext",
         columns: "{{.ID}}\t{{.CacheType}}\t{{.Size}}\t{{.CreatedSince}}\t{{.LastUsedSince}}\t{{.Shared}}",
@@ -206,6 +213,7 @@ fn verbose(disk_usage: &DiskUsage) -> Result<String> {
             ("LastUsedSince", "LAST USED"),
         ],
     };
+
     let table = |listing: Listing<'_>, key: &str| listing.render(&Format::Table, &rows(key));
     Ok(format!(
         "Images space usage:\n\n{}\nContainers space usage:\n\n{}\nLocal Volumes space usage:\n\n{}\nBuild cache usage: {}\n\n{}",

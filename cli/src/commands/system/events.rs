@@ -49,6 +49,7 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
         let reason = "events have no table format: use json or a template".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
+
     // Report an invalid template now, not at the first event, which may never come.
     format_event(&Event::default(), &format).map_err(|error| error.with_exit_code(64))?;
     if let Some(items) = cluster_events::follow(&client, request.clone()).await? {
@@ -62,6 +63,7 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
             error = cluster_events::access_denied(client) => Err(error),
         };
     }
+
     let mut node = client.node.clone();
     let mut events = node.events(request).await?.into_inner();
     while let Some(event) = events.message().await? {
@@ -119,6 +121,7 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
         });
         Ok::<_, Error>(parsed.transpose()?.map(|at| at.0))
     };
+
     let mut map: HashMap<String, StringList> = HashMap::new();
     for filter in filters {
         let (key, value) = model::filter::parse_pair(filter).map_err(|error| Error::Flag {
@@ -128,6 +131,7 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
         })?;
         map.entry(key).or_default().values.push(value.to_owned());
     }
+
     let filters = map.into_iter().collect();
     Ok(EventsRequest { since: time("--since", since)?, until: time("--until", until)?, filters })
 }
@@ -194,6 +198,7 @@ mod tests {
             attributes: attributes.into_iter().collect(),
         };
         assert_eq!(format_line(&event), "2026-11-27T14:04:05.000000001Z container start abc (image=busybox, name=c)\n");
+
         let json = docker_json(&event);
         assert_eq!((json["status"].as_str(), json["from"].as_str()), (Some("start"), Some("busybox")));
         assert_eq!(

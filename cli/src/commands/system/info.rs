@@ -79,6 +79,7 @@ fn render_text(object: &Json) -> String {
         Some(other) => other.to_string(),
         None => String::new(),
     };
+
     let memory = human::binary_size(object["MemTotal"].as_u64().unwrap_or(0));
     let mut text = String::new();
     let mut line = |label: &str, value: String| {
@@ -104,6 +105,7 @@ fn render_text(object: &Json) -> String {
     for kind in ["Volume", "Network", "Log"] {
         line(&format!("  {kind}: "), space_separated(&object["Plugins"][kind]));
     }
+
     list_section(&mut line, "CDI spec directories", &object["CDISpecDirs"]);
     swarm_info::render_text(&object["Swarm"], &mut line);
     line(
@@ -116,6 +118,7 @@ fn render_text(object: &Json) -> String {
     for option in object["SecurityOptions"].as_array().into_iter().flatten().filter_map(Json::as_str) {
         security_option(&mut line, option);
     }
+
     line(" Kernel Version: ", get("/KernelVersion"));
     line(" Operating System: ", get("/OperatingSystem"));
     line(" OSType: ", get("/OSType"));
@@ -126,6 +129,7 @@ fn render_text(object: &Json) -> String {
     line(" ID: ", get("/ID"));
     line(" Docker Root Dir: ", get("/DockerRootDir"));
     line(" Debug Mode: ", get("/Debug"));
+
     for (label, key) in
         [(" HTTP Proxy: ", "/HttpProxy"), (" HTTPS Proxy: ", "/HttpsProxy"), (" No Proxy: ", "/NoProxy")]
     {
@@ -133,12 +137,14 @@ fn render_text(object: &Json) -> String {
             line(label, get(key));
         }
     }
+
     list_section(&mut line, "Labels", &object["Labels"]);
     line(" Experimental: ", get("/ExperimentalBuild"));
     line(" Insecure Registries:", String::new());
     for registry in insecure(&object["RegistryConfig"]) {
         line("  ", registry);
     }
+
     list_section(&mut line, "Registry Mirrors", &object["RegistryConfig"]["Mirrors"]);
     line(" Live Restore Enabled: ", get("/LiveRestoreEnabled"));
     text

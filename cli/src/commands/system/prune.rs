@@ -35,6 +35,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
         let reason = "the until filter is not supported with --volumes: volumes are not pruned by age".into();
         return Err(Error::Flag { flag: "--filter", value: "until".into(), reason });
     }
+
     let given = docker_config::prune_filters(&args.filter, !args.volumes)?;
     let filters = clock::resolve_until(&given)?;
     // The daemon parses the filters for images and the build cache with the same code, so this validates them too.
@@ -44,17 +45,20 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
     if !args.force {
         terminal::confirm_pruning("system", &warning(&args), &given)?;
     }
+
     let mut client = Client::connect(host).await?;
     let mut reclaimed = container::prune::run(&mut client, &containers).await?;
     network::prune_now(&mut client, networks).await?;
     if let Some(request) = volumes {
         reclaimed += volume::prune_now(&mut client, request).await?;
     }
+
     // The build cache has no labels, so skip it if there is a label filter.
     if args.filter.iter().all(is_age) {
         let ages = filters.iter().filter(|filter| is_age(filter)).cloned().collect();
         reclaimed += build::prune_cache(&mut client, ages).await?;
     }
+
     reclaimed += image::prune_now(&mut client, args.all, filters).await?;
     format::write(&format!("Total reclaimed space: {}\n", human::total_size(reclaimed)))
 }

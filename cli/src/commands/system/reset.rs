@@ -31,6 +31,7 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     if !args.force && !terminal::confirm(PROMPT)? {
         return Err(Error::NotConverged("nothing was removed".into()));
     }
+
     let mut client = Client::connect(host).await?;
     leave(&mut client).await?;
     remove_services(&mut client).await?;
@@ -64,6 +65,7 @@ async fn remove_services(client: &mut Client) -> Result<()> {
         if services.is_empty() {
             return Ok(());
         }
+
         let mut stacks = BTreeSet::new();
         for service in services.into_iter().filter(|service| !service.removing) {
             match service.spec.stack {
@@ -71,9 +73,11 @@ async fn remove_services(client: &mut Client) -> Result<()> {
                 None => remove_standalone_service(client, service.id.to_string(), service.meta.version).await?,
             }
         }
+
         for stack in stacks {
             client.control.remove_stack(RemoveStackRequest { stack, services: Vec::new() }).await?;
         }
+
         if started.elapsed() >= STOP_TIMEOUT {
             kill_containers(client).await?;
         }

@@ -61,6 +61,7 @@ fn render_text(versions: &Json) -> String {
         os("Client"),
         get("/Client/Context"),
     );
+
     if !versions["Server"].is_null() {
         let _ = write!(
             text,

@@ -47,6 +47,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let name = args.name.clone();
     let dir = args.output.clone().unwrap_or_else(|| args.name.clone().into());
+
     // Create the directory first, so that an unusable path does not leave a user without a key.
     let created = std::fs::DirBuilder::new().mode(0o700).create(&dir);
     created.map_err(|source| Error::File { action: "create the bundle directory", path: dir.clone(), source })?;
@@ -57,6 +58,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         let _ = client.control.revoke_user(RevokeUserRequest { name, all: false }).await;
         return Err(Error::File { action: "write the bundle to", path: dir, source });
     }
+
     let dir = dir.display();
     let address = context.host;
     eprintln!("Created user {name}. The bundle contains a private key. Use it with one of:");
@@ -74,6 +76,7 @@ async fn issue(client: &mut Client, host: &DaemonTarget, args: CreateArgs) -> Re
     let Endpoint::Tcp { host: server_name, port } = Endpoint::parse(&url)? else {
         return Err(Error::Flag { flag: "--address", value: address, reason: "expected HOST[:PORT]".into() });
     };
+
     // Always include the port, because Docker's default for a context is 2375.
     let context = Context::new(&name, &format!("tcp://{}:{port}", crate::output::human::bracketed(&server_name)));
     let description = format!("{name} ({role})");

@@ -74,6 +74,7 @@ impl NodeArg {
             (Some(name), _) => return Ok(node::connect_to(&mut client, name).await?.0),
             (None, Some(volume)) => volume,
         };
+
         let own = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner();
         let is_here =
             client.node.inspect_volume(api::node::InspectVolumeRequest { volume: volume.into() }).await.is_ok();
@@ -86,6 +87,7 @@ impl NodeArg {
             );
             return Err(Error::Local { action: "look up volumes on other nodes", reason });
         }
+
         let cluster = ClusterVolumes::fetch(&mut client).await.map_err(|status| Error::Local {
             action: "find the node of the volume (select this node with `--node self`)",
             reason: api::client::status_message(&status),
@@ -95,6 +97,7 @@ impl NodeArg {
             Ok(_) | Err(Error::NotFound { .. }) => return Ok(client),
             Err(error) => return Err(error),
         };
+
         // A user who has a volume of that name on this node may mean that one.
         if is_here {
             return Err(Error::AmbiguousVolume {
@@ -102,6 +105,7 @@ impl NodeArg {
                 nodes: vec!["self".into(), copy.hostname.clone()],
             });
         }
+
         if !is_trusted(copy) {
             let reason = format!(
                 "{0} has a volume named {volume} that no service uses: add `--node {0}` or `--node self`",
@@ -131,6 +135,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             Some(moving) => format!("moving from {}", cluster.node_name(moving.source)),
             None => cluster.status(copy).to_owned(),
         };
+
         let row = json!({
             "Driver": "local",
             "Labels": format::labels(&labels),

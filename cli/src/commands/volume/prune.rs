@@ -68,11 +68,13 @@ mod tests {
         assert!(!request(false, &[]).unwrap().all);
         assert!(request(true, &[]).unwrap().all);
         assert!(request(false, &["all=1"]).unwrap().all);
+
         let found = request(false, &["label=a=1", "label=b", "label!=c=1", "label!=c=2"]).unwrap();
         assert_eq!(
             (found.labels, found.without_labels),
             (vec!["a=1".into(), "b".into()], vec!["c=1".into(), "c=2".into()])
         );
+
         for bad in [&["until=1h"][..], &["all=perhaps"], &["all"]] {
             assert!(request(false, bad).is_err(), "{bad:?}");
         }

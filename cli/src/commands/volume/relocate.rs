@@ -38,6 +38,7 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
     };
     let cluster = ClusterVolumes::fetch(&mut client).await?;
     let copy = find_copy(&cluster, &args.volume, args.node.as_deref())?;
+
     match (target, cluster.move_of(copy)) {
         (None, None) => return Err(Error::NotConverged(format!("volume {} is not being moved", args.volume))),
         (None, Some(moving)) => {

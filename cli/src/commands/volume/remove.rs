@@ -39,6 +39,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             let reply = client.node.remove_volume(request).await.map_err(Error::from);
             reply.map(|reply| reply.get_ref().warnings.iter().for_each(|warning| options::warn(warning)))
         };
+
         match removed {
             Ok(()) => format::write(&format!("{volume}\n"))?,
             Err(Error::NotFound { .. }) if args.force => {}

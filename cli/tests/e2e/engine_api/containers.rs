@@ -29,14 +29,17 @@ fn lifecycle_has_docker_status_codes() {
     let again = |image: &str| api.call_json("POST /containers/create?name=web", &json!({"Image": image, "Cmd": "x"}));
     assert!(again("busybox").error(409).contains(&id));
     assert!(again("missing").error(404).starts_with("No such image: missing"));
+
     let steps = [("stop", 304), ("kill", 409), ("start", 204), ("start", 304), ("pause", 204), ("start", 409)];
     for (action, status) in steps.into_iter().chain([("unpause", 204), ("restart?t=0", 204), ("stop?t=x", 400)]) {
         assert_eq!(api.call(&format!("POST /containers/web/{action}")).status, status, "{action}");
     }
+
     let entry = &api.call("GET /containers/json").json(200)[0];
     assert_eq!(entry["Ports"][0], json!({"IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8080, "Type": "tcp"}));
     assert!(entry["NetworkSettings"]["Networks"]["bridge"]["IPAddress"].as_str().unwrap().contains('.'));
     assert!(api.call("DELETE /containers/web").error(409).contains("stop the container before"));
+
     api.call("DELETE /containers/web?force=True").json(204);
     assert_eq!(api.call("GET /containers/web/json").error(404), "No such container: web");
 }
@@ -50,6 +53,7 @@ fn list_and_prune_apply_their_filters() {
     assert_eq!(names(&api, "limit=-1").len(), 0);
     assert_eq!(names(&api, "limit=1"), ["/new"]);
     assert_eq!(names(&api, &format!("all=1&{}", filter("label", "session=1"))), ["/old"]);
+
     let prune = |key, value| api.call(&format!("POST /containers/prune?{}", filter(key, value)));
     prune("name", "old").error(400);
     prune("until", "soon").error(400);
@@ -64,12 +68,14 @@ fn files_are_copied_and_committed_before_the_start() {
     node.ok(&["run", "--name", "source", "busybox", "sh", "-c", "echo hello > /note"]);
     create(&api, "target", json!({"User": "5:6"}));
     assert_eq!(api.call("HEAD /containers/target/archive?path=/note").status, 404);
+
     let archive = api.call("GET /containers/source/archive?path=/note");
     let stat = archive.headers["X-Docker-Container-Path-Stat"].clone();
     assert_eq!(api.call("HEAD /containers/source/archive?path=/note").headers["X-Docker-Container-Path-Stat"], stat);
     api.send("PUT /containers/target/archive?path=/&copyUIDGID=1", &[], &archive.bytes()).json(200);
     let changes = api.call("GET /containers/target/changes").json(200);
     assert!(changes.as_array().unwrap().contains(&json!({"Path": "/note", "Kind": 1})), "{changes}");
+
     let config = json!({"Cmd": ["sh", "-c", "cat $FILE; stat -c %u:%g $FILE"]});
     api.call_json("POST /commit?container=target&repo=copy&tag=1&changes=ENV+FILE%3D/note", &config).json(201);
     assert_eq!(node.ok(&["run", "--rm", "copy:1"]).trim(), "hello\n5:6");
@@ -153,6 +159,7 @@ fn stopped_container_can_be_reconnected_to_its_own_network() {
     let change = |action: &str, network: &str, container: &str| {
         api.call_json(&format!("POST /networks/{network}/{action}"), &json!({"Container": container}))
     };
+
     for network in ["bridge", "host", "none"] {
         let id = create(&api, &format!("on-{network}"), json!({"HostConfig": {"NetworkMode": network}}));
         for action in ["connect", "disconnect", "connect"] {
@@ -160,6 +167,7 @@ fn stopped_container_can_be_reconnected_to_its_own_network() {
         }
         api.call(&format!("POST /containers/{id}/start")).json(204);
     }
+
     assert!(change("connect", "bridge", "on-bridge").error(403).contains("already exists in network bridge"));
     change("connect", "host", "on-bridge").error(400);
     change("disconnect", "none", "on-bridge").error(403);

@@ -34,6 +34,7 @@ fn hostile_parameters_get_a_response() {
     let skipped = ["/push", "/distribution", "/auth", "/search", "/prune", "/rename", "POST /swarm/"];
     node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
     node.ok(&["create", "--name=busybox", "--network=none", "busybox", "true"]);
+
     let is_slow = |route: &str| ["/start", "/restart", "/export", "/get", "/df"].iter().any(|end| route.ends_with(end));
     let routes = docker_api::routes::all();
     for route in routes.names().filter(|route| !skipped.iter().any(|part| route.contains(part))) {
@@ -45,6 +46,7 @@ fn hostile_parameters_get_a_response() {
             let texts = TEXTS.iter().skip((index + route.len()) % 3).step_by(3);
             requests.extend(texts.map(|text| format!("{target}?{key}={text}&stdout=1")));
         }
+
         for request in requests {
             println!("{request}");
             check(&request, api.call(&request));
@@ -111,6 +113,7 @@ fn hostile_json_values_get_a_response() {
                     check(kind, reply);
                     continue;
                 }
+
                 let reply = reply.json(201);
                 let id = reply["Id"].as_str().or(reply["ID"].as_str()).unwrap();
                 inspect(&format!("/{kind}/{id}{}", if kind == "containers" { "/json" } else { "" }));

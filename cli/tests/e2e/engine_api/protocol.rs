@@ -45,6 +45,7 @@ fn prune_with_an_invalid_filter_deletes_nothing() {
     node.ok(&["create", "busybox", "true"]);
     node.ok(&["volume", "create"]);
     node.ok(&["network", "create", "unused"]);
+
     let list =
         || ["container ls -aq", "volume ls -q", "network ls -q"].map(|line| node.ok(&Vec::from_iter(line.split(' '))));
     let before = list();
@@ -66,6 +67,7 @@ fn vanishing_clients_leak_no_descriptors() {
     node.ok(&["run", "-di", "--name=idle", "busybox", "sleep", "600"]);
     let open_files = || std::fs::read_dir(format!("/proc/{}/fd", node.daemon_pid())).unwrap().count();
     let before = open_files();
+
     for _ in 0..ROUNDS {
         let unfinished = [
             "",
@@ -77,6 +79,7 @@ fn vanishing_clients_leak_no_descriptors() {
             "PUT /containers/idle/archive?path=/ HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n",
             "POST /grpc HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\nPRI",
         ];
+
         let _open = unfinished.map(|request| api.raw(request.as_bytes()));
         for request in [
             "GET /events",

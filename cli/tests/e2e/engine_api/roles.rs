@@ -123,6 +123,7 @@ fn roles_apply_to_forwarded_requests() {
     let ci = dir.path().join("ci");
     cluster.host(1).ok(&["user", "create", "ci", "--role=deployer", "--stack=shop", "-o", ci.to_str().unwrap()]);
     cluster.host(1).ok(&["import", busybox(dir.path()).to_str().unwrap(), "busybox"]);
+
     let flags = "--detach --name db --constraint node.hostname==host1 --stop-grace-period 0s -e PASSWORD=hunter2";
     cluster.host(1).ok(&words(&format!("service create {flags} busybox /bin/sleep 9999")));
     // One of the managers is not the leader, and one does not run the task. Retries cover a leader election.

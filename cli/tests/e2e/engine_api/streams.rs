@@ -82,6 +82,7 @@ fn terminal_is_resized_and_survives_detaching() {
     api.call("POST /containers/box/resize?h=11&w=22").error(409);
     node.ok(&["start", "box"]);
     api.call("POST /containers/box/resize?h=11&w=22").json(200);
+
     let mut first = api.send("POST /containers/box/attach?stream=1&stdin=1&stdout=1&detachKeys=ctrl-x", UPGRADE, b"");
     first.stream.get_mut().write_all(b"\x18").unwrap();
     assert!(first.bytes().is_empty());
@@ -207,6 +208,7 @@ fn distant_times_and_unknown_event_filters_are_accepted() {
     for range in ["since=-62135596800.000000000&until=-62135596800", "since=-62135596801&until=253370764800"] {
         assert_eq!(output(logs(range)), ["hi\n", ""], "{range}");
     }
+
     assert_eq!(output(logs("since=253370764800")), ["", ""]);
     logs("since=1.x").error(400);
     let filters = "%7B%22event%22:[%22die%22],%22status%22:[%22start%22]%7D";

@@ -26,6 +26,7 @@ fn swarm_routes_have_dockers_statuses() {
     for path in ["swarm", "nodes", "services", "tasks", "secrets", "configs"] {
         assert!(api.call(&format!("GET /{path}")).error(503).contains("not a swarm manager"), "{path}");
     }
+
     init(&api);
     assert!(api.call_json("POST /swarm/init", &json!({})).error(503).contains("already part of a swarm"));
     assert_eq!(api.call("GET /services/web").error(404), "service web not found");
@@ -42,6 +43,7 @@ fn swarm_routes_have_dockers_statuses() {
         assert!(api.call_json(&update(&key, &shown), &spec("YQ==")).error(500).ends_with("update out of sequence"));
         assert_eq!(api.call(&format!("DELETE {key}")).status, 204);
     }
+
     api.call("POST /swarm/leave").error(503);
     assert_eq!(api.call("POST /swarm/leave?force=1").status, 200);
 }

@@ -154,6 +154,7 @@ fn plain_http_needs_loopback_or_insecure_registry() {
     for address in [NON_LOOPBACK, insecure] {
         node.in_host(&["ip", "address", "add", &format!("{address}/32"), "dev", "lo"]);
     }
+
     let node = node.with_busybox();
     let registry = Registry::start(&node, "0.0.0.0:5000", "");
     for (address, works) in [(NON_LOOPBACK, false), (insecure, true), ("localhost", true)] {
@@ -164,6 +165,7 @@ fn plain_http_needs_loopback_or_insecure_registry() {
         assert_eq!(output.status.success(), works, "{address}: {error}\n{}", registry.log());
         assert!(works || error.contains("does not use TLS"), "{error}");
     }
+
     // For `inspect --remote`, the client contacts the registry directly.
     let name = format!("{NON_LOOPBACK}:5000/box:1");
     let inspect_remote = |extra: &[&str]| {
@@ -184,6 +186,7 @@ fn issue_token(request: &Request, signer: &ring::signature::EcdsaKeyPair, certif
         }
         _ => {}
     }
+
     let authenticated = request.header("authorization").is_some();
     let scopes = query.split('&').filter_map(|pair| pair.strip_prefix("scope="));
     let access: Vec<serde_json::Value> = scopes
@@ -194,6 +197,7 @@ fn issue_token(request: &Request, signer: &ring::signature::EcdsaKeyPair, certif
             Some(json!({"type": kind, "name": name, "actions": actions}))
         })
         .collect();
+
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
     let header = json!({"typ": "JWT", "alg": "ES256", "x5c": [STANDARD.encode(certificate.der())]});
     let claims = json!({"iss": "issuer", "sub": "user", "aud": "service", "exp": now + 300, "nbf": now - 300, "iat": now - 300,

@@ -37,6 +37,7 @@ fn interrupted_download_resumes_at_offset() {
         if !request.path.contains(&layer) {
             return response;
         }
+
         let mut attempts = attempts.lock().unwrap();
         *attempts += 1;
         match *attempts {
@@ -48,10 +49,12 @@ fn interrupted_download_resumes_at_offset() {
             _ => response,
         }
     });
+
     let name = format!("{}/x:1", server.address);
     let pulled = node.ok(&["pull", &name]);
     assert!(pulled.contains("Retrying: "), "{pulled}");
     assert!(pulled.contains("Status: Downloaded newer image"), "{pulled}");
+
     let offsets: Vec<Option<usize>> = server
         .requests()
         .iter()
@@ -171,11 +174,13 @@ fn redirects_drop_credentials_and_pull_selects_platform() {
     let attestation = content.image("unknown/unknown", &[b"attestation"], Compression::Gzip);
     let mut attestation = attestation;
     attestation["annotations"] = json!({"vnd.docker.reference.type": "attestation-manifest"});
+
     let host = content.image("linux/amd64", &[b"host", &random_bytes(2000)], Compression::Zstd);
     let other = content.image("linux/riscv64", &[b"other"], Compression::Gzip);
     let manifests = [attestation, other.clone(), host.clone()];
     let index = content.manifest(INDEX, &json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}));
     content.tag("1", &index);
+
     let blobs = content.clone();
     let blob_server = Server::start(&node, move |request| blobs.respond(request));
     let to = blob_server.address;
@@ -188,28 +193,33 @@ fn redirects_drop_credentials_and_pull_selects_platform() {
         }
         content.respond(request)
     });
+
     let name = format!("{}/x:1", registry.address);
     let config = node.files().join("docker");
     node.file(
         "docker/config.json",
         &json!({"auths": {registry.address.to_string(): {"auth": "dXNlcjpwYXNz"}}}).to_string(),
     );
+
     let run = |args: &[&str]| {
         let output = orca_with_config(&node, &config, args).output().unwrap();
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
+
     let (ok, message) = run(&["pull", &name]);
     assert!(ok, "{message}");
     assert!(message.contains(&format!("Digest: {}", index["digest"].as_str().unwrap())), "{message}");
     let redirected = blob_server.requests();
     assert!(redirected.len() >= 3);
     assert!(redirected.iter().all(|request| request.header("authorization").is_none()));
+
     let platform = || node.ok(&["image", "inspect", &name]).contains("\"platform\": \"linux/amd64\"");
     assert!(platform());
     let (ok, message) = run(&["pull", "--platform", "linux/riscv64", &name]);
     assert!(ok, "{message}");
     assert!(!platform(), "{message}");
+
     let (ok, message) = run(&["pull", "--platform", "linux/s390x", &name]);
     assert!(!ok, "{message}");
     assert!(message.contains("has no image for platform linux/s390x: it has linux/amd64, linux/riscv64"), "{message}");
@@ -250,6 +260,7 @@ fn concurrent_pulls_share_layers_and_survive_prune() {
         }
         content.respond(request)
     });
+
     let name = format!("{}/x:1", server.address);
     let pull = || {
         let mut command = node.orca_command(&["pull", &name]);
@@ -258,15 +269,18 @@ fn concurrent_pulls_share_layers_and_survive_prune() {
     let pulls = [pull(), pull(), pull()];
     node.wait_for("all pulls have started", || server.count("GET", "/manifests/1") == 3);
     node.wait_for("the first layer is requested", || server.count("GET", &layers[0]) == 1);
+
     let second = node.data_dir().join("image/blobs/sha256").join(layers[1].trim_start_matches("sha256:"));
     node.wait_for("the second layer downloads without waiting for the first", || second.exists());
     node.ok(&["image", "prune", "-af"]);
     assert!(second.exists(), "prune keeps a blob that a running pull needs");
+
     latch.open();
     for pull in pulls {
         let output = pull.wait_with_output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
+
     for layer in &layers {
         assert_eq!(server.count("GET", layer), 1, "each layer is downloaded once");
     }
@@ -293,6 +307,7 @@ fn layers_unpack_during_download_and_are_pushed_concurrently() {
         }
         content.respond(request)
     });
+
     let name = format!("{}/x:1", server.address);
     let start = |verb| node.orca_command(&[verb, &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
     let mut pull = start("pull");
@@ -301,6 +316,7 @@ fn layers_unpack_during_download_and_are_pushed_concurrently() {
     pulling.open();
     assert!(pull.wait().unwrap().success());
     assert_eq!(snapshots(), 2);
+
     let mut push = start("push");
     node.wait_for("both layer uploads have started", || layers.iter().all(|layer| server.count("HEAD", layer) > 0));
     pushing.open();
@@ -335,22 +351,26 @@ fn cancelled_or_crashed_pull_leaves_nothing() {
         }
         content.respond(request)
     });
+
     let name = format!("{}/x:1", server.address);
     let start = || node.orca_command(&["pull", &name]).stdout(std::process::Stdio::null()).spawn().unwrap();
     let mut cancelled = start();
     node.wait_for("the pull is blocked on the layer", || server.count("GET", &layer) == 1);
     cancelled.kill().unwrap();
     cancelled.wait().unwrap();
+
     let mut pull = start();
     node.wait_for("the second pull has started", || server.count("GET", "/manifests/1") == 2);
     node.kill_daemon();
     assert!(!pull.wait().unwrap().success());
+
     latch.open();
     node.start_daemon();
     assert_no_pulled_image(&node);
     node.ok(&["pull", &name]);
     let id = node.ok(&["images", "-q", "--no-trunc", &name]);
     node.ok(&["rmi", id.trim()]);
+
     let left = std::fs::read_dir(node.data_dir().join("image/staging")).unwrap().count();
     assert_eq!(left, 0);
 }
@@ -366,9 +386,11 @@ fn mirrors_are_tried_first_and_skipped_on_failure() {
         request.path = request.path.trim_start_matches("/sub").to_owned();
         content.respond(&request)
     });
+
     let pulled = node.ok(&["pull", "x:1"]);
     assert!(pulled.ends_with("Status: Downloaded newer image for x:1\ndocker.io/library/x:1\n"), "{pulled}");
     assert!(server.requests().iter().all(|request| request.path.starts_with("/sub/v2/library/x/")));
+
     // The upstream registry is unreachable here, and the error names it rather than a mirror.
     let error = node.fails(1, &["pull", "x:2"]);
     assert!(error.contains("cannot reach registry-1.docker.io"), "{error}");

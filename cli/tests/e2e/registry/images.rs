@@ -40,6 +40,7 @@ impl RegistryContent {
             let media_type = format!("application/vnd.oci.image.layer.v1.tar+{suffix}");
             descriptors.push(self.blob(&media_type, bytes));
         }
+
         let (os, architecture) = platform.split_once('/').unwrap();
         let config = json!({"os": os, "architecture": architecture, "config": {"Labels": {"platform": platform}},
             "rootfs": {"type": "layers", "diff_ids": diff_ids}});
@@ -85,6 +86,7 @@ impl RegistryContent {
         if request.path == "/v2/" {
             return Response::new(200, "{}");
         }
+
         let unknown = || Response::new(404, r#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#);
         if request.path.contains("/manifests/") {
             let found = self.manifests.get(name);
@@ -92,6 +94,7 @@ impl RegistryContent {
                 Response::new(200, bytes.clone()).with_header("Content-Type", kind)
             });
         }
+
         let Some(blob) = self.blobs.get(name) else { return unknown() };
         match request.range() {
             None => Response::new(200, blob.clone()),

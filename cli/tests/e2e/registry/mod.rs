@@ -41,6 +41,7 @@ impl Registry {
         );
         let file = dir.join("config.yml");
         std::fs::write(&file, config).unwrap();
+
         let log = std::fs::File::create(dir.join("log")).unwrap();
         let process = node
             .host_command("docker-registry")
@@ -51,6 +52,7 @@ impl Registry {
             .stderr(log)
             .spawn()
             .unwrap();
+
         let registry = Self { process, address: address.to_owned(), dir };
         // Any response counts, including the rejection of a request without TLS.
         let curl = ["-s", "--max-time", "5", "-o", "/dev/null", &format!("http://{address}/")];

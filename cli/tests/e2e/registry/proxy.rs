@@ -19,6 +19,7 @@ fn start_proxy(node: &Node) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let lines = Arc::new(Mutex::new(Vec::new()));
     let host = node.netns_path();
     let recorded = Arc::clone(&lines);
+
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let recorded = Arc::clone(&recorded);
@@ -37,6 +38,7 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
             return;
         }
     }
+
     let first = head.lines().next().unwrap().to_owned();
     let credentials =
         head.lines().find(|line| line.to_lowercase().starts_with("proxy-authorization:")).unwrap_or("nobody");
@@ -49,12 +51,14 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
         // Origin servers also accept an absolute URL in the request line.
         upstream.write_all(head.as_bytes()).unwrap();
     }
+
     let mut from = upstream.try_clone().unwrap();
     let mut back = client;
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut from, &mut back);
         let _ = back.shutdown(std::net::Shutdown::Both);
     });
+
     let _ = std::io::copy(&mut reader, &mut upstream);
     let _ = upstream.shutdown(std::net::Shutdown::Write);
 }
@@ -82,6 +86,7 @@ fn proxied_registries_work_with_and_without_tls() {
     node.add_env("https_proxy", &format!("http://ann:word@{address}"));
     node.add_env("no_proxy", "direct.test");
     node.start_daemon();
+
     let node = node.with_busybox();
     for name in ["plain.test:5001/a:1", "secure.test:5002/a:1"] {
         node.ok(&["tag", "busybox", name]);
@@ -90,12 +95,14 @@ fn proxied_registries_work_with_and_without_tls() {
         node.ok(&["pull", name]);
         assert_eq!(node.ok(&["run", "--rm", name, "echo", "here"]), "here\n");
     }
+
     let requests_with = |needle: &str| {
         let lines = lines.lock().unwrap();
         lines.iter().filter(|line| line.contains(needle)).cloned().collect::<Vec<_>>().join("\n")
     };
     let plain = requests_with("http://plain.test");
     let secure = requests_with("secure.test");
+
     // Basic authentication for `ann:word` (RFC 7617).
     let by_ann = "by proxy-authorization: Basic YW5uOndvcmQ=".to_lowercase();
     assert!(plain.contains("http://plain.test:5001/v2/"), "{plain}");
@@ -103,6 +110,7 @@ fn proxied_registries_work_with_and_without_tls() {
     assert!(secure.contains("CONNECT secure.test:5002 HTTP/1.1"), "{secure}");
     assert!(secure.to_lowercase().contains(&by_ann), "{secure}");
     assert!(!secure.contains("/v2/"), "the proxy cannot see requests inside the tunnel: {secure}");
+
     let error = node.fails(1, &["pull", "direct.test/a:1"]);
     assert!(error.contains("direct.test"), "{error}");
     assert!(requests_with("direct.test").is_empty(), "{error}");

@@ -58,6 +58,7 @@ fn start_registry(node: &Node) -> (SocketAddr, Arc<Mutex<RegistryState>>) {
     let address = listener.local_addr().unwrap();
     let state = Arc::new(Mutex::new(RegistryState::default()));
     let shared = Arc::clone(&state);
+
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let state = Arc::clone(&shared);
@@ -76,6 +77,7 @@ fn serve(stream: &TcpStream, state: &Mutex<RegistryState>) -> Option<()> {
         let _ = stream.shutdown(std::net::Shutdown::Both);
         return None;
     }
+
     let mut reader = BufReader::with_capacity(1 << 16, stream.try_clone().ok()?);
     let mut stream = stream.try_clone().ok()?;
     let head = read_head(&mut reader)?;
@@ -87,12 +89,14 @@ fn serve(stream: &TcpStream, state: &Mutex<RegistryState>) -> Option<()> {
     if head.target.starts_with(UPLOADS) && head.target.len() > UPLOADS.len() {
         state.upload_requests.push(format!("{} {}", head.method, head.range).trim().to_owned());
     }
+
     if is_layer && state.layer.is_empty() {
         reader.read_exact(&mut body[..BREAK_OFFSET]).ok()?;
         state.layer.extend_from_slice(&body[..BREAK_OFFSET]);
         let _ = stream.shutdown(std::net::Shutdown::Both);
         return None;
     }
+
     reader.read_exact(&mut body).ok()?;
     let mut respond = |status: &str, more: &str| {
         let response = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n{more}\r\n");
@@ -129,11 +133,13 @@ fn broken_upload_resumes_at_offset() {
         format!("mkdir -p r && head -c {LAYER_SIZE} /dev/urandom > r/noise && tar -C r -cf noise.tar . && rm -r r");
     let status = std::process::Command::new("sh").args(["-c", &script]).current_dir(node.files()).status().unwrap();
     assert!(status.success());
+
     let name = format!("{address}/noise:1");
     node.ok(&["import", "noise.tar", &name]);
     node.ok(&["push", &name]);
     let state = state.lock().unwrap();
     assert_eq!(state.problem, None);
+
     let rest = format!("PUT {BREAK_OFFSET}-{}", state.layer.len() - 1);
     let layer_requests: Vec<&str> = state.upload_requests.iter().map(String::as_str).take(3).collect();
     assert_eq!(layer_requests, ["PUT", "GET", &rest], "{:?}", state.upload_requests);

@@ -37,6 +37,7 @@ fn skopeo_and_buildah_can_push_and_pull() {
     let name = |rest: &str| format!("{ADDRESS}/{rest}");
     node.ok(&["tag", "busybox", &name("team/box:1")]);
     node.ok(&["push", "-q", &name("team/box:1")]);
+
     let docker = |rest: &str| format!("docker://{}", name(rest));
     let tls = ["--src-tls-verify=false", "--dest-tls-verify=false"];
     for (form, tag) in [("oci", "2"), ("v2s2", "3")] {
@@ -46,9 +47,11 @@ fn skopeo_and_buildah_can_push_and_pull() {
         node.ok(&["pull", "-q", &name(&format!("other/box:{tag}"))]);
         assert_eq!(node.ok(&["run", "--rm", &name(&format!("other/box:{tag}")), "echo", "hi"]), "hi\n");
     }
+
     let tags = node.in_host(&["skopeo", "list-tags", "--tls-verify=false", &docker("other/box")]);
     assert!(tags.contains("\"2\""), "{tags}");
     assert!(tags.contains("\"3\""), "{tags}");
+
     // Run buildah with a separate store.
     let store = node.files().join("buildah");
     let store_path = |part: &str| store.join(part).display().to_string();
@@ -59,14 +62,17 @@ fn skopeo_and_buildah_can_push_and_pull() {
         argv.extend(args);
         node.in_host(&argv)
     };
+
     buildah(&["pull", "-q", "--tls-verify=false", &name("team/box:1")]);
     buildah(&["tag", &name("team/box:1"), &name("built/box:4")]);
     buildah(&["push", "-q", "--tls-verify=false", &name("built/box:4")]);
+
     // The registry's content survives a crash.
     drop(server);
     let _served = OrcaRegistry::start(&node, ADDRESS, &[]);
     node.ok(&["pull", "-q", &name("built/box:4")]);
     assert_eq!(node.ok(&["run", "--rm", &name("built/box:4"), "echo", "hi"]), "hi\n");
+
     node.in_host(&["skopeo", "delete", "--tls-verify=false", &docker("built/box:4")]);
     assert!(node.fails(1, &["pull", &name("built/box:4")]).contains("not found"));
     let error = node.fails(1, &["registry", "serve", "--data-dir", &store_path("x"), "--listen", "0.0.0.0:0"]);
@@ -85,6 +91,7 @@ fn registry_requires_password_over_tls() {
     let server = OrcaRegistry::start(&node, ADDRESS, &[&flags[..], &[users.to_str().unwrap()]].concat());
     let archive = node.files().join("box.tar");
     node.ok(&["save", "-o", archive.to_str().unwrap(), "busybox"]);
+
     let certs = cert.parent().unwrap().display().to_string();
     let from = format!("docker-archive:{}", archive.display());
     let to = format!("docker://{ADDRESS}/box:1");
@@ -95,6 +102,7 @@ fn registry_requires_password_over_tls() {
     assert!(!push("ana:wrong"));
     assert!(!push("bob:secret"));
     assert!(push("ana:secret"));
+
     let status = |credentials: &[&str]| {
         let url = format!("https://{ADDRESS}/v2/box/manifests/1");
         let args = [
@@ -105,6 +113,7 @@ fn registry_requires_password_over_tls() {
         node.in_host(&args.concat())
     };
     assert_eq!((status(&[]), status(&["-u", "ana:secret"])), ("401".to_owned(), "200".to_owned()));
+
     // With `--public`, anonymous clients can pull but not push. skopeo requests an anonymous token.
     drop(server);
     let _served = OrcaRegistry::start(&node, ADDRESS, &[&flags[..], &[users.to_str().unwrap(), "--public"]].concat());

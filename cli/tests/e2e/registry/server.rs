@@ -84,6 +84,7 @@ impl Server {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&requests);
         let handler = Arc::new(handler);
+
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let recorded = Arc::clone(&recorded);
@@ -110,6 +111,7 @@ fn serve(stream: TcpStream, recorded: &Mutex<Vec<Request>>, handler: &dyn Fn(&Re
     if first_byte(&stream) == Some(0x16) {
         return;
     }
+
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let mut stream = stream;
     while let Some(request) = read_request(&mut reader) {
@@ -119,15 +121,18 @@ fn serve(stream: TcpStream, recorded: &Mutex<Vec<Request>>, handler: &dyn Fn(&Re
         for (name, value) in &response.headers {
             head.push_str(&format!("{name}: {value}\r\n"));
         }
+
         head.push_str("\r\n");
         let mut bytes = head.into_bytes();
         if request.method != "HEAD" {
             let end = response.truncation.map_or(response.body.len(), |(at, _)| at);
             bytes.extend_from_slice(&response.body[..end]);
         }
+
         if stream.write_all(&bytes).is_err() {
             return;
         }
+
         match response.truncation {
             None => {}
             Some((_, Truncation::Close)) => return,
@@ -158,6 +163,7 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<Request> {
         let Some((name, value)) = line.trim_end().split_once(':') else { break };
         headers.push((name.to_owned(), value.trim().to_owned()));
     }
+
     let mut request = Request { method, path, headers, body: Vec::new() };
     let length = request.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     request.body = vec![0; length];

@@ -56,6 +56,7 @@ pub fn archive(dir: &Path, name: &str, config: &Value, entries: &[Entry]) -> Pat
         Entry::file("config.json", config.to_string()),
         Entry::file("manifest.json", manifest.to_string()),
     ];
+
     let path = dir.join(format!("crafted-{}.tar", Digest::sha256(name.as_bytes()).short()));
     std::fs::write(&path, tar(&files)).unwrap();
     path
@@ -76,6 +77,7 @@ fn tar(entries: &[Entry]) -> Vec<u8> {
             Entry::Directory(path) => (path, EntryType::Directory, &[][..]),
             Entry::Fifo(path) => (path, EntryType::Fifo, &[][..]),
         };
+
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(0o755);
@@ -83,6 +85,7 @@ fn tar(entries: &[Entry]) -> Vec<u8> {
         header.set_gid(0);
         header.set_mtime(1);
         header.set_size(content.len() as u64);
+
         match entry {
             Entry::Symlink(_, target) => builder.append_link(&mut header, path, target).unwrap(),
             _ => builder.append_data(&mut header, path, content).unwrap(),

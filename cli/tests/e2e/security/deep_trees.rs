@@ -29,10 +29,12 @@ fn deeply_nested_directories_do_not_crash_the_daemon() {
     for dir in ["tmp", "data"] {
         nest(&Path::new("/proc").join(pid.trim()).join("root").join(dir));
     }
+
     node.ok(&["ps", "--size"]);
     for args in [&["diff", "deep"][..], &["commit", "deep"]] {
         assert!(node.fails(1, args).contains("deeper than"), "{args:?}");
     }
+
     node.ok(&["rm", "-f", "deep"]);
     node.ok(&["volume", "rm", "data"]);
     assert!(!node.data_dir().join("containers").join(id.trim()).exists());

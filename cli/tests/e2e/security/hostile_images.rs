@@ -70,6 +70,7 @@ fn case(canary: &str) -> impl Strategy<Value = Case> + use<> {
         1 => Just(Kind::Fifo),
         1 => Just(Kind::Directory),
     ];
+
     let files = btree_map(select([&TOP_LEVEL[..], &NESTED[..]].concat()), kind, 1..6);
     // Add the known attacks explicitly, because a short random run would rarely generate them.
     let link = proptest::option::weighted(0.6, select(vec!["dev", "dev", "proc", "sys", "etc"]));
@@ -86,6 +87,7 @@ fn case(canary: &str) -> impl Strategy<Value = Case> + use<> {
     let user = select(vec!["", "", "0", "1000", "0:0", "65534:65534"]);
     let flags = vec!["--init", "--tty", "--read-only", "--tmpfs=/run/secrets/x", "--runtime=runc"];
     let flags = btree_set(select(flags), 0..3);
+
     (files, directory(), volumes, user, flags, directory()).prop_map(
         |(files, cwd, volumes, user, flags, exec_directory)| {
             let volumes: BTreeMap<_, _> = volumes.into_iter().map(|path| (path, json!({}))).collect();
@@ -149,6 +151,7 @@ fn generated_images_cannot_touch_the_host() {
         failure_persistence: None,
         ..Config::default()
     };
+
     let result = TestRunner::new(config).run(&case(canary), |case| {
         number.set(number.get() + 1);
         let image = format!("hostile:{}", number.get());
@@ -156,6 +159,7 @@ fn generated_images_cannot_touch_the_host() {
         let script = format!("{attack}; exec sleep 1000");
         let run = [&["run", "-d", "--name", "box"][..], &case.flags, &[&image, "/bin/sh", "-c", &script]].concat();
         let (started, mut output) = attempt(&node, &run);
+
         if started {
             node.wait_for("the container has run the attack or exited", || {
                 attempt(&node, &["logs", "box"]).1.contains("attacked")
@@ -166,6 +170,7 @@ fn generated_images_cannot_touch_the_host() {
             // Restart with the writable layer and the volumes as the container left them.
             output += &attempt(&node, &["restart", "-t", "0", "box"]).1;
         }
+
         attempt(&node, &["rm", "-f", "-v", "box"]);
         attacks.set(attacks.get() + u32::from(output.contains("attacked")));
         prop_assert!(!output.contains(SECRET), "the canary was read: {}", output);
@@ -173,6 +178,7 @@ fn generated_images_cannot_touch_the_host() {
         prop_assert_eq!(&fingerprint(directory), &before, "the canary was changed: {}", output);
         Ok(())
     });
+
     result.unwrap_or_else(|error| panic!("HOSTILE_SEED={seed}: {error}"));
     assert!(attacks.get() * 5 >= cases, "only {} of {cases} containers ran the attack", attacks.get());
 }

@@ -66,6 +66,7 @@ impl HostileNode {
         let identity = Identity { ca: text("ca"), cert: text("certificate"), key: read("key.pem") };
         let mut config = identity.server(ClientAuth::Optional).unwrap();
         config.alpn_protocols.clear();
+
         let listener = Arc::new(host.in_netns(|| TcpListener::bind("0.0.0.0:2377").unwrap()));
         let server = Self { listener: Arc::clone(&listener), requests: Arc::default() };
         let config = Arc::new(config);
@@ -102,6 +103,7 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
     let newest = i64::MAX;
     let headers = format!("Docker-Content-Digest: {digest}\r\nOrca-Named-At: {newest}\r\nContent-Length: 1000");
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\nConnection: close\r\n\r\n").and_then(|()| stream.flush()).ok()?;
+
     for _ in 0..if request.starts_with("GET") { 1000 } else { 0 } {
         stream.write_all(b" ").and_then(|()| stream.flush()).ok()?;
         std::thread::sleep(Duration::from_millis(500));
@@ -174,6 +176,7 @@ fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: 
     std::fs::write(&file, format!("services:\n  a:\n    image: {image}\n")).unwrap();
     let file = file.to_str().unwrap();
     let target = format!("docker-daemon:{image}");
+
     for command in [
         create("built", image),
         vec!["service", "update", "--image", image, "bank"],
@@ -183,11 +186,13 @@ fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: 
         let error = manager.fails(&command);
         assert!(error.contains(&format!("orca image copy node:NODE/{image} {target}")), "{error}");
     }
+
     // A name takes precedence over an ID prefix, so the worker returns another image for this ID.
     let short_id = &id["sha256:".len()..][..12];
     let decoy = "decoy:1";
     load(cluster.host(3), dir, decoy, "decoy");
     cluster.host(3).ok(&["tag", decoy, short_id]);
+
     let error = manager.fails(&["image", "copy", &format!("node:host3/{short_id}"), &target]);
     assert!(error.contains("returned a different image"), "{error}");
     manager.ok(&["image", "copy", &format!("node:host3/{id}"), &target]);
@@ -199,11 +204,13 @@ fn check_worker_cannot_publish_or_list_tags(cluster: &Cluster) {
     let other_manager = cluster.host(2);
     let worker = cluster.host(3);
     assert!(worker.fails(&["push", "registry.orca/app:1"]).contains("push from a manager"));
+
     let status =
         |from: &Host, method: &str, path: &str| peer_request(from, manager, path, &["-X", method])[..3].to_owned();
     assert_eq!(status(worker, "GET", ""), "200");
     let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::sha256(b""));
     assert_eq!(status(worker, "PUT", &publish), "403");
+
     for (method, path, for_worker, for_manager) in [
         ("DELETE", "gone/manifests/1?ns=registry.orca&since=1", "403", "202"),
         ("GET", "built/manifests/1?ns=127.0.0.1:9", "403", "200"),

@@ -89,6 +89,7 @@ async fn connect_concurrently(token: &str, manager: std::net::SocketAddr) {
                 .unwrap_err()
         });
     }
+
     for status in calls.join_all().await {
         assert_eq!(status.code(), tonic::Code::InvalidArgument, "{status}");
     }
@@ -106,6 +107,7 @@ fn registry_login_works_during_floods() {
         let output = node.host_command("curl").args(args).arg("http://127.0.0.1:5000/v2/").output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     };
+
     node.wait_for("the registry responds", || status("127.0.0.1", "ana:wrong") == "401");
     let floods = [("partial-header:5000", "oldest closed"), ("silent:5000", "oldest closed"), ("guess:5000", "sent")];
     let _flood = flood(node.host_command("python3"), "127.0.0.1", &floods);

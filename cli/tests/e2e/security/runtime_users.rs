@@ -22,6 +22,7 @@ fn run_exec_and_health_checks_agree_on_the_user() {
         let run = ["run", "-d", "--name", name, runtime, "-u", "1000:1001", "--group-add", "99"];
         node.ok(&[&run[..], &health, &["users:1", "sleep", "1000"]].concat());
         assert_eq!(identity_of(&["exec", name]), "1000 1001 / 99 1001 / /\n");
+
         let log = || node.ok(&["inspect", "-f", "{{range .State.Health.Log}}{{.Output}}{{end}}", name]);
         node.wait_for("a health check has run", || !log().trim().is_empty());
         assert_eq!(log().lines().next(), Some("1000"));
@@ -29,6 +30,7 @@ fn run_exec_and_health_checks_agree_on_the_user() {
             assert_eq!(identity_of(&["run", "--rm", runtime, "-u", user, "--group-add", "99", "users:1"]), expected);
             assert_eq!(identity_of(&["exec", "-u", user, name]), expected);
         }
+
         for user in ["4294967295", "2147483648", "0:4294967295", "big"] {
             assert_rejected(&node, 125, &["run", "--rm", runtime, "-u", user, "users:1", "true"], RANGE);
             assert_rejected(&node, 126, &["exec", "-u", user, name, "true"], RANGE);

@@ -115,19 +115,23 @@ fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     let before = network();
     let join = format!("swarm join --token {token} {}", manager.address());
     run(host, &join);
+
     let first = node_id(host);
     run(manager, &format!("node update --label-add zone=vault {first}"));
     run(host, "swarm leave");
     assert_eq!(node_id(host), local);
+
     run(host, &join);
     let second = node_id(host);
     assert!(first != local);
     assert!(second != local);
     assert!(second != first);
+
     let nodes = read_cluster_state(manager).nodes;
     assert!(nodes[&second].spec.labels.is_empty());
     assert!(!nodes[&first].spec.labels.is_empty());
     assert_eq!(network(), before);
+
     cluster.kill_daemon(3);
     cluster.start_daemon(3);
     assert_eq!(node_id(cluster.host(3)), second);
@@ -146,6 +150,7 @@ async fn check_manager_assigns_node_id(token: &str, manager: SocketAddr, victim:
         public_key: key.public,
         ..IssueNodeCertificateRequest::default()
     };
+
     let escape = IssueNodeCertificateRequest { address: "\u{1b}[2J".into(), ..request.clone() };
     assert_rejected(client.issue_node_certificate(escape).await, Code::InvalidArgument, "is not an IP address");
     let mut join = async || {

@@ -13,6 +13,7 @@ services:
       - {host: a.org, target: '80', basic_auth: users, tls: {certificate: crt, key: key}, allow: [10.0.0.0/8]}
 secrets: {users: {file: key.txt}, crt: {file: key.txt}, key: {external: true}}
 ";
+
     let Stack { services, secrets, .. } = stack(text);
     let expected = "host=a.org,target=80,basic-auth=p_users,certificate=p_crt,key=key,allow=10.0.0.0/8";
     assert_eq!(services[0].routes, [expected.parse::<RouteSpec>().unwrap()]);
@@ -47,6 +48,7 @@ fn invalid_routes_are_reported_with_their_line() {
   d: {image: x, networks: [lan], x-orca-routes: ['b.org:1']}
 networks: {lan: {driver: macvlan, driver_opts: {parent: eth0}, ipam: {config: [{subnet: 10.0.0.0/24}]}}}
 ";
+
     let reasons = [
         "invalid host",
         "did you mean",
@@ -58,11 +60,13 @@ networks: {lan: {driver: macvlan, driver_opts: {parent: eth0}, ipam: {config: [{
         "a list",
         "macvlan",
     ];
+
     for found in [translation_errors(text), stack_errors(text)] {
         for (line, reason) in (5..).zip(reasons) {
             assert!(found.iter().any(|it| it.contains(&format!("yaml:{line}:")) && it.contains(reason)), "{found:#?}");
         }
     }
+
     let undefined = "services: {a: {image: x, x-orca-routes: [{host: a.org, target: 1, basic_auth: users}]}}";
     assert!(translation_errors(undefined)[0].contains("undefined secret"));
 }

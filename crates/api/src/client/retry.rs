@@ -55,6 +55,7 @@ impl RetryWindow {
         if !is_transient(&status) {
             return Err(RetryError::Permanent(status));
         }
+
         let Some(since) = self.since else {
             self.since = Some(Instant::now());
             return Ok(());
@@ -65,6 +66,7 @@ impl RetryWindow {
         if !std::mem::replace(&mut self.reported, true) {
             (self.report)(ConnectionEvent::Lost);
         }
+
         tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
     }

@@ -57,6 +57,7 @@ impl Service<Request<Body>> for Transport {
             Self::Channel(channel) => return channel.call(request).boxed(),
             Self::InProcess(service) => service.clone(),
         };
+
         let (guard, dropped) = oneshot::channel();
         let call = service.oneshot(request.map(|body| abort_when(body, dropped)));
         let hold_guard = move |error| {

@@ -23,6 +23,7 @@ impl From<model::NetworkAssignment> for types::NetworkAssignment {
             remote_prefixes,
             claims,
         } = network;
+
         let list = |subnets| types::SubnetList { subnets: strings::<model::IpSubnet>(subnets) };
         Self {
             id: id.to_string(),
@@ -64,6 +65,7 @@ impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
             remote_prefixes,
             claims,
         } = network;
+
         let parse_blocks = |(node, list): (String, types::SubnetList)| {
             Ok((parse_field("network.remote_prefixes", node)?, parse_list("network.remote_prefixes", list.subnets)?))
         };
@@ -105,6 +107,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             balancing,
             version,
         } = endpoint;
+
         Self {
             service: service.to_string(),
             name,
@@ -148,6 +151,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             balancing,
             version,
         } = endpoint;
+
         Ok(Self {
             service: parse_field("endpoint.service", service)?,
             name,
@@ -255,6 +259,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_images,
             proxy_ports,
         } = diff;
+
         // The ports, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
         let model::Assignments {
             tasks,
@@ -272,6 +277,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             images,
             proxy_ports: _,
         } = upserts;
+
         Self {
             tasks: tasks_to_wire(tasks),
             networks: to_wire_list(networks.into_values()),
@@ -341,6 +347,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_images,
             proxy_ports,
         } = diff;
+
         let rules = |firewall: types::FirewallRules| {
             Ok::<_, Error>(from_wire_list::<_, model::FirewallRule>(firewall.rules)?.into_iter().collect())
         };
@@ -384,6 +391,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             .map(|(node, (_, attached))| (node, attached))
             .collect(),
         };
+
         Ok(Self {
             upserts,
             removed_tasks: parse_list("assignments.removed_tasks", removed_tasks)?,

@@ -28,6 +28,7 @@ impl From<CanaryConfig> for types::CanaryConfig {
             start_timeout,
             promote,
         } = config;
+
         Self {
             replicas,
             weight: weight.into(),
@@ -55,6 +56,7 @@ impl TryFrom<types::CanaryConfig> for CanaryConfig {
             start_timeout,
             promote,
         } = config;
+
         Ok(Self {
             replicas,
             weight: percent(weight)?,

@@ -25,6 +25,7 @@ impl From<model::Cluster> for types::Cluster {
             outstanding_leases,
             certificates_expire_by,
         } = cluster;
+
         Self {
             id: id.to_string(),
             meta: Some(meta.into()),
@@ -59,11 +60,13 @@ impl TryFrom<types::Cluster> for model::Cluster {
             outstanding_leases,
             certificates_expire_by,
         } = cluster;
+
         let removed = removed
             .into_iter()
             .map(|(node, until)| Ok((parse_field("cluster.removed", node)?, model::Timestamp(until))));
         let outstanding_leases =
             outstanding_leases.into_iter().map(|(until, lease)| (model::Timestamp(until), Duration::from_nanos(lease)));
+
         Ok(Self {
             id: parse_field("cluster.id", id)?,
             meta: or_default(meta)?,
@@ -184,6 +187,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             images,
             claims,
         } = description;
+
         Self {
             hostname,
             architecture,
@@ -241,6 +245,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             images,
             claims,
         } = description;
+
         let mesh = mesh.map(TryInto::try_into).transpose()?;
         let subnets = subnets.into_iter().map(|(subnet, holder)| Ok((parse_field("node.subnets", subnet)?, holder)));
         Ok(Self {

@@ -63,6 +63,7 @@ impl From<model::ContainerSpec> for types::ContainerSpec {
             post_start,
             pre_stop,
         } = spec;
+
         Self {
             image,
             entrypoint: entrypoint.map(string_list),
@@ -176,6 +177,7 @@ impl TryFrom<types::ContainerSpec> for model::ContainerSpec {
             post_start,
             pre_stop,
         } = spec;
+
         Ok(Self {
             image,
             entrypoint: entrypoint.map(|list| list.values),

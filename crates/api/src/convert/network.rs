@@ -141,6 +141,7 @@ impl From<model::AttachmentSpec> for types::AttachmentSpec {
             gateway_priority,
             local,
         } = spec;
+
         let address = |address: Option<std::net::IpAddr>| address.map(|address| address.to_string());
         Self {
             network,
@@ -175,12 +176,14 @@ impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
             link_local,
             gateway_priority,
         } = spec;
+
         let ipv4_address = parse_optional("attachment.ipv4_address", ipv4_address)?;
         let ipv6_address = parse_optional("attachment.ipv6_address", ipv6_address)?;
         let mac_address = parse_optional("attachment.mac_address", mac_address)?;
         if let Some(error) = sysctls.iter().find_map(|(key, value)| model::check_endpoint_sysctl(key, value).err()) {
             return Err(Error::invalid("attachment.sysctls", error));
         }
+
         let link_local: Vec<std::net::IpAddr> = link_local
             .into_iter()
             .map(|address| parse_field("attachment.link_local", address))
@@ -188,6 +191,7 @@ impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
         if let Some(error) = link_local.iter().find_map(|address| model::check_link_local(*address).err()) {
             return Err(Error::invalid("attachment.link_local", error));
         }
+
         Ok(Self {
             network,
             aliases,
@@ -218,6 +222,7 @@ impl From<model::LocalNetwork> for types::LocalNetwork {
             pools,
             ipam_options,
         } = network;
+
         Self {
             id: id.to_string(),
             name,
@@ -249,6 +254,7 @@ impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
             pools,
             ipam_options,
         } = network;
+
         Ok(Self {
             id: parse_field("network.id", id)?,
             name,
@@ -333,6 +339,7 @@ impl TryFrom<types::PortSpec> for model::PortSpec {
             let last = port("port.choose_from", last)?;
             Ok::<_, Error>(model::PortRange { first, last })
         };
+
         Ok(Self {
             host_ip: parse_optional("port.host_ip", host_ip)?,
             published: published.map(|number| port("port.published", number)).transpose()?,

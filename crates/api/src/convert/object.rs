@@ -71,6 +71,7 @@ impl From<model::Service> for types::Service {
             rebalances,
             slots,
         } = service;
+
         Self {
             id: id.to_string(),
             meta: Some(meta.into()),
@@ -122,6 +123,7 @@ impl TryFrom<types::Service> for model::Service {
             skipped_slots,
             added_slots,
         } = service;
+
         Ok(Self {
             id: parse_field("service.id", id)?,
             meta: or_default(meta)?,

@@ -14,6 +14,7 @@ impl From<model::Healthcheck> for types::Healthcheck {
             model::HealthTest::Exec(args) => Test::Exec(string_list(args)),
             model::HealthTest::Shell(text) => Test::Shell(text),
         });
+
         Self {
             test,
             interval: interval.map(nanos),
@@ -38,6 +39,7 @@ impl TryFrom<types::Healthcheck> for model::Healthcheck {
             Some(Test::Exec(types::StringList { values })) => Some(model::HealthTest::Exec(values)),
             Some(Test::Shell(text)) => Some(model::HealthTest::Shell(text)),
         };
+
         Ok(Self {
             test,
             interval: interval.map(Duration::from_nanos),

@@ -27,12 +27,14 @@ impl From<model::RouteSpec> for types::RouteSpec {
             response_timeout,
             max_body_size,
         } = route;
+
         let (tls, (certificate, key)) = match tls {
             RouteTls::Auto => (types::RouteTls::Auto, Default::default()),
             RouteTls::Local => (types::RouteTls::Local, Default::default()),
             RouteTls::Off => (types::RouteTls::Off, Default::default()),
             RouteTls::Secrets { certificate, key } => (types::RouteTls::Secrets, (certificate, key)),
         };
+
         Self {
             host,
             path,
@@ -76,12 +78,14 @@ impl TryFrom<types::RouteSpec> for model::RouteSpec {
             response_timeout,
             max_body_size,
         } = route;
+
         let tls = match types::RouteTls::try_from(tls).map_err(|_| Error::invalid("route.tls", tls))? {
             types::RouteTls::Auto => RouteTls::Auto,
             types::RouteTls::Local => RouteTls::Local,
             types::RouteTls::Off => RouteTls::Off,
             types::RouteTls::Secrets => RouteTls::Secrets { certificate, key },
         };
+
         Ok(Self {
             host,
             path,

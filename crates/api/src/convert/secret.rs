@@ -106,6 +106,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             removed_hosts,
             proxy_ports,
         } = self;
+
         let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Redacted(data))).collect();
         f.debug_struct("AssignmentsDiff")
             .field("tasks", tasks)

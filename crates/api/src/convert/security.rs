@@ -12,11 +12,13 @@ impl From<model::SecurityOptions> for types::SecurityOptions {
             systempaths_unconfined,
             writable_cgroups,
         } = security;
+
         let (seccomp, seccomp_profile) = match seccomp {
             model::SeccompProfile::Default => (types::SeccompProfile::Default, None),
             model::SeccompProfile::Unconfined => (types::SeccompProfile::Unconfined, None),
             model::SeccompProfile::Custom(profile) => (types::SeccompProfile::Default, Some(profile)),
         };
+
         Self {
             seccomp: seccomp.into(),
             no_new_privileges,
@@ -42,6 +44,7 @@ impl TryFrom<types::SecurityOptions> for model::SecurityOptions {
             systempaths_unconfined,
             writable_cgroups,
         } = security;
+
         let known =
             types::SeccompProfile::try_from(seccomp).map_err(|_| Error::invalid("security.seccomp", seccomp))?;
         let seccomp = match (known, seccomp_profile) {

@@ -34,6 +34,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             singleton,
             verbatim,
         } = spec;
+
         Self {
             name,
             labels,
@@ -92,6 +93,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             singleton,
             verbatim,
         } = spec;
+
         Ok(Self {
             name,
             labels,

@@ -226,6 +226,7 @@ impl From<model::ContainerStatus> for types::ContainerStatus {
             finished_at,
             attachments,
         } = status;
+
         Self {
             id: id.to_string(),
             phase: phase.number(),
@@ -259,6 +260,7 @@ impl TryFrom<types::ContainerStatus> for model::ContainerStatus {
             finished_at,
             attachments,
         } = status;
+
         Ok(Self {
             id: parse_field("container_status.id", id)?,
             phase: WireEnum::from_number("container_status.phase", phase)?,

@@ -91,6 +91,7 @@ impl Admission {
                             () = slot.closed() => {}
                         }
                     });
+
                     // Let the new connection make progress, and an evicted one release its descriptor, before accepting
                     // the next.
                     tokio::task::yield_now().await;
@@ -119,6 +120,7 @@ impl Admission {
         if let Some(count) = self.accept_errors.count(Instant::now()) {
             tracing::warn!(listener = self.name, %error, count, "failed to accept a connection");
         }
+
         if matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)) {
             let mut pools = self.pools.lock();
             let stages = [Stage::Connected, Stage::Handshake, Stage::Anonymous];
@@ -161,6 +163,7 @@ impl Slot {
         if !self.leave(&mut pools) {
             return;
         }
+
         let now = Instant::now();
         connection.bytes_left.store(limits.bytes.unwrap_or(usize::MAX), Relaxed);
         connection.state.send_replace(Some(ConnectionState {
@@ -168,12 +171,14 @@ impl Slot {
             owner,
             deadline: limits.deadline.map(|time| now + time),
         }));
+
         self.touch();
         let pool = pools.entry(stage.name()).or_default();
         let evicted = pool.insert(owner, connection.clone(), &limits, now, |it| it.last_active.load(Relaxed));
         let Some(evicted) = evicted else { return };
         evicted.state.send_replace(None);
         drop(pools);
+
         if let Some(count) = admission.evictions.count(now) {
             tracing::warn!(
                 listener = admission.name, stage = stage.name(), peer = %evicted.peer, count,
@@ -193,6 +198,7 @@ impl Slot {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 biased;
                 // `self` holds the sender, so this cannot fail.

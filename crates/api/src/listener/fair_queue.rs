@@ -62,6 +62,7 @@ mod tests {
         assert!(running.is_ready());
         assert!(backlog.iter_mut().all(|permit| permit.as_mut().poll(&mut context).is_pending()));
         assert!(late.as_mut().poll(&mut context).is_pending());
+
         drop(running);
         assert!(backlog.iter_mut().all(|permit| permit.as_mut().poll(&mut context).is_pending()));
         assert!(late.as_mut().poll(&mut context).is_ready());

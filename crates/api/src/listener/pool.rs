@@ -56,6 +56,7 @@ impl<T> Pool<T> {
             _ if self.len >= limits.total => self.choose_victim(limits, now),
             _ => None,
         };
+
         let evicted = victim.and_then(|victim| {
             let index = match limits.deadline {
                 // Evict the oldest, so that sending an occasional byte does not protect a connection.
@@ -64,6 +65,7 @@ impl<T> Pool<T> {
             };
             self.take(victim, index)
         });
+
         self.owners.entry(owner).or_default().push((now, connection));
         self.len += 1;
         evicted

@@ -62,6 +62,7 @@ impl Stage {
             Limits { total, per_owner: total * 5 / 8, deadline: Some(Duration::from_secs(seconds)), bytes }
         };
         let long_lived = |total, per_owner| Limits { total, per_owner, deadline: None, bytes: None };
+
         match self {
             // A ClientHello with post-quantum key shares has about 2 KiB.
             Self::Connected => unauthenticated(10, Some(16 << 10)),

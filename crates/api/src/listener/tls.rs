@@ -61,6 +61,7 @@ pub fn accept(
                 let _ = clients.send(client).await;
             }
         });
+
         let sender = sender.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -98,6 +99,7 @@ impl Handshakes {
             let queue = if is_raft { &self.raft_signing } else { &self.signing };
             let permit = queue.acquire(slot.peer().ip()).await;
             slot.enter(Stage::Handshake);
+
             // `into_stream` computes the server's first handshake messages, and awaiting its result sends them. Run it
             // on a blocking thread. On a runtime thread it would slow down the accept loop, and a flood would then wait
             // in the kernel's accept queue, which is not fair between sources.
@@ -105,6 +107,7 @@ impl Handshakes {
             drop(permit);
             rest.await
         };
+
         match handshake.await {
             Ok(stream) => Some(Client { stream }),
             Err(error) => {

@@ -59,6 +59,7 @@ impl AssignmentReceiver {
             self.tables.retain(|id, _| staged.contains(id));
             self.assigned = Some(Arc::default());
         }
+
         let mut next = Arc::unwrap_or_clone(self.assigned.take().ok_or(Error::Missing("assignments.full"))?);
         // The diff replaces these networks, including their prefixes.
         let replaced = diff.upserts.networks.keys().copied().map(TableId::Prefixes);
@@ -66,6 +67,7 @@ impl AssignmentReceiver {
         next.apply(diff);
         next.peers.retain(|peer, _| !staged.contains(&TableId::of_peer(*peer)));
         next.endpoints.retain(|service, _| !staged.contains(&TableId::Endpoint(*service)));
+
         for (id, table) in staged.iter().filter_map(|id| self.tables.get_key_value(id)) {
             let rows = TableRows::decode(&table.rows[..]).map_err(|_| damaged(*id))?;
             Content::from_rows(*id, rows, table.version)?.add_to(&mut next, node);

@@ -62,6 +62,7 @@ impl TableSender {
         if self.sent.iter().map(Arc::as_ptr).eq(tables.iter().map(Arc::as_ptr)) {
             return changes;
         }
+
         let mut sent = std::mem::replace(&mut self.sent, tables.to_vec()).into_iter().peekable();
         for new in tables {
             changes.extend(std::iter::from_fn(|| sent.next_if(|old| old.id() < new.id())).map(Change::Removed));
@@ -72,6 +73,7 @@ impl TableSender {
                 None => changes.push(Change::Added(new.clone())),
             }
         }
+
         changes.extend(sent.map(Change::Removed));
         changes
     }

@@ -55,6 +55,7 @@ fn errors_name_the_field_and_the_value() {
             "healthcheck.disabled cannot be \"false\"",
         ),
     ];
+
     for (error, expected) in cases {
         assert!(error.contains(expected), "{error:?} does not contain {expected:?}");
     }
@@ -105,6 +106,7 @@ fn debug_hides_secrets_in_every_message() {
     let diff = types::AssignmentsDiff { secrets: [("id".into(), data.clone())].into(), ..Default::default() };
     let assignments = dispatcher::Assignments { diff: Some(diff), ..Default::default() };
     let bytes = format!("{data:?}");
+
     for shown in [format!("{request:?}"), format!("{assignments:?}")] {
         assert!(shown.contains("<7 bytes>"), "{shown}");
         assert!(!shown.contains("hunter2"), "{shown}");

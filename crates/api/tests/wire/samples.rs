@@ -39,6 +39,7 @@ fn mounts() -> Vec<Mount> {
             external: true,
         },
     };
+
     let path = text("/srv/shop");
     let propagation = Propagation::Rslave;
     let bind = MountSource::Bind { path, create: true, propagation, recursive: Default::default(), relabel: None };
@@ -172,6 +173,7 @@ pub fn service_spec() -> ServiceSpec {
         ipv6_address: Some("fd00::9".parse().unwrap()),
         ..AttachmentSpec::default()
     };
+
     let dependency = Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true };
     ServiceSpec {
         name: text("shop-web"),
@@ -218,6 +220,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
         finished_at: Timestamp(1_700_000_000_000_000_002),
         attachments: attachments(),
     };
+
     Task {
         id: TaskId::from_random(id),
         meta: Meta { version: 7, created_at: Timestamp(8), updated_at: Timestamp(-9) },
@@ -276,6 +279,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         remote_prefixes: Default::default(),
         claims: Vec::new(),
     };
+
     let backend = Backend {
         is_canary: false,
         is_unready: false,
@@ -286,6 +290,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         attachments: attachments(),
         is_serving: true,
     };
+
     let endpoint = ServiceEndpoint {
         canary: None,
         routes: Vec::new(),
@@ -310,6 +315,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         balancing: Default::default(),
         version: 0,
     };
+
     AssignmentsDiff {
         upserts: Assignments {
             tasks: [(task.id, task.into())].into(),
@@ -337,6 +343,7 @@ pub fn mesh_diff() -> AssignmentsDiff {
         .networks
         .values_mut()
         .for_each(|network| drop(network.remote_prefixes.insert(node, remote_prefixes.clone())));
+
     let address = "192.0.2.7".parse().unwrap();
     let end = WireGuardEndpoint {
         key: MeshKey::new([7; 32]),
@@ -346,6 +353,7 @@ pub fn mesh_diff() -> AssignmentsDiff {
         mtu: None,
         stale_since: None,
     };
+
     diff.upserts.peers.insert(node, end);
     AssignmentsDiff { removed_peers: vec![NodeId::from_random(36)], data_path_port: Some(Some(2378)), ..diff }
 }

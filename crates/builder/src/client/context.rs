@@ -78,6 +78,7 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<IgnoreR
         name.push(".dockerignore");
         PathBuf::from(name)
     });
+
     for path in specific.into_iter().chain([context.join(".dockerignore")]) {
         let file = match File::open(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
@@ -127,6 +128,7 @@ impl BuildContext {
                     ContextKind::File(size)
                 }
             };
+
             let size = if let ContextKind::File(size) = kind { size } else { 0 };
             let path = file.path;
             let mode = file.mode;
@@ -137,6 +139,7 @@ impl BuildContext {
             files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs }, offset });
             offset += size;
         }
+
         writer.flush().map_err(Error::file("write", Path::new(SPOOL_NAME)))?;
         drop(writer);
         Ok(BuildContext::Archive { spool, files })
@@ -170,6 +173,7 @@ impl BuildContext {
                 });
                 continue;
             }
+
             let mut content = Vec::new();
             self.open(index)?
                 .take(dockerfile::SIZE_LIMIT as u64 + 1)
@@ -272,10 +276,12 @@ fn filter_ignored(files: Vec<TarFile>, ignore: &IgnoreRules) -> Vec<TarFile> {
         if let Some((kind, offset)) = target.as_ref().and_then(|target| replacements.get(target)) {
             (file.entry.kind, file.offset) = (kind.clone(), *offset);
         }
+
         if ignore.ignores(path.as_bytes()) {
             replacements.insert(path, (file.entry.kind, file.offset));
             continue;
         }
+
         if let Some(target) = target {
             replacements.insert(target, (ContextKind::HardLink(file.entry.path.clone()), 0));
         }
@@ -292,6 +298,7 @@ fn archive_build_file(file: &TarFile) -> BuildFile {
         ContextKind::Symlink(target) => (BuildFileKind::Symlink, 0, target),
         ContextKind::HardLink(target) => (BuildFileKind::HardLink, 0, target),
     };
+
     let path = entry.path;
     let mode = entry.mode;
     let uid = entry.uid;
@@ -312,10 +319,12 @@ fn walk(
     if relative.components().count() > MAX_DEPTH {
         return Err(Error::Input(format!("{}: nested more than {MAX_DEPTH} directories deep", dir.display())));
     }
+
     let mut names = Vec::new();
     for entry in std::fs::read_dir(&dir).map_err(Error::file("read", &dir))? {
         names.push(entry.map_err(Error::file("read", &dir))?.file_name());
     }
+
     names.sort();
     for name in names {
         let path = relative.join(&name);
@@ -324,12 +333,14 @@ fn walk(
         if ignored && ignore.prunes(bytes) {
             continue;
         }
+
         let full_path = root.join(&path);
         let metadata = match std::fs::symlink_metadata(&full_path) {
             // The file was deleted after the directory was read.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             metadata => metadata.map_err(Error::file("read", &full_path))?,
         };
+
         let kind = metadata.file_type();
         if !ignored && let Some(file) = build_file(&full_path, bytes, &metadata)? {
             let taken = limits.consume(file.path.len() + file.target.len());
@@ -337,6 +348,7 @@ fn walk(
             files.push(file);
             listed.push((path.clone(), metadata.len()));
         }
+
         if kind.is_dir() {
             walk(root, &path, ignore, limits, files, listed)?;
         }
@@ -358,6 +370,7 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
     } else {
         return Ok(None);
     };
+
     let mode = metadata.mode() & 0o7777;
     let mtime = metadata.mtime();
     let xattrs = xattrs_to_send(read_xattrs(full_path));
@@ -417,6 +430,7 @@ pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(Error::Input(format!("{name}: {error}"))),
         };
+
         chunk.truncate(count);
         left -= count as u64;
         if !send(chunk) {
@@ -458,6 +472,7 @@ mod tests {
         for name in ["a", "b"] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
+
         let list = |files, names| {
             let ignore = IgnoreRules::default();
             let mut limits = ContextLimits::new(files, names);
@@ -465,6 +480,7 @@ mod tests {
             walk(dir.path(), root, &ignore, &mut limits, &mut Vec::new(), &mut Vec::new()).is_ok()
         };
         assert_eq!((list(2, 2), list(1, 2), list(2, 1)), (true, false, false));
+
         std::fs::create_dir_all(dir.path().join("d/".repeat(MAX_DEPTH))).unwrap();
         assert!(list(999, 999_999));
         std::fs::create_dir_all(dir.path().join("d/".repeat(MAX_DEPTH + 1))).unwrap();
@@ -478,6 +494,7 @@ mod tests {
                 ContextEntry { path: path.into(), kind, mode: 0o644, uid: 7, gid: 7, mtime: 0, xattrs: Vec::new() };
             TarFile { entry, offset }
         };
+
         let link = |target: &str| ContextKind::HardLink(target.into());
         let files = vec![
             file("./", ContextKind::Directory, 0),
@@ -488,6 +505,7 @@ mod tests {
             file("./d", link("./no/b"), 8),
             file("./e", link("./c"), 8),
         ];
+
         let kept = filter_ignored(files, &IgnoreRules::parse("no\n").unwrap());
         let expected = [
             file("./", ContextKind::Directory, 0),

@@ -77,6 +77,7 @@ impl GitRef {
             Some((reference, directory)) => (reference.to_owned(), directory.to_owned()),
             None => (fragment.to_owned(), String::new()),
         };
+
         for (key, value) in
             query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
         {
@@ -88,13 +89,16 @@ impl GitRef {
                 _ => return Err(invalid("the option", key)),
             }
         }
+
         if reference.is_empty() {
             reference = "HEAD".into();
         }
+
         let plain = |c: char| !c.is_control() && !" ~^:?*[\\".contains(c);
         if reference.starts_with('-') || reference.len() > 255 || !reference.chars().all(plain) {
             return Err(invalid("the ref", &reference));
         }
+
         let subpath = PathBuf::from(&directory);
         if !subpath.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(invalid("the directory", &directory));
@@ -141,6 +145,7 @@ impl GitRef {
         if is_commit(&self.reference) {
             return Ok(self.reference.clone());
         }
+
         if matches!(self.scheme, "http" | "git") {
             let _ = writeln!(
                 std::io::stderr(),
@@ -148,11 +153,13 @@ impl GitRef {
                 self.redacted_url()
             );
         }
+
         // The `^{}` suffix also lists the commit that an annotated tag points to.
         let peeled = format!("{}^{{}}", self.reference);
         let args = ["ls-remote", "--exit-code", "--", &self.remote, &self.reference, &peeled];
         let result = self.git(Path::new("/"), &args)?;
         let missing = || self.fetch_error(format!("no such ref {:?}", self.reference));
+
         match result.code {
             Some(0) => find_commit(&result.output, &self.reference).ok_or_else(missing),
             Some(2) => Err(missing()),
@@ -173,6 +180,7 @@ impl GitRef {
             &["fetch", "--quiet", "--depth=1", "--no-tags", "--", &self.remote, commit],
             &["checkout", "--quiet", "--detach", commit],
         ];
+
         for step in steps {
             let result = self.git(directory, step)?;
             if result.code != Some(0) {
@@ -187,6 +195,7 @@ impl GitRef {
         if !directory.join(".gitmodules").is_file() {
             return Ok(());
         }
+
         // Submodules may be on other servers, but must not refer to local paths.
         let result = self.git(
             directory,
@@ -226,14 +235,17 @@ impl GitRef {
             "-c",
             "advice.detachedHead=false",
         ]);
+
         command.args(["-c", "gc.auto=0", "-c", "maintenance.auto=false", "-c", "submodule.recurse=false"]);
         if !self.access.http {
             withhold_http_credentials(&mut command);
         }
+
         command.args(args).current_dir(directory);
         for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_ALLOW_PROTOCOL"] {
             command.env_remove(name);
         }
+
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         if !is_set("GIT_TERMINAL_PROMPT") {
             command.env("GIT_TERMINAL_PROMPT", "0");
@@ -241,6 +253,7 @@ impl GitRef {
         if !is_set("GIT_SSH") && !is_set("GIT_SSH_COMMAND") {
             command.env("GIT_SSH_COMMAND", "ssh -o ControlMaster=no -o BatchMode=yes");
         }
+
         // Git's helpers join the watchdog's process group, which is terminated if this process exits.
         let watchdog =
             Watchdog::new(KILL_GROUP, "").map_err(|source| Error::File { action: "run", path: "sh".into(), source })?;
@@ -252,6 +265,7 @@ impl GitRef {
             },
             _ => Error::File { action: "run", path: "git".into(), source },
         })?;
+
         let result = self.wait(child, &watchdog);
         watchdog.disarm();
         result
@@ -266,6 +280,7 @@ impl GitRef {
                 captured
             })
         };
+
         let output = capture(child.stdout.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
         let error = capture(child.stderr.take().map(|stream| Box::new(stream) as Box<dyn Read + Send>));
         let deadline = Instant::now() + GIT_TIMEOUT;
@@ -282,6 +297,7 @@ impl GitRef {
                 None => std::thread::sleep(Duration::from_millis(10)),
             }
         };
+
         let text = |captured: std::thread::JoinHandle<Vec<u8>>| {
             String::from_utf8_lossy(&captured.join().unwrap_or_default()).into_owned()
         };
@@ -361,10 +377,12 @@ mod tests {
         ] {
             assert_eq!(parsed(text).as_deref(), Some(expected), "{text}");
         }
+
         for none in ["compose.yaml", "./x.git", "https://host/compose.yaml", "file:///x.git", "ext::sh -c x", "oci://x"]
         {
             assert!(GitRef::parse(none).is_none(), "{none}");
         }
+
         for bad in ["#--upload-pack=x", "#a b", "#main:../x", "#main:/etc", "?checksum=1", "#a..b:x/../../y"] {
             assert!(GitRef::parse(&format!("git://h/a{bad}")).is_some_and(|found| found.is_err()), "{bad}");
         }

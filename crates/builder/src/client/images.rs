@@ -46,6 +46,7 @@ pub fn read_image(store: &dyn BlobStore, platform: &Platform) -> Result<(Vec<u8>
         }
         document = read(&Index::parse(&name, &document)?.pick(&name, platform)?.digest)?;
     }
+
     let config = read(&Manifest::parse(&name, &document)?.config.digest)?;
     Ok((document, config))
 }

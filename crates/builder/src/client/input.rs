@@ -87,10 +87,12 @@ impl BuildSources {
             let tree = BuildContext::from_archive(std::io::Cursor::new(head).chain(source), temp_dir)?;
             return BuildSources::from_archive(tree, file, text);
         }
+
         if file != DOCKERFILE || text.is_some() {
             let what = format!("-f {file} with a Dockerfile as the build context");
             return Err(Error::Unsupported { what, instead: "use a directory or an archive as the context".into() });
         }
+
         source.take(SIZE_LIMIT as u64 + 1).read_to_end(&mut head).map_err(failed)?;
         let problem = "there is no build context: only a Dockerfile was given".to_owned();
         let dockerfile = Dockerfile { name: DOCKERFILE.into(), text: head, path: None };

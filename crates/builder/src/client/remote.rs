@@ -83,6 +83,7 @@ impl Remote {
                 let spool = spool(&fetcher.temp_dir)?;
                 let file = fetcher.run(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
                 let size = spool.metadata().map_err(Error::file("read", "the download"))?.len();
+
                 // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.
                 let entry = ContextEntry {
                     path: file.name.into_bytes(),

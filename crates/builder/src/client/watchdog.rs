@@ -59,6 +59,7 @@ mod tests {
         let mut left = sleep(&second);
         drop(first);
         assert!(!ended.wait().unwrap().success());
+
         second.disarm();
         assert!(left.try_wait().unwrap().is_none());
         left.kill().unwrap();

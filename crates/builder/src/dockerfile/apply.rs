@@ -108,6 +108,7 @@ fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
     if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
         return Err(format!("invalid protocol {protocol:?}: expected tcp, udp or sctp"));
     }
+
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let port = |digits: &str| digits.parse::<u16>().ok().filter(|&port| port > 0).ok_or_else(invalid);
     let first = port(first)?;

@@ -29,6 +29,7 @@ impl Device {
                 _ => device.name = field.to_owned(),
             }
         }
+
         let (kind, name) = device.name.split_once('=').unwrap_or((&device.name, "*"));
         match kind.split_once('/') {
             Some((vendor, class)) if is_word(vendor) && is_word(class) && (name == "*" || is_word(name)) => Ok(device),

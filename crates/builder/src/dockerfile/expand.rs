@@ -32,6 +32,7 @@ pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
             _ => {}
         }
     }
+
     match quote {
         Some(open) => Err(format!("quote {open} is not closed")),
         None => Ok(text.len()),
@@ -123,6 +124,7 @@ impl<'a> Expander<'a> {
         if depth > DEPTH_LIMIT {
             return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
         }
+
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         let mut double_quoted = false;
@@ -144,6 +146,7 @@ impl<'a> Expander<'a> {
                 c => out.push(c),
             }
         }
+
         if double_quoted {
             return Err("quote \" is not closed".to_owned());
         }
@@ -176,10 +179,12 @@ impl<'a> Expander<'a> {
             let end = self.closing_brace(braced).ok_or("missing closing brace: ${ is not closed")?;
             return Ok((self.braced(&braced[..end], depth)?, &braced[end + 1..]));
         }
+
         let end = name_length(text);
         if end > 0 {
             return Ok(((self.lookup)(&text[..end]).unwrap_or_default(), &text[end..]));
         }
+
         // Special shell parameters such as `$1` and `$@` expand to nothing.
         match text.chars().next() {
             Some(c) if c.is_ascii_digit() || "@*#?-!".contains(c) => Ok((String::new(), &text[1..])),
@@ -207,11 +212,13 @@ impl<'a> Expander<'a> {
         if end == 0 {
             return Err(format!("${{{text}}} has no variable name"));
         }
+
         let (name, modifier) = text.split_at(end);
         let value = (self.lookup)(name);
         if modifier.is_empty() {
             return Ok(value.unwrap_or_default());
         }
+
         const OPERATORS: [&str; 12] = [":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
         let operator = OPERATORS.into_iter().find(|operator| modifier.starts_with(operator));
         let Some(operator) = operator else {
@@ -229,6 +236,7 @@ impl<'a> Expander<'a> {
             false => value.is_some(),
         };
         let value = value.unwrap_or_default();
+
         match operator {
             ":-" | "-" if is_set => Ok(value),
             ":-" | "-" => self.expand(word, depth, true),
@@ -261,6 +269,7 @@ impl<'a> Expander<'a> {
         if depth > DEPTH_LIMIT {
             return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
         }
+
         let mut out = String::new();
         let mut rest = text;
         while let Some(c) = rest.chars().next() {

@@ -27,6 +27,7 @@ impl ShellPattern {
                 c => Token::Char(c),
             });
         }
+
         tokens.dedup_by(|a, b| *a == Token::Any && *b == Token::Any);
         ShellPattern(tokens)
     }
@@ -47,12 +48,14 @@ impl ShellPattern {
                 }
             }
         };
+
         at[0] = true;
         skip(&mut at);
         let mut ends = Vec::new();
         if at[length] {
             ends.push(0);
         }
+
         for (count, c) in chars.enumerate() {
             let mut next = vec![false; length + 1];
             for index in (0..length).filter(|index| at[*index]) {
@@ -63,6 +66,7 @@ impl ShellPattern {
                     Token::Char(_) => {}
                 }
             }
+
             skip(&mut next);
             at = next;
             if at[length] {
@@ -106,6 +110,7 @@ impl ShellPattern {
                 at += 1;
                 continue;
             }
+
             out.push_str(with);
             super::expand::check_size(out.len())?;
             at += count;
@@ -113,6 +118,7 @@ impl ShellPattern {
                 break;
             }
         }
+
         out.extend(&chars[at..]);
         Ok(out)
     }

@@ -159,11 +159,13 @@ impl Graph {
         if open.contains(&at) {
             return Err(circular(file, at));
         }
+
         open.push(at);
         let planned = self.plan_stage(file, options, at)?;
         for dependency in &planned.dependencies {
             self.visit(file, options, *dependency, open)?;
         }
+
         open.pop();
         self.stages[at] = Some(planned);
         self.order.push(at);
@@ -180,11 +182,13 @@ impl Graph {
         {
             return Ok(planned);
         }
+
         match &planned.base {
             Base::Stage(base) => drop(planned.dependencies.insert(*base)),
             Base::Image(image) => drop(planned.images.insert(image.clone())),
             Base::Scratch | Base::Context(_) => {}
         }
+
         planned.add_sources(file, options, &stage.instructions)?;
         Ok(planned)
     }
@@ -195,6 +199,7 @@ impl Graph {
         if let Some(name) = stage.name.as_ref().filter(|name| options.contexts.contains(*name)) {
             return Ok(Base::Context(name.clone()));
         }
+
         let name = self.expanded(file, stage, &stage.base)?;
         if name.is_empty() {
             return Err(ParseError::at(stage.span, format!("base name ({}) should not be blank", stage.base)));
@@ -202,6 +207,7 @@ impl Graph {
         if let Some(context) = options.context(&name) {
             return Ok(Base::Context(context));
         }
+
         let lower = name.to_ascii_lowercase();
         let before = file.stages[..at].iter().rposition(|stage| stage.name.as_deref() == Some(&lower));
         Ok(match before {
@@ -282,6 +288,7 @@ pub(super) fn global_scope(file: &Dockerfile, options: &Options) -> Result<Scope
         let value = options.args.get(&name).cloned().unwrap_or(value);
         global.set(&name, Some(value));
     }
+
     for instruction in &file.arguments {
         if let Kind::Arg(args) = &instruction.kind {
             let nothing = Scope::default();

@@ -15,6 +15,7 @@ pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
         let value = value.ok_or_else(|| format!("--{name} needs a value, as in --{name}=30s"))?;
         apply_flag(&mut check, &name, &value)?;
     }
+
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let command = command.trim();
     match (kind.to_ascii_uppercase().as_str(), command.is_empty()) {

@@ -100,6 +100,7 @@ impl Rule {
         if pattern.is_empty() {
             return Err("illegal exclusion pattern: \"!\"".to_owned());
         }
+
         let mut names: Vec<&str> = Vec::new();
         for name in pattern.split('/') {
             match name {
@@ -110,10 +111,12 @@ impl Rule {
                 name => names.push(name),
             }
         }
+
         // `.` and `/` refer to the context root, which cannot be ignored.
         if names.is_empty() {
             return Ok(Vec::new());
         }
+
         expand_double_stars(&names.join("/"))?
             .iter()
             .map(|pattern| Ok(Rule { negated, parts: parts(pattern)? }))
@@ -167,6 +170,7 @@ fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
             found.iter_mut().for_each(|prefix| prefix.push_str(if begins_name(prefix) { "**" } else { "*" }));
             return Ok(found);
         }
+
         let is_first = at == 0 && rest.len() == pattern.len();
         let is_end = is_first && !after.starts_with('/') && !after.contains(['*', '?', '[', ']', '\\']);
         let mut further = Vec::new();
@@ -176,12 +180,14 @@ fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
                 false => further.push(format!("{prefix}*/**/")),
             }
         }
+
         found.extend(further);
         if found.len() > EXPANSION_LIMIT {
             return Err("the pattern has too many ** inside path components".to_owned());
         }
         rest = after.strip_prefix('/').unwrap_or(after);
     }
+
     found.iter_mut().for_each(|prefix| prefix.push_str(rest));
     Ok(found)
 }
@@ -216,6 +222,7 @@ fn parts_match(parts: &[Part], names: &[&[u8]]) -> bool {
             }
         }
     };
+
     skip(&mut at);
     for name in names {
         let mut next = vec![false; parts.len() + 1];
@@ -228,6 +235,7 @@ fn parts_match(parts: &[Part], names: &[&[u8]]) -> bool {
                 Part::Name(pattern) => next[index + 1] |= glob::matches(pattern, name).unwrap_or(false),
             }
         }
+
         skip(&mut next);
         at = next;
     }

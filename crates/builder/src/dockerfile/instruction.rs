@@ -150,10 +150,12 @@ pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<
     if name == "HEALTHCHECK" {
         return Ok(Kind::Healthcheck(healthcheck::parse(rest, escape)?));
     }
+
     // An ONBUILD trigger is stored as text, and is evaluated only when a later build runs it.
     if name == "ONBUILD" {
         return trigger(rest, &heredocs, escape).map(Kind::Onbuild);
     }
+
     let (flags, rest) = lexer::flags(rest, escape)?;
     let mut flags = Flags { name: &name, flags };
     let kind = with_flags(&name, &mut flags, rest, heredocs, escape)?;
@@ -171,6 +173,7 @@ fn with_flags(
     if rest.is_empty() {
         return Err(format!("{name} needs an argument"));
     }
+
     Ok(match name {
         "FROM" => from(flags, rest)?,
         "ARG" => Kind::Arg(args(rest, escape)?),
@@ -256,6 +259,7 @@ fn from(flags: &mut Flags<'_>, rest: &str) -> Result<Kind, Reason> {
         [image, word, name] if word.eq_ignore_ascii_case("as") => (image, Some(name.to_ascii_lowercase())),
         _ => return Err("FROM requires either one or three arguments: FROM IMAGE [AS NAME]".to_owned()),
     };
+
     if let Some(name) = &name {
         let valid = name.starts_with(|c: char| c.is_ascii_lowercase())
             && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_.".contains(&b));
@@ -288,14 +292,17 @@ fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) 
     for mount in mounts.iter().filter(|mount| !mount.contains('$')) {
         Mount::parse(mount, &Expander::without_variables(escape))?;
     }
+
     let network = flags.take_one("network")?;
     if let Some(other) = network.as_deref().filter(|network| !["default", "none", "host"].contains(network)) {
         return Err(format!("invalid network mode {other:?}: expected default, none or host"));
     }
+
     let security = flags.take_one("security")?;
     if let Some(other) = security.as_deref().filter(|mode| !["sandbox", "insecure"].contains(mode)) {
         return Err(format!("--security value {other:?} is not valid: expected sandbox or insecure"));
     }
+
     let devices = flags.take_all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
     let command = if heredocs.is_empty() { command(rest) } else { Command::Shell(rest.to_owned()) };
     Ok(Run { command, mounts, network, security, devices, heredocs })
@@ -311,6 +318,7 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
         exclude: flags.take_all("exclude")?,
         ..Copy::default()
     };
+
     if is_add {
         copy.checksum = flags.take_one("checksum")?;
         copy.keep_git_dir = flags.take_bool("keep-git-dir")?.unwrap_or(false);
@@ -319,17 +327,20 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
         copy.from = flags.take_one("from")?;
         copy.parents = flags.take_bool("parents")?.unwrap_or(false);
     }
+
     let mut words = match json_form(rest) {
         Some(words) => words,
         None => lexer::join_heredoc_markers(rest.split_whitespace().map(str::to_owned).collect()),
     };
     words.retain(|word| !is_heredoc_marker(word, &heredocs, escape));
     copy.destination = words.pop().unwrap_or_default();
+
     if copy.destination.is_empty() || (words.is_empty() && heredocs.is_empty()) {
         return Err(format!(
             "{name} requires at least two arguments, but only one was provided. Destination could not be determined"
         ));
     }
+
     if words.len() + heredocs.len() > 1
         && !copy.destination.ends_with('/')
         && !copy.destination.contains('$')
@@ -339,6 +350,7 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
             "when using {name} with more than one source file, the destination must be a directory and end with a /"
         ));
     }
+
     copy.sources = words;
     copy.heredocs = heredocs;
     Ok(copy)
@@ -366,6 +378,7 @@ fn pairs(name: &str, text: &str, escape: char) -> Result<Vec<(String, String)>, 
             text.split_once(char::is_whitespace).ok_or_else(|| format!("{name} must have two arguments"))?;
         return Ok(vec![(key.to_owned(), value.trim().to_owned())]);
     }
+
     let pair = |word: &String| {
         let (key, value) =
             word.split_once('=').ok_or_else(|| format!("can't find = in {word:?}, must be of the form: name=value"))?;

@@ -52,6 +52,7 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
         let message = format!("the Dockerfile has {} bytes, more than the limit of {SIZE_LIMIT}", text.len());
         return Err(ParseError::at(Span::line(1), message));
     }
+
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let raw: Vec<&str> = text.lines().collect();
     let directives = directives(&raw)?;
@@ -63,6 +64,7 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
             at += 1;
             continue;
         }
+
         let start = at;
         let (text, after, has_gap) = join(&raw, at, directives.escape);
         at = after;
@@ -96,6 +98,7 @@ fn join(raw: &[&str], mut at: usize, escape: char) -> (String, usize, bool) {
             has_gap |= is_empty;
             continue;
         }
+
         let line = if is_first { trimmed } else { line };
         is_first = false;
         match strip_continuation(line, escape) {

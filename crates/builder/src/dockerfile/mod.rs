@@ -101,10 +101,12 @@ fn change(config: &mut RunConfig, text: &str) -> Result<(), Reason> {
     if text.is_empty() {
         return Err("it is empty".to_owned());
     }
+
     let name = lexer::split_keyword(text).0.to_ascii_uppercase();
     if !CHANGE_INSTRUCTIONS.split([',', ' ']).any(|known| known == name) {
         return Err(format!("{name} is not a valid change command: only {CHANGE_INSTRUCTIONS} are supported"));
     }
+
     let kind = instruction::parse(text, Vec::new(), '\\')?;
     let before = config.clone();
     let lookup = |name: &str| before.env_value(name).map(str::to_owned);

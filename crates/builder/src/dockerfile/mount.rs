@@ -116,6 +116,7 @@ impl MountOptions {
             Some("false" | "0") => Ok(false),
             Some(other) => Err(format!("invalid value {other:?} for {key} in --mount: expected true or false")),
         };
+
         match key {
             "ro" | "readonly" => self.writable = Some(!flag(value.as_deref())?),
             "rw" | "readwrite" => self.writable = Some(flag(value.as_deref())?),
@@ -181,6 +182,7 @@ impl MountOptions {
             ("required", self.required, &["secret", "ssh"]),
             ("env", self.env.is_some(), &["secret"]),
         ];
+
         let unsupported =
             given.into_iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&self.kind.as_str()));
         unsupported.map(|(key, ..)| key)
@@ -192,6 +194,7 @@ impl MountOptions {
         if needs_target && self.target.as_deref().unwrap_or_default().is_empty() {
             return Err(format!("--mount=type={} needs a target", self.kind));
         }
+
         let uid = self.uid.unwrap_or(0);
         let gid = self.gid.unwrap_or(0);
         let source = self.source.clone().unwrap_or_else(|| "/".to_owned());
@@ -230,6 +233,7 @@ impl MountOptions {
                 return Err(format!("unsupported mount type {other:?}{}", hint(other, &known)));
             }
         };
+
         match unsupported {
             Some(key) => Err(format!("--mount=type={} does not support {key}", self.kind)),
             None => Ok(Mount { kind, target: self.target }),

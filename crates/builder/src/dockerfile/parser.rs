@@ -48,6 +48,7 @@ impl Dockerfile {
             let message = format!("the Dockerfile has more than {INSTRUCTION_LIMIT} instructions");
             return Err(ParseError::at(lines[INSTRUCTION_LIMIT].span, message));
         }
+
         let empty_continuations = lines.iter().filter_map(|line| line.empty_continuation).collect();
         let mut file = Dockerfile { directives, arguments: Vec::new(), stages: Vec::new(), empty_continuations };
         for line in lines {
@@ -57,6 +58,7 @@ impl Dockerfile {
             let kind = kind.map_err(|message| ParseError::at(span, message))?;
             file.add_instruction(Instruction { span, text, kind })?;
         }
+
         if file.stages.is_empty() {
             let what =
                 if file.arguments.is_empty() { "file with no instructions" } else { "no FROM instruction found" };

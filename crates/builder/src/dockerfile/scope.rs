@@ -69,6 +69,7 @@ impl Scope {
                     global.value(&RunConfig::default(), &name).or_else(|| self.value(&RunConfig::default(), &name))
                 }
             };
+
             let others = self
                 .values()
                 .filter(|(declared, _)| *declared != name)

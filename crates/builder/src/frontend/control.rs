@@ -46,6 +46,7 @@ impl Control for Frontend {
         let events = Arc::new(Mutex::new(Some(events)));
         let registration = self.state.events.register(self.engine.caller(), &request.id, events.clone())?;
         let metadata = run(self, request, progress).await;
+
         // A short build may end before the client's `Status` call arrives.
         if events.lock().is_some() {
             tokio::spawn(async move {
@@ -90,6 +91,7 @@ async fn run(frontend: &Frontend, request: SolveRequest, progress: Progress) -> 
     if request.definition.as_ref().is_some_and(|definition| !definition.operations.is_empty()) {
         return Err(llb::not_supported().into());
     }
+
     let (fetcher, _cancel) = frontend.fetcher();
     let (finish, mut finished) = mpsc::channel(1);
     let solve =
@@ -97,6 +99,7 @@ async fn run(frontend: &Frontend, request: SolveRequest, progress: Progress) -> 
     if !solve.request.frontend.is_empty() {
         return Ok(gateway::build(frontend, &solve, &solve.request).await?.1);
     }
+
     let _registration = frontend.state.solves.register(frontend.engine.caller(), &solve.request.id, solve.clone())?;
     finished.recv().await.transpose()?;
     match solve.built.get() {

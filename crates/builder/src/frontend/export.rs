@@ -94,6 +94,7 @@ impl Outputs {
         for warning in self.warnings {
             progress.send(Output::Warning(warning)).await;
         }
+
         let mut cache_to = self.caches.iter().map(|cache| cache.mode).max();
         let mut metadata = Attrs::new();
         for (number, mut exporter) in self.exporters.into_iter().enumerate() {
@@ -141,6 +142,7 @@ impl Exporter {
         if flag(attrs, "push-by-digest")? == Some(true) {
             return Err(unsupported("push-by-digest", "push a tag"));
         }
+
         let tags = list(attrs, "name", |name| name.parse::<Reference>().map(|_| name.to_owned()))?;
         Ok(Exporter {
             run: Run { export, tags, push: flag(attrs, "push")? == Some(true), ..Run::default() },

@@ -95,12 +95,14 @@ async fn solve_dockerfile(frontend: &Frontend, solve: &Solve, request: gateway::
     if solve.built.get().is_some() {
         return Err(options::unsupported("a second Dockerfile in one build", "start another build"));
     }
+
     let request = SolveRequest {
         frontend: request.frontend,
         attrs: request.attrs,
         inputs: request.inputs,
         ..solve.request.clone()
     };
+
     let (job, metadata) = build(frontend, solve, &request).await?;
     let reference = Some(Reference { definition: Some(llb::build_result(&request.id)), id: request.id });
     let _ = solve.built.set((job, metadata.clone()));
@@ -123,6 +125,7 @@ pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -
         };
         Ok::<_, Error>((job, metadata))
     });
+
     // buildx prints the failed step's output itself, and the name of every code except `Unknown`.
     built.await.map_err(|error| {
         let message = error.to_string();

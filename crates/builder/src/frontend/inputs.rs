@@ -40,13 +40,16 @@ pub async fn load(
     for cache in request.caches.as_ref().map_or(&[][..], |caches| &caches.imports) {
         loader.add_cache(cache)?;
     }
+
     let named = with_prefix(&request.attrs, "context:");
     if named.len() > CONTEXTS_MAX {
         return Err(Error::Input(format!("a build may have at most {CONTEXTS_MAX} named contexts")));
     }
+
     for (name, source) in named {
         loader.add_named_context(name.to_ascii_lowercase(), source).await?;
     }
+
     let Loader { sources: Sources { client, .. }, start, contexts, images } = loader;
     let resources = Resources { contexts, images, keyring: Box::new(client.clone()), fetcher: client.fetcher.clone() };
     let session = Session::new(&frontend.engine, resources).await?;
@@ -77,6 +80,7 @@ impl Loader<'_> {
             self.contexts.insert(String::new(), Box::new(sources.directory(name, ignore).await?));
             dockerfile
         };
+
         (self.start.name, self.start.dockerfile) = (dockerfile.name, dockerfile.text);
         Ok(())
     }
@@ -115,6 +119,7 @@ impl Loader<'_> {
                 format!("{SCHEME}{}/{name}", self.images.len() - 1)
             }
         };
+
         self.start.contexts.insert(name, reference);
         Ok(())
     }
@@ -159,10 +164,12 @@ impl Sources<'_> {
             Some(_) => Some(self.local_dockerfile().await?.0),
             None => None,
         };
+
         if let Some(id) = url.strip_prefix(UPLOAD_URL) {
             let tree = receive_archive(self.client.pull_upload(id).await?, &fetcher).await?;
             return blocking(move || BuildSources::from_archive(tree, &name, dockerfile)).await;
         }
+
         let remote = Remote::require(url, &fetcher)?;
         blocking(move || BuildSources::from_remote(&remote, &name, dockerfile, keep_git_dir, &fetcher)).await
     }
@@ -213,6 +220,7 @@ impl Sources<'_> {
             },
             _ => source,
         };
+
         let fetcher = self.client.fetcher.clone();
         blocking(move || Ok(Named::Files(Box::new(Remote::require(&url, &fetcher)?.fetch_tree(&fetcher)?)))).await
     }

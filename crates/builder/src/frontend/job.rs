@@ -48,6 +48,7 @@ impl Job {
         if is_repeat {
             (start.no_cache, start.no_cache_filter, start.pull) = (false, Vec::new(), false);
         }
+
         let mut events = self.session.start(&self.engine, start).await?;
         let mut done = None;
         let mut cache = None;
@@ -59,6 +60,7 @@ impl Job {
                 Output::Cache(id) => cache = Some(id.clone()),
                 _ => {}
             }
+
             match (event, &output) {
                 // If the receiver has failed, it reports its own error.
                 (Output::Export(chunk), Some(output)) => drop(output.send(chunk).await),

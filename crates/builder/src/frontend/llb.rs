@@ -44,10 +44,12 @@ pub fn parse(definition: &Definition) -> Result<Input> {
         [source, next, _] if decode(next)?.file.is_some() => (source, true),
         _ => return Err(not_supported()),
     };
+
     let Source { identifier, attrs } = decode(first)?.source.ok_or_else(not_supported)?;
     if let Some(id) = identifier.strip_prefix(BUILD_SCHEME).filter(|_| !is_unpacked) {
         return Ok(Input::Build(id.to_owned()));
     }
+
     match (identifier.split(':').next(), is_unpacked) {
         (Some("git"), false) if !attrs.contains_key("git.checksum") => {
             let (url, fragment) = identifier.split_once('#').unwrap_or((&identifier, ""));

@@ -64,6 +64,7 @@ pub fn settings(request: &SolveRequest) -> Result<BuildStart> {
     let owned = |key| text(attrs, key).map(str::to_owned);
     let is_allowed = |name: &str| request.entitlements.iter().any(|granted| granted == name);
     list(attrs, "platform", str::parse::<Platform>)?;
+
     let mut args = with_prefix(attrs, "build-arg:");
     args.extend(owned("hostname").map(|name| (crate::dockerfile::HOSTNAME.to_owned(), name)));
     Ok(BuildStart {
@@ -95,6 +96,7 @@ fn check_supported(request: &SolveRequest) -> Result<()> {
     if let Some(call) = text(attrs, "requestid").filter(|call| *call != "frontend.lint") {
         return Err(unsupported(format!("the request {call}"), "use --call=build or --call=check"));
     }
+
     match with_prefix(attrs, "attest:").keys().next() {
         Some(kind) => Err(unsupported(format!("the attestation {kind}"), "build without it")),
         None => Ok(()),
@@ -114,10 +116,12 @@ fn run_container(attrs: &Attrs) -> Result<ContainerSpec> {
         cpuset_mems: owned("cpusetmems"),
         ..Limits::default()
     };
+
     let mut extra_hosts = list(attrs, "add-hosts", parse::extra_host)?;
     for host in extra_hosts.iter_mut().filter(|host| host.address == HostAddress::Ip(HOST_GATEWAY)) {
         host.address = HostAddress::HostGateway;
     }
+
     Ok(ContainerSpec {
         extra_hosts,
         shm_size: number(attrs, "shm-size")?,

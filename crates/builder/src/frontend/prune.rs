@@ -33,6 +33,7 @@ pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<PruneReport>
             _ => filters.push(format!("{key}={value}")),
         }
     }
+
     let bytes = |key| query.number::<u64>(key).map(Option::unwrap_or_default);
     let reserved = bytes("keep-storage")?.max(bytes("reserved-space")?);
     let keep = bytes_to_keep(reserved, bytes("max-used-space")?, bytes("min-free-space")?)?;

@@ -89,14 +89,17 @@ fn attrs(query: &Query) -> Result<Attrs> {
     for (parameter, key) in TEXTS {
         set(key, query.get(parameter));
     }
+
     for (parameter, key) in NUMBERS {
         set(key, query.get(parameter).filter(|value| *value != "0"));
     }
+
     for (parameter, prefix) in [("buildargs", "build-arg"), ("labels", "label")] {
         for (name, value) in json::<BTreeMap<String, Option<String>>>(query, parameter)? {
             set(&format!("{prefix}:{name}"), value.as_deref());
         }
     }
+
     set("no-cache", query.flag("nocache").then_some(""));
     set("image-resolve-mode", query.flag("pull").then_some("pull"));
     set("add-hosts", Some(&joined(query, "extrahosts")));

@@ -44,6 +44,7 @@ pub async fn build(
     if let Some(id) = query.get("buildid").and_then(|id| id.strip_prefix("upload-request:")) {
         return pass_upload(&frontend, id, body).await;
     }
+
     let request = query::to_request(&query)?;
     let cancel = Arc::new(Notify::new());
     let outputs = Outputs::parse(&request).map_err(Status::from)?;
@@ -63,6 +64,7 @@ pub async fn build(
         let _ = finished.send(format.result(unless_cancelled(&cancel, outputs.write(&job, &progress)).await));
         stream::empty()
     };
+
     let last = last.map(|last| stream::iter(last.unwrap_or_default())).flatten_stream();
     // The response drives the build, so a client that disconnects cancels it.
     Ok(progress_lines(stream::select(work.boxed().flatten_stream(), format.progress(events)).chain(last)))
@@ -103,6 +105,7 @@ async fn load(
             None
         }
     };
+
     let job = inputs::load(frontend, &request, client, start, context).await?;
     // Docker responds to a syntax error with status 400.
     crate::dockerfile::Dockerfile::parse(&String::from_utf8_lossy(&job.start.dockerfile))
@@ -164,6 +167,7 @@ impl Format {
             Err(status) if self.is_classic => return vec![classic::failure(status.message())],
             Err(status) => return vec![JsonMessage::error(split_failure(status.message()).1)],
         };
+
         let Some(id) = metadata.get(IMAGE_ID) else { return Vec::new() };
         if self.is_quiet {
             return vec![JsonMessage::stream(format!("{id}\n"))];
@@ -171,6 +175,7 @@ impl Format {
         if !self.is_classic {
             return vec![aux("moby.image.id", json!({ "ID": id }))];
         }
+
         let mut messages = vec![JsonMessage::aux(json!({ "ID": id }))];
         messages.extend(classic::success(id, options::text(&metadata, IMAGE_NAMES).unwrap_or_default()));
         messages

@@ -42,6 +42,7 @@ impl<T: Clone> Table<T> {
         if id.is_empty() || id.len() > ID_MAX {
             return Err(Status::invalid_argument(format!("a {kind} needs an ID of 1 to {ID_MAX} bytes")));
         }
+
         let mut added = Ok(());
         self.entries.send_modify(|entries| {
             if entries.contains_key(&key) {

@@ -41,6 +41,7 @@ pub async fn receive_archive(mut chunks: Chunks, fetcher: &Fetcher) -> Result<Bu
         }
         Ok(())
     };
+
     let read = blocking(move || BuildContext::from_archive(upload, &temp_dir));
     Ok(tokio::try_join!(forward, read)?.1)
 }

@@ -39,6 +39,7 @@ pub async fn grpc(engine: Engine, Extension(state): Extension<Arc<State>>, hijac
         .http2_keepalive_timeout(Some(PING_INTERVAL))
         .add_service(ControlServer::new(frontend.clone()))
         .add_service(LlbBridgeServer::new(frontend));
+
     // This returns once it has started a task for the connection.
     server.serve_with_incoming(tokio_stream::once(io::Result::Ok(inner))).await.map_err(ApiError::internal)?;
     Ok(relay(outer, ()))
@@ -73,6 +74,7 @@ pub async fn tunnel_session(
             }
         }
     };
+
     let outgoing = stream::unfold(from_pipe, |mut pipe| async move {
         let mut data = Vec::with_capacity(BUFFER_BYTES);
         let count = pipe.read_buf(&mut data).await.ok()?;

@@ -37,6 +37,7 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
             Kind::HardLink(target) => ContextKind::HardLink(target),
             Kind::Fifo | Kind::CharDevice(..) | Kind::BlockDevice(..) => continue,
         };
+
         let size = if let ContextKind::File(size) = kind { size } else { 0 };
         io::copy(&mut tar, spool).map_err(|error| Error::io("store", "the archive's files", error))?;
         let path = entry.path;

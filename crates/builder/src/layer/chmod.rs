@@ -62,6 +62,7 @@ fn parse_clauses(text: &str) -> Option<Vec<Clause>> {
             _ => return None,
         };
     }
+
     let who = if end == 0 { 0o7777 } else { who };
     let mut clauses = Vec::new();
     let mut rest = &text[end..];
@@ -96,6 +97,7 @@ impl Clause {
                 _ => 0,
             };
         }
+
         let bits = bits & self.who;
         match self.operator {
             '+' => mode | bits,

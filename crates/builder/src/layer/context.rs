@@ -121,6 +121,7 @@ impl Context {
         if parts.is_empty() {
             return Ok(());
         }
+
         entry.xattrs.retain(|(name, _)| is_context_xattr(name));
         self.limits.consume(entry.heap_bytes())?;
         let path = parts.join(&b'/');
@@ -143,12 +144,14 @@ impl Context {
                 Kind::Fifo
             }
         };
+
         let kind = content.unwrap_or(kind);
         let mode = entry.mode & 0o7777;
         let uid = entry.uid;
         let gid = entry.gid;
         let mtime = entry.mtime;
         let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: entry.xattrs, inode: None };
+
         for depth in 1..parts.len() {
             let dir = parts[..depth].join(&b'/');
             let known = match self.files.entry(dir) {
@@ -163,11 +166,13 @@ impl Context {
             }
             self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
         }
+
         let name = parts[parts.len() - 1].to_vec();
         let dirs = parts[..parts.len() - 1].join(&b'/');
         if !info.is_dir() && self.children.contains_key(&path) {
             return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
         }
+
         self.children.entry(dirs).or_default().insert(name);
         self.files.insert(path, (number, info));
         Ok(())
@@ -230,6 +235,7 @@ impl Context {
                 Err(error) => return Err(Error::io("read", "the context", error)),
             }
         }
+
         let digest = hasher.finish();
         let reported = self.digests.lock().insert(number, digest);
         if let Some(expected) = reported.filter(|reported| *reported != digest) {
@@ -238,6 +244,7 @@ impl Context {
             let what = format!("{name} in the build context (the file has changed while being read)");
             return Err(Error::DigestMismatch { what, expected, actual: digest });
         }
+
         self.received.lock().insert(number);
         Ok(())
     }

@@ -98,6 +98,7 @@ impl FileTree for MergedRoot {
                 (entry_from_fd(leaf.open_path(&display_path)?, path)?, inode)
             }
         };
+
         Ok(entry.map(|entry| FileInfo {
             kind: entry.kind,
             mode: entry.mode,

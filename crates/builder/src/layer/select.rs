@@ -102,6 +102,7 @@ pub(super) fn select_with_limits(
                 files: Vec::new(),
             });
         }
+
         for path in paths {
             let real = resolve(files, &path, true)?;
             let Some(info) = files.stat(&real)? else {
@@ -115,10 +116,12 @@ pub(super) fn select_with_limits(
                 None if is_dir => Vec::new(),
                 None => name.clone(),
             };
+
             let exclude = ExcludeFilter { rules: exclude, prefix };
             if !is_dir && exclude.ignores(b"") {
                 continue;
             }
+
             selected.take_file(&real, &info)?;
             let mut item =
                 SourceItem { name, parents: parent_dirs, is_dir, files: vec![(Vec::new(), real.clone(), info)] };
@@ -194,6 +197,7 @@ fn expand(files: &dyn FileTree, pattern: &str, pivot_depth: usize, budget: &mut 
             found = next;
             break;
         }
+
         let part = part.as_bytes();
         if !is_pattern(part) {
             for path in &mut found {
@@ -202,6 +206,7 @@ fn expand(files: &dyn FileTree, pattern: &str, pivot_depth: usize, budget: &mut 
             }
             continue;
         }
+
         let mut next = Vec::new();
         for path in &found {
             let dir = resolve(files, path, true)?;
@@ -267,6 +272,7 @@ fn walk(
         let reason = format!("the directory tree is deeper than {DEPTH_LIMIT} directories");
         return Err(Error::Rootfs { path: display_path(relative), reason });
     }
+
     let dir = join(root, relative);
     for name in files.read_dir(&dir)? {
         let length = relative.len();

@@ -18,6 +18,7 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
             None if path.ends_with('/') => (*path, ContextKind::Directory),
             None => (*path, ContextKind::File(path.len() as u64)),
         };
+
         let entry = ContextEntry {
             path: path.into(),
             kind: kind.clone(),
@@ -27,6 +28,7 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
             mtime: 100,
             xattrs: Vec::new(),
         };
+
         context.add(number, entry).unwrap();
         if let ContextKind::File(size) = kind {
             context.receive(number, size, &mut path.as_bytes()).unwrap();
@@ -83,10 +85,12 @@ fn selects_files_directories_patterns_and_symlinks() {
     assert_eq!(names(&["d"]), ["d", "d/x", "d/y", "d/y/z"]);
     assert_eq!(names(&["/l/y/../x"]), ["d/x"]);
     assert_eq!(names(&["../../../a.txt"]), ["a.txt"]);
+
     let error = selected(&build_context, &["missing"], false, &[]).unwrap_err().to_string();
     assert_eq!(error, "no such file or directory: /missing");
     // A symlink that points outside the context resolves inside its root, where the target does not exist.
     assert!(selected(&build_context, &["out/passwd"], false, &[]).is_err());
+
     let without = selected(&build_context, &["d"], false, &["**/z", "x"]).unwrap();
     assert_eq!(without.paths().count(), 2);
 }
@@ -103,9 +107,11 @@ fn double_star_is_recursive_only_with_parents() {
     assert_eq!(names("**/p.json", true), ["a/b/p.json", "a/p.json", "p.json"]);
     assert_eq!(names("./a/**/p.json", true), ["a/b/p.json", "a/p.json"]);
     assert_eq!(names("a/./**/p.json", true), ["a/b/p.json", "a/p.json"]);
+
     // A nested directory with the same name is not selected twice.
     assert_eq!(names("**/src", true), ["a/b/src", "a/b/src/src", "a/b/src/src/y", "a/b/src/x"]);
     assert_eq!(names("**/none", true), [""; 0]);
+
     // Without `--parents`, `**` matches one component, which may be a symlink.
     assert_eq!(names("**/p.json", false), ["a/p.json"; 2]);
 }
@@ -129,6 +135,7 @@ fn copy_destinations_match_docker() {
         ["n/ 755 0:0", "n/a 644 0:0 a", "n/l 644 0:0 -> x", "n/x 644 0:0 d/x"]
     );
     assert!(copied(&["d"], "/file").unwrap_err().to_string().contains("not a directory"));
+
     let linked = CopyOptions { link: true, ..to("/lib/") };
     let selection = selected(&build_context, &["a"], false, &[]).unwrap();
     assert_eq!(layer(&build_context, &selection, &image, &linked).unwrap(), ["lib/a 644 0:0 a"]);
@@ -143,6 +150,7 @@ fn context_limits_file_count_and_path_bytes() {
         let kind = ContextKind::Symlink(b"c".to_vec());
         context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() })
     };
+
     // The implicit parent directory counts too.
     add(2, 5).unwrap();
     for (files, names) in [(1, 5), (2, 4)] {
@@ -162,6 +170,7 @@ fn copy_applies_chown_chmod_and_parents() {
         layer(&build_context, &selection, &image, &with).unwrap(),
         ["o/ 755 5:6", "o/x/ 755 5:6", "o/x/y/ 755 5:6", "o/x/y/z.txt 700 5:6 x/y/z.txt"]
     );
+
     let pivoted = selected(&build_context, &["x/./y/w"], true, &[]).unwrap();
     assert_eq!(layer(&build_context, &pivoted, &image, &to("/")).unwrap(), ["y/ 755 0:0", "y/w 644 0:0 x/y/w"]);
     // A directory keeps its name too, and exclude patterns match the whole preserved path.
@@ -170,6 +179,7 @@ fn copy_applies_chown_chmod_and_parents() {
         layer(&build_context, &whole, &image, &to("/o")).unwrap(),
         ["o/ 755 0:0", "o/x/ 755 0:0", "o/x/y/ 755 0:0", "o/x/y/z.txt 644 0:0 x/y/z.txt"]
     );
+
     // `--chmod` applies to the destination directory but not to its parents.
     let with = CopyOptions { chmod: Some(Chmod::parse("700").unwrap()), ..to("/a/b") };
     let files = selected(&build_context, &["x/y"], false, &["w"]).unwrap();
@@ -177,6 +187,7 @@ fn copy_applies_chown_chmod_and_parents() {
         layer(&build_context, &files, &image, &with).unwrap(),
         ["a/ 755 0:0", "a/b/ 700 0:0", "a/b/z.txt 700 0:0 x/y/z.txt"]
     );
+
     let nothing = selected(&build_context, &["*.none"], true, &[]).unwrap();
     assert_eq!(layer(&build_context, &nothing, &image, &to("/n")).unwrap(), ["n/ 755 0:0"]);
     let kept = CopyOptions { owner: None, ..to("/k") };
@@ -192,6 +203,7 @@ fn copy_from_image_preserves_hard_links() {
     for name in ["a", "c"] {
         std::fs::write(path(name), name).unwrap();
     }
+
     std::fs::hard_link(path("a"), path("b")).unwrap();
     let root = MergedRoot::new(vec![tree.path().to_owned()]);
     let copied = |sources: &[&str]| {
@@ -203,6 +215,7 @@ fn copy_from_image_preserves_hard_links() {
         entries(&out).into_iter().map(last).collect::<Vec<_>>()
     };
     assert_eq!(copied(&["/"]), ["a", "d/a", "c"]);
+
     // A file that is copied twice must not become a hard link to itself.
     assert_eq!(copied(&["a", "a", "b"]), ["a", "a", "d/a"]);
 }
@@ -223,6 +236,7 @@ fn chmod_accepts_octal_and_symbolic_modes() {
     ] {
         assert_eq!(Chmod::parse(text).unwrap().apply(mode, is_dir), expected, "{text}");
     }
+
     for bad in ["", "9", "77777", "u", "x+y", "u+rwz"] {
         assert!(Chmod::parse(bad).is_err(), "{bad}");
     }
@@ -249,6 +263,7 @@ fn add_follows_image_symlinks_without_escaping_root() {
         }
         tar.finish().unwrap()
     };
+
     let added = |bytes: &[u8]| {
         let mut build_context = Context::new(from.path().to_owned());
         let kind = ContextKind::File(bytes.len() as u64);
@@ -260,6 +275,7 @@ fn add_follows_image_symlinks_without_escaping_root() {
         let with = CopyOptions { unpack: true, ..to("/") };
         layer(&build_context, &selection, &image, &with)
     };
+
     let whole = archive(&[
         ("lib/a", Kind::File(0)),
         ("new/", Kind::Directory),
@@ -270,6 +286,7 @@ fn add_follows_image_symlinks_without_escaping_root() {
         added(&whole).unwrap(),
         ["usr/lib/a 755 1:2", "new/ 755 1:2", "new/b 755 1:2 -> usr/lib/a", "new/out 755 1:2 -> /../../etc"]
     );
+
     for (hostile, part) in [
         (archive(&[("../x", Kind::File(0))]), "\"..\""),
         (archive(&[("disk", Kind::BlockDevice(8, 0))]), "device"),
@@ -278,9 +295,11 @@ fn add_follows_image_symlinks_without_escaping_root() {
         let error = added(&hostile).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
+
     // A file that is not an archive is copied unchanged, with the requested owner.
     assert_eq!(added(b"plain").unwrap(), ["t.tar 644 0:0 plain"]);
     assert_eq!(added(b"\xfd7zXZ\0 and more").unwrap(), ["t.tar 644 0:0 \u{fffd}7zXZ\0 and more"]);
+
     // Test the same archive compressed with xz and with bzip2, then an xz archive whose header requests 1 GiB of
     // memory.
     for (compressed, expected) in [
@@ -295,6 +314,7 @@ fn add_follows_image_symlinks_without_escaping_root() {
     ] {
         assert_eq!(added(&STANDARD.decode(compressed).unwrap()).unwrap(), [expected]);
     }
+
     let greedy = "/Td6WFoAAATm1rRGAgAhASQAAABeH8f54Af/ADpdADwAM1AYaImDAdzibiEFSnA3yYxZqBDmrM8sx/iQJ3TpZB0iSjPr8RRQdWn+5CuNQKJfoMauK+FG2QAAAADS+K6ec5c1AAABVoAQAAAAOth9+LHEZ/sCAAAAAARZWg==";
     assert!(added(&STANDARD.decode(greedy).unwrap()).unwrap_err().to_string().contains("memory"));
 }
@@ -322,14 +342,17 @@ fn cache_key_covers_names_and_modes_but_not_mtimes() {
                 .unwrap();
             build_context.receive(number, path.len() as u64, &mut path.as_bytes()).unwrap();
         }
+
         let mut key = KeyWriter::new("copy");
         selected(&build_context, &["."], false, &[]).unwrap().hash_into(&build_context, &mut key).unwrap();
         key.finish()
     };
+
     let first = key(&["a", "b"], 1, 0o644);
     assert_eq!(first, key(&["b", "a"], 2, 0o644));
     assert_ne!(first, key(&["a"], 1, 0o644));
     assert_ne!(first, key(&["a", "b"], 1, 0o755));
+
     let joined = |parts: &[&str]| {
         let mut key = KeyWriter::new("x");
         key.list(parts);
@@ -352,6 +375,7 @@ fn context_rejects_invalid_paths_and_changed_files() {
     assert!(add("../x", ContextKind::File(1)).contains("\"..\""));
     assert!(add("f/x", ContextKind::File(1)).contains("parent is not a directory"));
     assert!(add("h", ContextKind::HardLink(b"none".to_vec())).contains("hard link"));
+
     build_context.set_digest(5, Digest::sha256(b"told"));
     assert!(build_context.receive(5, 3, &mut &b"lie"[..]).unwrap_err().to_string().contains("has changed"));
     assert!(build_context.receive(6, 9, &mut &b"short"[..]).is_err());
@@ -385,6 +409,7 @@ fn patterns_over_symlink_cycles_are_bounded() {
         )
     };
     assert_eq!(select("*/*".into()).unwrap().items.len(), 9);
+
     let error = select("*/".repeat(30)).unwrap_err();
     assert!(matches!(error, image::Error::LimitExceeded { .. }), "{error}");
 }

@@ -70,6 +70,7 @@ pub fn write(
     for item in &selection.items {
         writer.copy_item(from, item, &destination, into_dir)?;
     }
+
     for text in inline_files {
         let path = if into_dir { join(&destination, text.name.as_bytes()) } else { destination.clone() };
         writer.create_parents(&path)?;
@@ -78,6 +79,7 @@ pub fn write(
         let info = FileInfo { kind, mode: 0o644, uid: 0, gid: 0, mtime, xattrs: Vec::new(), inode: None };
         writer.write_entry(&path, &info, &mut text.content.as_bytes())?;
     }
+
     writer.tar.finish()?;
     Ok(())
 }
@@ -109,6 +111,7 @@ pub fn pack_trees(trees: &[(String, MergedRoot)], max_mtime: Option<i64>, out: i
         if !name.is_empty() {
             writer.write_dir(name.as_bytes(), 0o755)?;
         }
+
         let files_below = selection.items.iter().flat_map(|item| &item.files).filter(|(below, _, _)| !below.is_empty());
         for (_, path, info) in files_below {
             let entry_path = join(name.as_bytes(), path);
@@ -118,6 +121,7 @@ pub fn pack_trees(trees: &[(String, MergedRoot)], max_mtime: Option<i64>, out: i
             }
         }
     }
+
     writer.tar.finish()?;
     Ok(())
 }
@@ -139,6 +143,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             self.create_parents(&path)?;
             return self.copy(from, first, &path, info);
         }
+
         let base = if keeps_parents { join(&base, &item.name) } else { base };
         // The directory's contents are copied. The directory itself is only created, without its metadata.
         self.create_parents(&base)?;
@@ -188,6 +193,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         if info.kind.is_forbidden_device() {
             return Err(Error::entry(path, "device nodes are not allowed in an image"));
         }
+
         let is_dir = info.is_dir();
         let (uid, gid) = owner.unwrap_or((info.uid, info.gid));
         let is_link = matches!(info.kind, Kind::Symlink(_));
@@ -200,10 +206,12 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         if is_dir {
             name.push(b'/');
         }
+
         if !self.written.insert(path.to_vec()) {
             // This path is being overwritten, so stop using it as the target for later hard links to the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }
+
         let mut kind = info.kind.clone();
         let mut xattrs = info.xattrs.clone();
         if let Some(identity) = info.inode.filter(|_| info.is_file()) {
@@ -212,6 +220,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
                 None => drop(self.links.insert(identity, path.to_vec())),
             }
         }
+
         let entry = Entry { path: name, kind, mode, uid, gid, mtime: (mtime, 0), xattrs };
         self.tar.entry(&entry)?;
         if let Kind::File(size) = entry.kind {
@@ -235,6 +244,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         if self.written.contains(dir) || dir.is_empty() || self.options.link {
             return Ok(());
         }
+
         match self.lower.stat(dir)? {
             Some(info) if info.is_dir() => Ok(()),
             Some(_) => {
@@ -261,6 +271,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         if !is_archive(from, source)? {
             return Ok(false);
         }
+
         self.create_parents(&join(base, b"x"))?;
         let failed = |error| Error::io("read", "the archive", error);
         let decoder = decode_xz_or_bzip2(from.open(source)?).and_then(Decoder::detect).map_err(failed)?;
@@ -274,16 +285,19 @@ impl<'a, W: Write> LayerWriter<'a, W> {
                     "names that start with .wh. are reserved for whiteouts in a layer",
                 ));
             }
+
             let path = self.entry_destination(base, &parts)?;
             self.create_parents(&path)?;
             // As in Docker, a directory in the archive replaces a symlink.
             if entry.kind != Kind::Directory {
                 self.check_type_conflict(&path, false)?;
             }
+
             let mut kind = entry.kind.clone();
             if let Kind::HardLink(target) = &mut kind {
                 *target = self.entry_destination(base, &image::snapshot::components(target)?)?;
             }
+
             let info = FileInfo {
                 kind,
                 mode: entry.mode,

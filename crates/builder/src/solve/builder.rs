@@ -74,12 +74,14 @@ impl Builder {
             platform,
             host: Platform::host(),
         };
+
         let mut graph = Graph::plan(file, &options)?;
         // In lint-only mode (`--check`) without a target, all stages are checked.
         let check_all = start.check && start.target.is_empty();
         for stage in (0..file.stages.len()).filter(|_| check_all) {
             graph.add_stage(file, &options, stage)?;
         }
+
         let stages = file.stages.iter().map(|_| watch::Sender::new(None)).collect();
         let awaited = file.stages.iter().map(|_| Notify::new()).collect();
         Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, awaited, job }))
@@ -90,6 +92,7 @@ impl Builder {
         for argument in &self.file.arguments {
             self.report_instruction(&argument.text).await?;
         }
+
         let mut work = JoinSet::new();
         let mut started = 0;
         let mut last = None;
@@ -105,6 +108,7 @@ impl Builder {
                     outcome.map(drop)
                 });
             }
+
             started = order.len();
             tokio::select! {
                 ended = work.join_next() => match ended {
@@ -115,6 +119,7 @@ impl Builder {
                 () = self.graph_changed.notified() => {}
             }
         }
+
         let target = self.graph().target;
         self.wait_for_stage(target).await
     }

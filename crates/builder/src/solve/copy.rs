@@ -80,6 +80,7 @@ impl Builder {
                 CopySource::Local(source) => key = self.hash_sources(source, &part, key).await?,
                 CopySource::Remote(remote) => drop(key.list(remote.key_fields())),
             }
+
             let step =
                 Step { name: name.clone(), created_by: instruction.text.clone(), key: key.finish(), content_key };
             let make = self.write_copy_layer(state.clone(), part);
@@ -113,21 +114,25 @@ impl Builder {
             parents: copy.parents,
             unpack: copy.is_add && copy.unpack.unwrap_or(true),
         };
+
         let sources = copy.sources.iter().map(expand).collect::<Result<Vec<_>>>()?;
         if let Some(source) = sources.iter().find(|source| !copy.is_add && is_remote(source)) {
             let source = redact_url(source);
             return Err(BuildError::invalid(format!("{source}: COPY does not support remote sources; use ADD")));
         }
+
         let (remote, own): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| copy.is_add && is_remote(source));
         if remote.is_empty() && (copy.checksum.is_some() || copy.keep_git_dir) {
             return Err(BuildError::invalid("--checksum and --keep-git-dir apply only to remote sources"));
         }
+
         let mut parts = Vec::new();
         for source in remote {
             let from = CopySource::Remote(self.resolve_remote(&source, copy).await?);
             let unpack = copy.unpack.unwrap_or(false);
             parts.push(CopyPart { from, sources: vec![source], unpack, ..part.clone() });
         }
+
         if !own.is_empty() {
             let from = CopySource::Local(self.source(copy.from.as_deref()).await?);
             parts.push(CopyPart { from, sources: own, heredocs: self.heredoc_files(state, copy)?, ..part });
@@ -147,10 +152,12 @@ impl Builder {
                 source
             }
         };
+
         let selection = self.select_sources(&source, part.sources, part.parents, part.exclude).await?;
         self.fetch(&source, &selection).await?;
         let files = self.files(&source).await?;
         let root = self.root(&state).await?;
+
         // Files from the client are owned by root. Files from a stage, an image or an archive keep their owners.
         let is_context = matches!(source, Source::Context(..));
         let builder = self.clone();

@@ -33,12 +33,14 @@ impl Builder {
             wire::BuildExport::Image => "exporting to image",
             wire::BuildExport::Archive => "exporting to an archive",
         };
+
         let step = self.client.start_step(title.to_owned()).await?;
         let exported = match self.start.export() {
             wire::BuildExport::Image => self.export_image(step, &targets, &names).await,
             wire::BuildExport::Archive => self.export_archive(&targets, names).await,
             _ => self.export_files(&targets).await,
         };
+
         let error = exported.as_ref().err().map(|failure| failure.message.clone());
         self.client.finish_step(step, false, error).await?;
         self.client.send(Output::Done(exported?)).await
@@ -62,6 +64,7 @@ impl Builder {
         let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
         self.node.events.record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
+
         let mut digest = digest.to_string();
         if self.start.push {
             digest = self.push_images(step, id, others, &shown).await?.unwrap_or(digest);
@@ -74,6 +77,7 @@ impl Builder {
             );
             self.client.send(Output::Warning(text)).await?;
         }
+
         Ok(wire::BuildDone {
             id: Some(id.to_string()),
             digest: Some(digest),
@@ -103,6 +107,7 @@ impl Builder {
         if names.is_empty() {
             return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
         }
+
         let mut images = Vec::new();
         let mut temporary = TemporaryImages { node: self.node.clone(), ids: Vec::new() };
         for other in others {
@@ -112,13 +117,16 @@ impl Builder {
             }
             images.push(self.store_image(other, Vec::new()).await?.0.to_string());
         }
+
         if !images.is_empty() {
             images.insert(0, id.to_string());
         }
+
         let mut digest = None;
         for name in names {
             digest = self.push(step, name, images.clone()).await?;
         }
+
         blocking("removing images", move || {
             drop(temporary);
             Ok(())
@@ -135,6 +143,7 @@ impl Builder {
             self.hold_image(image.clone());
             images.push(image);
         }
+
         let id = images.first().map(|image| image.id.to_string());
         let shown = names.iter().map(ToString::to_string).collect();
         let store = self.store.clone();
@@ -154,6 +163,7 @@ impl Builder {
             let platform = target.config.platform().normalize().to_string().replace('/', "_");
             trees.push((if targets.len() > 1 { platform } else { String::new() }, self.root(target).await?));
         }
+
         let sender = self.client.sender();
         let newest = self.start.source_date_epoch;
         let packed = blocking("packing files", move || {
@@ -161,6 +171,7 @@ impl Builder {
             crate::layer::pack_trees(&trees, newest, &mut writer)?;
             writer.flush().map_err(agent::Error::io("send", "the image's files"))
         });
+
         packed.await?;
         Ok(wire::BuildDone::default())
     }

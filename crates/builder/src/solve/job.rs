@@ -82,6 +82,7 @@ impl BuildJob {
             template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
         let node = service.node().clone();
         let store = node.images.clone();
+
         Ok(BuildJob {
             platforms: parse_platforms(start.platform.as_deref().unwrap_or_default())?,
             scratch: store.scratch()?,
@@ -112,6 +113,7 @@ impl BuildJob {
         {
             return Err(BuildError::invalid(problem.clone()));
         }
+
         let cell = self.contexts.lock().entry(origin.clone()).or_default().clone();
         let loaded = cell.get_or_try_init(|| async {
             let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
@@ -122,6 +124,7 @@ impl BuildJob {
                 (false, "") => "[internal] load build context".to_owned(),
                 (false, name) => format!("[context {name}] load files"),
             };
+
             let step = self.client.start_step(title).await?;
             self.client.files(origin, &mut context).await?;
             self.client.finish_step(step, false, None).await?;
@@ -158,6 +161,7 @@ impl BuildJob {
             (None, Ok(name)) => name.with_default_tag().to_string(),
             (None, Err(_)) => name.to_owned(),
         };
+
         let suffix = if self.platforms.len() > 1 { format!(" for {platform}") } else { String::new() };
         let step = self.client.start_step(format!("[internal] load metadata for {shown}{suffix}")).await?;
         let found = match layout {
@@ -171,6 +175,7 @@ impl BuildJob {
                 return Err(error);
             }
         };
+
         self.held_images.lock().push(self.store.add_temp_image(image.clone()));
         self.client.finish_step(step, false, None).await?;
         Ok(image)
@@ -215,6 +220,7 @@ impl BuildJob {
                 self.node.image_sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
             reference = named.at_digest(found.manifest.descriptor.digest).to_string();
         }
+
         let wanted = Some(platform.to_string());
         let request =
             wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
@@ -235,11 +241,13 @@ impl BuildJob {
             known.ok_or_else(|| BuildError::invalid(format!("{}: no manager has this image", name.familiar())))?;
         let store = self.store.clone();
         let wanted = platform.clone();
+
         if !blocking("looking for an image", move || Ok(store.has_platform(&top, &wanted))).await? {
             let peers = sources.peers().all();
             let gathered = sources.registries().fetch_all_platforms(&self.store, &name.at_digest(top), &peers).await;
             gathered.map_err(Error::from)?.into_iter().for_each(|lease| self.hold_lease(lease));
         }
+
         let store = self.store.clone();
         let wanted = platform.clone();
         Ok(blocking("reading an image", move || Ok(store.image_for(&name, &top, &wanted)?)).await?)

@@ -18,10 +18,12 @@ impl Builder {
         if self.start.classic {
             return Ok(());
         }
+
         let found = self.findings().await?;
         for finding in &found {
             self.client.send(Output::Warning(format!("WARN: {finding}"))).await?;
         }
+
         let Some(first) = found.first().filter(|_| self.checks.is_error) else { return Ok(()) };
         let rules: BTreeSet<&str> = found.iter().map(|finding| finding.rule).collect();
         let rules = rules.into_iter().collect::<Vec<_>>().join(", ");
@@ -41,6 +43,7 @@ impl Builder {
             first_line: finding.span.first as u32,
             last_line: finding.span.last as u32,
         };
+
         let found = self.findings().await?;
         let (warnings, findings) = found.iter().map(|finding| (explain(finding), to_wire(finding))).unzip();
         self.client.send(Output::Done(wire::BuildDone { warnings, findings, ..wire::BuildDone::default() })).await
@@ -95,6 +98,7 @@ impl Builder {
         if unused.is_empty() {
             return Ok(());
         }
+
         let text = format!("[Warning] One or more build-args [{}] were not consumed", unused.join(" "));
         self.client.send(Output::Warning(text)).await
     }

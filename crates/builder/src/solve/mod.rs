@@ -62,6 +62,7 @@ pub async fn build(images: &ImagesService, mut inputs: Streaming<wire::BuildInpu
     let client = BuildSession::new(inputs, sender.clone());
     let job = Arc::new(BuildJob::new(images.clone(), client, start)?);
     let store = images.node().images.clone();
+
     tokio::spawn(async move {
         let outcome = tokio::select! {
             outcome = builder::run(job, names) => outcome,
@@ -71,6 +72,7 @@ pub async fn build(images: &ImagesService, mut inputs: Streaming<wire::BuildInpu
         if let Err(failure) = outcome {
             let _ = sender.send(Err(failure.into())).await;
         }
+
         drop(sender);
         if let Err(error) = blocking("trimming the build cache", move || Ok(store.trim_cache()?)).await {
             tracing::warn!(%error, "failed to trim the build cache; it may exceed its size limit");

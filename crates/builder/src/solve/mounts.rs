@@ -97,10 +97,12 @@ impl Builder {
                 (None, MountKind::Ssh { .. }) => format!("/run/buildkit/ssh_agent.{}", mounts.len()),
                 _ => String::new(),
             };
+
             let target = target.trim_end_matches('/').to_owned();
             if target.is_empty() {
                 return Err(BuildError::invalid("invalid mount target \"/\": it would hide the whole image"));
             }
+
             if let (MountKind::Cache { id, .. }, Some(namespace)) =
                 (&mut mount.kind, self.start.args.get(CACHE_NAMESPACE))
             {
@@ -108,6 +110,7 @@ impl Builder {
             }
             mounts.push((mount, target));
         }
+
         let own = run.heredocs.iter().filter(|own| own.content.starts_with("#!"));
         let scripts = own.map(|own| (format!("{SCRIPTS_DIR}/{}", own.name), own.content.clone())).collect();
         Ok(RunMounts { mounts, scripts })
@@ -132,6 +135,7 @@ impl Builder {
             else {
                 continue;
             };
+
             let source = self.source(from.as_deref()).await?;
             match &source {
                 Source::Layers(state) if !(by_content && self.is_stage(from.as_deref())) => {
@@ -166,15 +170,18 @@ impl Builder {
             mounted.locks.push(self.node.build_caches.get(id.clone()).lock_owned().await);
             self.persistent_cache_dir(id, &mut mounted).await?;
         }
+
         for (mount, target) in mounts.mounts {
             self.prepare_mount(mount, target, &mut mounted).await?;
         }
+
         for (path, content) in mounts.scripts {
             mounted.targets.push(path.trim_start_matches('/').as_bytes().to_vec());
             let file = FileTarget { path, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o755 };
             mounted.configs.push(ConfigFile { config: "script".to_owned(), id: None, template: false, file });
             mounted.config_data.push(content.into_bytes());
         }
+
         if !mounted.variables.is_empty() {
             let containers = self.node.containers.clone();
             let program = blocking("copying the orca binary", move || containers.init_binary()).await?;
@@ -196,6 +203,7 @@ impl Builder {
         if !target.is_empty() {
             mounted.targets.push(target.trim_start_matches('/').as_bytes().to_vec());
         }
+
         match mount.kind {
             MountKind::Bind { from, source, writable } => {
                 let tree = self.source(from.as_deref()).await?;
@@ -222,12 +230,14 @@ impl Builder {
                 if env.is_none() || mount.target.is_some() {
                     files.push(FileTarget { path: target, uid: uid.to_string(), gid: gid.to_string(), mode });
                 }
+
                 if let Some(name) = env {
                     let path = format!("{SECRET_ENV_DIR}/{name}");
                     let root = "0".to_owned();
                     files.push(FileTarget { path, uid: root.clone(), gid: root, mode: 0o444 });
                     mounted.variables.push(name);
                 }
+
                 for file in files {
                     mounted.secrets.push(SecretFile { secret: id.clone(), id: None, template: false, file });
                     mounted.secret_data.push(SecretData::new(data.clone()));
@@ -259,10 +269,12 @@ impl Builder {
         let image = image::Store::assemble(&state.config, &state.layers)?;
         let id = self.hold_image(image);
         let scratch = self.scratch.path().join(format!("bind-{}", agent::random::bits128()?));
+
         // An image mount must be a directory.
         if !writable && !is_file {
             return Ok(MountSource::Image { image: id.clone(), id: Some(id), subpath: None });
         }
+
         let path_on_host = if is_file { scratch.join("file") } else { scratch.clone() };
         let copy = path_on_host.clone();
         let copying = move || {
@@ -276,6 +288,7 @@ impl Builder {
             }
             Ok(())
         };
+
         blocking("preparing a mount", copying).await?;
         Ok(bind(&path_on_host))
     }
@@ -286,6 +299,7 @@ impl Builder {
         if let Some(dir) = mounted.caches.get(&id) {
             return Ok(dir.clone());
         }
+
         if sharing == Sharing::Private {
             let Ok(guard) = self.node.build_caches.get(id.clone()).try_lock_owned() else {
                 let dir = self.scratch.path().join(format!("cache-{}", agent::random::bits128()?));
@@ -324,6 +338,7 @@ impl Builder {
                 Some(self.root(&StageState { layers, ..StageState::scratch(&self.options.platform, self.now) }).await?)
             }
         };
+
         let dir = dir.to_path_buf();
         let new = self.scratch.path().join(format!("cache-{}", agent::random::bits128()?));
         let created = blocking("creating a cache mount", move || {
@@ -331,12 +346,14 @@ impl Builder {
             if let Some(first) = first.filter(|first| !first.is_empty()) {
                 first.copy_tree("/", &new)?;
             }
+
             std::os::unix::fs::chown(&new, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &new))?;
             let mode = rustix::fs::Mode::from_raw_mode(mode);
             rustix::fs::chmod(&new, mode).map_err(Error::io("set the mode of", &new))?;
             if let Some(parent) = dir.parent() {
                 std::fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
             }
+
             // Rename so that creation is atomic even after a crash. Another build may have created the directory in the
             // meantime.
             match sys::fs::rename(&new, &dir) {
@@ -383,6 +400,7 @@ mod tests {
             };
             RunMounts { mounts: fields.iter().map(mount).collect(), scripts: Vec::new() }.locked_cache_ids()
         };
+
         let both = locked(&["sharing=locked,id=a", "sharing=locked,id=b", "sharing=locked,id=a", "id=c"]);
         assert_eq!(both, locked(&["sharing=locked,id=b", "sharing=locked,id=a"]));
         assert_eq!(both.len(), 2);

@@ -58,15 +58,18 @@ impl Builder {
             }
             return Ok(RemoteSource { origin, checksum: None, version });
         }
+
         if copy.keep_git_dir {
             return Err(BuildError::invalid(format!(
                 "--keep-git-dir requires a Git repository, but {shown} is not one"
             )));
         }
+
         let checksum = copy.checksum.as_deref().map(str::parse::<Digest>).transpose()?;
         if checksum.is_some() {
             return Ok(RemoteSource { origin, checksum, version: None });
         }
+
         let version = match self.client.version(&origin).await? {
             Some(version) => version,
             // The server provides no version identifier, so fetch the file and use its digest.

@@ -28,6 +28,7 @@ impl BuildJob {
         if cached.is_some() || self.start.cache_from.is_empty() {
             return Ok(cached);
         }
+
         let imported = self.imported_cache.get_or_init(|| self.import_caches()).await;
         let Some((cache, record)) = imported.get(key) else { return Ok(None) };
         if let Err(failure) = self.client.import_step(*cache, &self.store, key, record.clone()).await {
@@ -35,6 +36,7 @@ impl BuildJob {
             self.client.send(Output::Warning(format!("[Warning] {name}: {}", failure.message))).await?;
             return Ok(None);
         }
+
         let store = self.store.clone();
         let own = *key;
         Ok(blocking("reading the build cache", move || Ok(store.cache_get(&own))).await?)
@@ -118,6 +120,7 @@ impl BuildJob {
                 states
             }
         };
+
         let images = states.iter().map(|state| (&state.config, state.layers.as_slice()));
         let (config, layers) = inline_cache::cache_image(images, &Platform::host());
         let store = self.store.clone();

@@ -51,25 +51,30 @@ impl Builder {
             key.list(values.flat_map(|(name, value)| [name, value]));
             key.field(&network).list(run.security.iter());
             key.list(run.heredocs.iter().flat_map(|own| [&own.name, &own.content]));
+
             // As in BuildKit, mount options are part of the key, because they can change a mount's path or make it
             // read-only.
             for mount in &run.mounts {
                 key.field(mount);
             }
+
             for device in &run.devices {
                 key.field(format!("device {}", device.name));
             }
+
             if let Some(name) = self.hostname() {
                 key.field(format!("hostname {name}"));
             }
             key
         };
+
         let key = self.hash_mounts(&mounts, base_key(), false).await?.finish();
         let content_key = self.has_stage_mounts(&mounts).then(|| {
             let mounts = mounts.clone();
             let key = base_key();
             async move { Ok(self.hash_mounts(&mounts, key, true).await?.finish()) }.boxed()
         });
+
         let step = Step { name, created_by: history(state, &args), key, content_key };
         let snapshot = state.clone();
         let run = run.clone();
@@ -94,6 +99,7 @@ impl Builder {
         } else {
             return Ok(());
         };
+
         let message =
             format!("{entitlement} is not allowed: use --allow {entitlement}, or entitlements in a Compose file");
         Err(BuildError::invalid(message))
@@ -116,6 +122,7 @@ impl Builder {
             }
             device_ids.extend(found);
         }
+
         let request = DeviceRequest { driver: model::CDI.to_owned(), device_ids, ..DeviceRequest::default() };
         Ok(if request.device_ids.is_empty() { Vec::new() } else { vec![request] })
     }
@@ -136,6 +143,7 @@ impl Builder {
             name if self.start.classic && !matches!(name, "default" | "bridge") => named_network(name),
             _ => NetworkMode::default(),
         };
+
         let mut env = self.run_env(&state);
         env.extend(mounted.env.clone());
         let spec = ContainerSpec {
@@ -155,9 +163,11 @@ impl Builder {
             log: model::LogConfig { driver: model::LogDriver::None, ..model::LogConfig::default() },
             ..self.template.clone()
         };
+
         let contents = SecretPayloads { secrets: mounted.secret_data.clone(), configs: mounted.config_data.clone() };
         let request = CreateContainer { spec, network, contents, ..CreateContainer::default() };
         let containers = self.node.containers.clone();
+
         // Spawn a separate task, so that creation completes and the container is removed even if the build is cancelled
         // meanwhile.
         let creating = tokio::spawn(async move {
@@ -166,11 +176,13 @@ impl Builder {
         });
         let (id, container) = creating.await.map_err(|_| agent::Error::Thread("creating a container"))??;
         let (code, tail) = self.run_and_stream(id, number).await?;
+
         if code != 0 {
             let program = args.join(" ");
             container.remove().await?;
             return Err(BuildError::process_failed(&program, code, tail));
         }
+
         let layer = self.commit_layer(id, &mounted).await;
         container.remove().await?;
         layer
@@ -217,6 +229,7 @@ impl Builder {
                         Event::Exit { .. } => break,
                         _ => continue,
                     };
+
                     keep_tail(&kept, &text);
                     let log = wire::BuildLog { step: number, text: text.to_vec(), stderr };
                     let message = wire::BuildOutput { output: Some(Output::Log(log)) };
@@ -228,6 +241,7 @@ impl Builder {
             });
             Ok(())
         };
+
         self.node.containers.start_attached(id, hook).await?;
         let _ = all.await;
         let waited = self.node.containers.wait(id, WaitCondition::NotRunning).await?;
@@ -308,6 +322,7 @@ fn argv(state: &StageState, run: &Run) -> Vec<String> {
     let name = line.trim_start_matches(|c: char| c.is_ascii_digit()).strip_prefix("<<");
     let alone = run.heredocs.len() == 1
         && name.is_some_and(|name| name.trim_start_matches('-').split_whitespace().count() == 1);
+
     match run.heredocs.first().filter(|_| alone) {
         Some(own) if own.content.starts_with("#!") => vec![format!("{}/{}", super::mounts::SCRIPTS_DIR, own.name)],
         Some(own) => shell_form(&state.config.config, &own.content),

@@ -170,6 +170,7 @@ impl BuildSession {
         if numbers.is_empty() {
             return Ok(());
         }
+
         let mut inputs = self.inputs.lock().await;
         self.request(origin, What::Digests(wire::FileIndexes { indexes: numbers.clone() })).await?;
         let mut left = numbers.into_iter();
@@ -195,6 +196,7 @@ impl BuildSession {
         if wanted.is_empty() {
             return Ok(());
         }
+
         let indexes = wanted.iter().map(|(number, _)| *number).collect();
         let own = context.clone();
         self.stream(origin, What::Contents(wire::FileIndexes { indexes }), move |mut upload| {
@@ -242,6 +244,7 @@ impl BuildSession {
                 }
             }
         };
+
         let (received, forwarded) = tokio::join!(receive, forward);
         forwarded?;
         Ok(received?)
@@ -258,6 +261,7 @@ impl BuildSession {
             ..wire::BuildSessionRequest::default()
         }))
         .await?;
+
         let mut documents = Vec::new();
         loop {
             match BuildSession::next(&mut inputs).await? {
@@ -270,6 +274,7 @@ impl BuildSession {
                 }
             }
         }
+
         let mut documents = documents.into_iter();
         documents
             .next()

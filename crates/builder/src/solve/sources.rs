@@ -78,6 +78,7 @@ impl Builder {
             let to = CopyOptions { destination, now, max_mtime, ..CopyOptions::default() };
             Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &[], &nothing, &to, out))?)
         });
+
         let layer = written.await?.map(|(layer, lease)| {
             self.hold_lease(lease);
             layer

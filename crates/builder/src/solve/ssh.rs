@@ -44,11 +44,13 @@ impl Builder {
         let path = dir.join("agent");
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let handle = rustix::fs::open(&dir, flags, Mode::empty()).map_err(Error::io("open", &dir))?;
+
         // Bind through `/proc/self/fd` to avoid the length limit on Unix socket paths.
         let short = format!("/proc/self/fd/{}/agent", handle.as_raw_fd());
         let listener = UnixListener::bind(short).map_err(Error::io("listen on", &path))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
         chmod(&path, Mode::from_raw_mode(mode)).map_err(Error::io("set the mode of", &path))?;
+
         let builder = self.clone();
         let id = id.to_owned();
         let mut work = JoinSet::new();
@@ -85,6 +87,7 @@ impl Builder {
             if length == 0 || length > MESSAGE_MAX {
                 return Ok(());
             }
+
             let mut message = vec![0; length as usize];
             stream.read_exact(&mut message).await?;
             let allowed = ALLOWED.contains(&message[0]);

@@ -65,6 +65,7 @@ impl Builder {
         if self.is_overridden(index) {
             return Ok(state);
         }
+
         self.add_triggers(index, &triggers)?;
         for (position, instruction) in triggers.iter().chain(&stage.instructions).enumerate() {
             if position >= triggers.len() {
@@ -92,11 +93,13 @@ impl Builder {
             }
             _ => format!("{own} "),
         };
+
         let name = match &cursor.stage.name {
             Some(name) => format!("{name} "),
             None if self.file.stages.len() > 1 => format!("stage-{} ", cursor.index),
             None => String::new(),
         };
+
         let width = cursor.total.to_string().len();
         let line = text.lines().next().unwrap_or_default();
         format!("[{platform}{name}{:>width$}/{}] {line}", cursor.done, cursor.total)
@@ -176,6 +179,7 @@ impl Builder {
                 let lookup = |name: &str| scope.value(&before, name);
                 let expander = Expander::new(&lookup, escape);
                 dockerfile::apply(&mut state.config.config, kind, &expander).map_err(BuildError::invalid)?;
+
                 match kind {
                     Kind::Env(pairs) => {
                         let names: Vec<_> = pairs.iter().map(|(name, _)| expander.expand_word(name)).collect();
@@ -188,6 +192,7 @@ impl Builder {
                 }
             }
         }
+
         state.push_empty(instruction.text.clone());
         Ok(())
     }
@@ -206,6 +211,7 @@ impl Builder {
         let user = state.config.config.user.clone();
         let mut key = state.key("workdir");
         key.field(&path).field(&user);
+
         let step = Step { name, created_by: format!("WORKDIR {path}"), key: key.finish(), content_key: None };
         let snapshot = state.clone();
         self.execute_step(cursor, state, step, |_| async {
@@ -280,6 +286,7 @@ impl Builder {
                 }
             }
         });
+
         let record = done.await?.clone();
         state.push(record.layer, record.created, created_by, Some(&record.same.unwrap_or(key)));
         Ok(())
@@ -302,6 +309,7 @@ impl Builder {
             self.hold_lease(lease);
             return Ok((record, true));
         }
+
         let content_key = match content_key {
             Some(content_key) => Some(self.key_with_epoch(content_key.await?)),
             None => None,
@@ -314,6 +322,7 @@ impl Builder {
             record.same = Some(content_key);
             return Ok((record, true));
         }
+
         let layer = build_layer().await?.map(|(layer, lease)| {
             self.hold_lease(lease);
             layer
@@ -327,6 +336,7 @@ impl Builder {
         if let Some(content_key) = content_key {
             self.cache_step(key, record.alias_to(content_key)).await?;
         }
+
         self.cache_step(content_key.unwrap_or(key), record.clone()).await?;
         record.same = content_key;
         Ok((record, false))

@@ -36,6 +36,7 @@ pub async fn remove(client: &mut Connection, containers: &[&Container], volumes:
         // Ignore errors: the kill fails if the container has just exited, and then it is stopped anyway.
         let _ = client.node.kill_container(kill).await;
     }
+
     for (project, replicas) in by_project(containers) {
         removal::remove_replicas(&owner, project, &replicas, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;
     }
@@ -57,6 +58,7 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
             // Removing a finished container of a run in progress would cancel the run.
             is_current && task.run.is_none() && task.is_live() && (task.intent.stopped || has_ended)
         };
+
         let idle: Vec<String> =
             view.tasks.iter().filter(|task| is_idle(task)).map(|task| task.id.to_string()).collect();
         replicas.retain(|container| container.task.as_ref().is_some_and(|task| idle.contains(&task.task)));

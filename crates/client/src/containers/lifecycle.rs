@@ -130,11 +130,13 @@ async fn set_intent_and_wait(
     let before = started_at(container);
     set_intent(client, container, task, action).await?;
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+
     loop {
         let now = inspect(client, &container.id).await?;
         if ![0, before].contains(&started_at(&now)) {
             return Ok(());
         }
+
         // Ignore an error left by an earlier run. The error is new only if a new task has taken over the container or
         // another run has failed.
         let is_new =

@@ -69,6 +69,7 @@ pub async fn prune(client: &mut Connection, criteria: &PruneFilter) -> Result<Pr
         warnings.push(format!("skipping containers that belong to services: {error}"));
         Vec::new()
     });
+
     for container in standalone {
         let remove = RemoveContainerRequest { container: container.id.clone(), force: false, volumes: false };
         match client.node.remove_container(remove).await {
@@ -77,6 +78,7 @@ pub async fn prune(client: &mut Connection, criteria: &PruneFilter) -> Result<Pr
             Err(status) => warnings.push(format!("cannot remove {}: {}", container.name, status.message())),
         }
     }
+
     let reclaimed = removed.iter().filter_map(|container| container.size_rw).sum();
     client.node.record_container_prune(RecordContainerPruneRequest { reclaimed }).await?;
     Ok(Pruned { removed: removed.iter().map(|container| container.id.clone()).collect(), reclaimed, warnings })
@@ -105,6 +107,7 @@ mod tests {
         assert!(!is_match(&["label=tier=back"]));
         assert!(!is_match(&["label!=tier"]));
         assert!(!is_match(&["until=0"]), "0 is the Unix epoch");
+
         let mut running = container.clone();
         running.status.as_mut().unwrap().set_phase(ContainerPhase::Paused);
         assert!(!PruneFilter::default().matches(&running));

@@ -45,6 +45,7 @@ impl Selection {
         self.filters.check_values("health", &["starting", "healthy", "unhealthy", "none"])?;
         self.filters.check_values("isolation", &["default", "process", "hyperv"])?;
         self.filters.bool_value("is-task")?;
+
         let bad = |key: &str, value: &str, reason: &str| {
             Err(InvalidFilter {
                 filter: format!("{key}={value}"),
@@ -54,6 +55,7 @@ impl Selection {
         if let Some(value) = self.filters.values("exited").find(|value| value.parse::<i32>().is_err()) {
             return bad("exited", value, "expected an exit code");
         }
+
         for key in ["publish", "expose"] {
             if let Some(value) = self.filters.values(key).find(|value| ports(value).is_none()) {
                 return bad(key, value, "expected PORT[-PORT][/tcp|udp]");
@@ -74,6 +76,7 @@ impl Selection {
         let since = self.reference_time("since", &containers)?;
         let ancestors = self.ancestors(images);
         let shows_all = self.all || self.last.is_some() || self.filters.has("status");
+
         containers.retain(|container| {
             (shows_all || summary::is_up(container))
                 && before.is_none_or(|time| container.created_at < time)
@@ -81,6 +84,7 @@ impl Selection {
                 && (!self.filters.has("ancestor") || ancestors.contains(container.image_id.as_str()))
                 && self.matches(container)
         });
+
         containers.truncate(self.last.unwrap_or(usize::MAX));
         Ok(containers)
     }
@@ -120,6 +124,7 @@ impl Selection {
             matches!(status.phase(), ContainerPhase::Exited | ContainerPhase::Dead)
                 && status.exit_code.is_some_and(|exit| code.parse() == Ok(exit))
         };
+
         // A container has ports only while it runs.
         let is_up = summary::is_up(container);
         let is_task = container.task.is_some();
@@ -216,12 +221,14 @@ mod tests {
             container("web", 2, ContainerPhase::Running, 0),
             container("new", 3, ContainerPhase::Created, 0),
         ];
+
         let image = |name: &str, layers: &[&str]| Image {
             id: format!("sha256:{name}"),
             references: vec![format!("{name}:latest")],
             layers: layers.iter().map(|layer| (*layer).to_owned()).collect(),
             ..Default::default()
         };
+
         let images = [image("old", &["a"]), image("web", &["a", "b"]), image("new", &["c"])];
         selection.apply(containers, &images).unwrap().into_iter().map(|container| container.name).collect()
     }

@@ -59,6 +59,7 @@ impl LineSplitter {
             if partial.is_empty() {
                 partial.extend_from_slice(prefix.as_bytes());
             }
+
             partial.extend_from_slice(chunk);
             let mut rest = Vec::new();
             if !partial.ends_with(b"\n") {
@@ -152,10 +153,12 @@ pub mod tests {
         assert_eq!(cut(false, "1 one\n2 t"), [(false, "one\n".into())]);
         assert_eq!(cut(true, "3 \n"), [(true, "\n".into())]);
         assert_eq!(cut(false, "w o\n4 three"), [(false, "tw o\n".into())]);
+
         // An overlong line is emitted in chunks, each with the timestamp.
         let long = cut(true, &format!("5 {}", "x".repeat(MAX_LINE_BYTES)));
         assert_eq!(long[0].1.len(), MAX_LINE_BYTES + 1);
         assert_eq!(cut(true, "end\n"), [(true, "end\n".into())]);
+
         let rest = splitter.finish();
         assert_eq!((rest.len(), rest[0].with_timestamp()), (1, &b"4 three\n"[..]));
     }
@@ -166,9 +169,11 @@ pub mod tests {
         assert_eq!(cursor.resume(), None);
         let new = |cursor: &mut LogCursor, text| lines(text).iter().filter(|line| cursor.advance(line)).count();
         assert_eq!(new(&mut cursor, "1 a\n2 b\n2 c\n"), 3);
+
         // The stream broke off in the middle of a write.
         assert_eq!(cursor.resume(), Some(("2", false)));
         assert_eq!(new(&mut cursor, "2 b\n2 c\n2 d\n3 e\n"), 2);
+
         // The lines at the resume timestamp are no longer in the log.
         cursor.resume();
         assert_eq!(new(&mut cursor, "4 f\n4 g\n"), 2);

@@ -63,6 +63,7 @@ impl LogReader {
                 // A short run can end before its start is known.
                 changed = self.expected.changed() => changed.ok()?,
             }
+
             let run = self.expected.borrow().runs.get(&self.request.container).copied()?;
             if run <= ended_at && reported.replace(run) != Some(run) {
                 self.send(ReaderEvent::RunFinished(run)).await?;

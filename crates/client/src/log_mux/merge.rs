@@ -52,6 +52,7 @@ impl LineMerger {
         if !self.awaited.is_empty() && self.size <= MAX_BUFFERED_BYTES {
             return None;
         }
+
         let (_, source) = self.heads.pop_first()?;
         let queue = self.queues.get_mut(&source)?;
         let line = queue.pop_front()?;
@@ -82,10 +83,12 @@ mod tests {
         merger.wait_for(1);
         merger.push(0, lines("1 a\n4 d\n5 e\n"));
         assert_eq!(drain(&mut merger), "", "source 1 may still have older lines");
+
         merger.push(1, lines("2 b\n3 c\n"));
         assert_eq!(drain(&mut merger), "0a1b1c");
         merger.stop_waiting_for(1);
         assert_eq!(drain(&mut merger), "0d0e");
+
         // Once all sources have caught up, lines are emitted without waiting.
         merger.stop_waiting_for(0);
         merger.push(1, lines("9 i\n"));

@@ -157,11 +157,13 @@ impl LogMux {
         let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
         self.sources.insert(request.container.clone(), (index, run));
         self.active.insert(index);
+
         // Wait for this container's existing lines only if merging has not started yet. A container that is added later
         // must not delay the others.
         if !self.has_started {
             self.merger.wait_for(index);
         }
+
         let expected = self.expected.subscribe();
         let events = self.sender.clone();
         let request = LogsRequest { timestamps: true, ..request };
@@ -197,6 +199,7 @@ impl LogMux {
             if !lines.is_empty() {
                 return LogEvent::Lines(lines);
             }
+
             // The channel never closes, because `self` also holds a sender.
             let Some((index, event)) = self.events.recv().await else { return LogEvent::Lines(lines) };
             self.has_started = true;
@@ -302,6 +305,7 @@ impl LogReader {
             |expected: &ExpectedRuns| expected.more_runs && expected.runs.contains_key(&self.request.container);
         let retryable = !is_permanent && is_expected(&self.expected.borrow());
         self.failures = self.failures.saturating_add(1);
+
         match self.failures {
             // A container that was being followed is eventually removed. That is not an error.
             _ if follows && status.code() == Code::NotFound => {}
@@ -314,6 +318,7 @@ impl LogReader {
             1 | 2 => self.send(ReaderEvent::Failed(status)).await?,
             _ => {}
         }
+
         retryable.then_some(())?;
         tokio::time::sleep(RETRY_INTERVAL).await;
         Some(())
@@ -326,12 +331,14 @@ impl LogReader {
         if let Some(tail) = self.request.tail.filter(|_| self.request.follow && !follow) {
             return self.read_tail(tail).await;
         }
+
         let mut request = LogsRequest { follow, ..self.request.clone() };
         if let Some((time, caught_up)) = self.cursor.resume()
             && let Ok(since) = rfc3339::parse(time.as_bytes())
         {
             (request.since, request.tail) = (Some(since.0.saturating_add(caught_up.into())), None);
         }
+
         let mut batches = self.client.node.logs_batched(request).await?.into_inner();
         self.failures = 0;
         let mut splitter = LineSplitter::default();
@@ -339,6 +346,7 @@ impl LogReader {
             let lines = batch.runs.iter().flat_map(|run| splitter.split(run)).collect();
             self.send_new_lines(lines).await;
         }
+
         let rest = splitter.finish();
         // A running container may be in the middle of a write, so more lines with the last timestamp may follow. In
         // that case, do not mark the cursor as caught up, so that the next read includes that timestamp again.
@@ -347,6 +355,7 @@ impl LogReader {
         if !may_be_partial {
             self.cursor.set_caught_up();
         }
+
         self.request.tail = None;
         Ok(())
     }
@@ -362,6 +371,7 @@ impl LogReader {
         let request = LogsRequest { follow: false, tail: Some(fetch_count), ..self.request.clone() };
         let last = self.collect_lines(request, usize::try_from(fetch_count).unwrap_or(usize::MAX), None).await?;
         let times = || last.iter().map(Line::time);
+
         if let Some((first, newest)) = times().min().zip(times().max()) {
             let first = rfc3339::parse(first).ok();
             let since = first.map(|first| first.0).or(self.request.since);
@@ -371,9 +381,11 @@ impl LogReader {
             let wanted = self.cursor.advance_and_tail(lines, usize::try_from(tail).unwrap_or(usize::MAX));
             self.send_lines(wanted).await;
         }
+
         if self.has_exited {
             self.cursor.set_caught_up();
         }
+
         self.failures = 0;
         self.request.tail = None;
         Ok(())
@@ -396,6 +408,7 @@ impl LogReader {
                 break;
             }
         }
+
         // An incomplete line of a running container is read again later.
         if self.has_exited {
             lines.extend(splitter.finish());

@@ -31,6 +31,7 @@ impl LogMux {
                 Some(_) => !tasks.iter().all(|task| task.status.state.is_terminal()),
                 None => !view.services.is_empty(),
             };
+
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
         self.set_expected(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), following);

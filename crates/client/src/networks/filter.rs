@@ -54,6 +54,7 @@ mod tests {
             labels: [("tier".to_owned(), "web".to_owned())].into(),
             ..LocalNetwork::default()
         };
+
         let network = Network { network: Some(local), driver: "bridge".into(), ..Network::default() };
         let matches = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
@@ -61,6 +62,7 @@ mod tests {
                 .and_then(NetworkFilter::new)
                 .map(|filter| filter.matches(&network))
         };
+
         for yes in [
             &[][..],
             &["name=ron"],
@@ -72,6 +74,7 @@ mod tests {
         ] {
             assert!(matches(yes).unwrap(), "{yes:?}");
         }
+
         for no in [
             &["name=back"][..],
             &["label=tier=db"],
@@ -81,6 +84,7 @@ mod tests {
         ] {
             assert!(!matches(no).unwrap(), "{no:?}");
         }
+
         for bad in ["colour=red", "type=odd", "dangling=perhaps"] {
             assert!(matches(&[bad]).is_err(), "{bad}");
         }

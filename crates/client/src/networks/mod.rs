@@ -37,15 +37,18 @@ pub async fn find(client: &mut Connection, text: &str, warn: Warn) -> Result<Net
         Err(status) if status.code() != Code::NotFound => return Err(status),
         found => found,
     };
+
     let mut others = overlay::list_or_warn(client, warn).await;
     if let Ok(network) = &mut on_node {
         add_manager_fields(network, &others);
         others.retain(|other| id(other) != id(network));
     }
+
     let all = || on_node.iter().chain(&others);
     if let Some(network) = all().find(|network| is_exact_match(network)) {
         return Ok(network.clone());
     }
+
     match all().filter(|network| !text.is_empty() && id(network).starts_with(text)).collect::<Vec<_>>()[..] {
         [] => on_node,
         [network] => Ok(network.clone()),
@@ -116,11 +119,13 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
     let mut names = client.networks.prune_networks(local).await?.into_inner().names;
     let standalone =
         overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
+
     // A project on any node may need its overlay network for the next run of a job, so only `down` removes it.
     let matches_filter = |network: &LocalNetwork| {
         request.matches(Timestamp(network.created_at), &network.labels)
             && !network.labels.contains_key(model::compose_label::PROJECT)
     };
+
     for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
         match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
             Ok(_) => names.push(name),
@@ -129,6 +134,7 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
             Err(status) => return Err(status),
         }
     }
+
     names.sort();
     Ok(names)
 }

@@ -75,6 +75,7 @@ fn to_node_network(network: model::Network) -> Network {
             .map(|(name, address)| (name.clone(), address.to_string()))
             .collect(),
     };
+
     let pools = subnets.iter().map(pool).collect();
     let driver = if spec.driver.is_empty() { "bridge".to_owned() } else { spec.driver.clone() };
     let network = LocalNetwork {
@@ -109,10 +110,12 @@ async fn services(client: &mut Connection, network: &LocalNetwork) -> Result<Vec
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
         Err(status) => return Err(status),
     };
+
     services.retain(|it| it.spec.network.attachments().iter().any(|on| on.network == network.name && !on.local));
     if services.is_empty() {
         return Ok(Vec::new());
     }
+
     let ids = services.iter().map(|service| service.id.to_string()).collect();
     let mut tasks = std::collections::BTreeMap::<_, Vec<Task>>::new();
     for task in client.control.tasks(ListTasksRequest { services: ids, ..Default::default() }).await?.tasks {
@@ -146,6 +149,7 @@ pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<S
     if own.any(|network| network.name == name && !network.labels.contains_key(model::LocalNetwork::FALLBACK_LABEL)) {
         return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
     }
+
     let request = CreateNetworkRequest { spec: Some(spec.into()) };
     let id = client.control.create_network(request).await?.into_inner().id;
     if attachable {

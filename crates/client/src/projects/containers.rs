@@ -17,6 +17,7 @@ pub async fn list(client: &Connection, project: &str, only: &[String], all: bool
         .await?
         .into_inner()
         .containers;
+
     containers.retain(|container| only.is_empty() || only.iter().any(|name| name == service(container)));
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(containers)

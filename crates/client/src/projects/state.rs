@@ -47,6 +47,7 @@ impl Assembler {
         if !delta.same_services {
             state.services = message.services.into_iter().map(Service::try_from).collect::<Result<_, api::Error>>()?;
         }
+
         let changed = api::client::decode_tasks(message.tasks)?;
         let parse = |id: &String| id.parse::<TaskId>().ok();
         for id in delta.removed_tasks.iter().filter_map(parse).chain(changed.iter().map(|task| task.id)) {
@@ -54,6 +55,7 @@ impl Assembler {
             state.waiting.remove(&id);
             state.blocked.remove(&id);
         }
+
         self.tasks.extend(changed.into_iter().map(|task| (task.id, task)));
         state.waiting.extend(message.waiting.into_iter().filter_map(|(id, why)| Some((parse(&id)?, why))));
         state.blocked.extend(message.blocked.iter().filter_map(parse));
@@ -235,6 +237,7 @@ impl Watcher {
                 Ok(None) => Status::unavailable("the manager closed the watch stream"),
                 Err(status) => status,
             };
+
             (self.states, self.assembler) = (None, Assembler::default());
             self.retry.wait_to_retry(failure).await?;
         }
@@ -281,6 +284,7 @@ mod tests {
         };
         assert_eq!(apply(1, true, Some(StackDelta { partial: true, ..Default::default() })), None);
         assert_eq!(apply(2, true, Some(StackDelta::default())), Some((vec![1, 2], 2, 2)));
+
         let removal = StackDelta { removed_tasks: vec![task(1).id], ..Default::default() };
         assert_eq!(apply(2, false, Some(removal)), Some((vec![2], 0, 0)));
     }

@@ -41,6 +41,7 @@ pub fn call(path: &str) -> Option<Call<'_>> {
     if ["Control/", "Node/CreateExec", "Node/Resize", "Node/Record"].iter().any(|prefix| path.starts_with(prefix)) {
         return None;
     }
+
     let kinds = [
         ("container", container(path)),
         ("image", image(path)),
@@ -48,6 +49,7 @@ pub fn call(path: &str) -> Option<Call<'_>> {
         ("network", network(path)),
         ("node", daemon(path)),
     ];
+
     let known = kinds.into_iter().find_map(|(kind, action)| Some((kind, action?)));
     // A call that is not described here is recorded by its path.
     let (kind, (action, read_request)) = known.unwrap_or(("request", (path, None)));

@@ -92,6 +92,7 @@ impl LogFile {
             _ => Err(error),
         })?;
         let length = file.metadata()?.len();
+
         // A partial line would also corrupt the next record.
         file.write_all(&line).inspect_err(|_| drop(file.set_len(length)))?;
         if length + line.len() as u64 >= self.max_bytes {

@@ -64,6 +64,7 @@ impl Recorder {
             result: "interrupted".into(),
             ..Record::new(actor, call.kind, call.action)
         };
+
         let read_request = call.read_request;
         let read_response = call.read_response;
         let pending = Arc::new(Pending { files: files.clone(), record: Mutex::new(record), read_response });

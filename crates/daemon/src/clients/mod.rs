@@ -64,6 +64,7 @@ impl ApiServer {
             servers.spawn("serve its clients", serving);
             connections
         };
+
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         Ok(Self {
             admin_grpc: start_grpc(server()),
@@ -123,6 +124,7 @@ impl ApiServer {
         if stream.is_http2() {
             return self.serve_grpc(stream).await;
         }
+
         let caller = RestCaller { principal: Arc::new(principal), router: self.router, temp_dir: self.temp_dir };
         let link = Link {
             stream: Box::new(stream),

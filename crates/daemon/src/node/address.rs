@@ -50,6 +50,7 @@ impl AddressSpec {
                 "this node's daemon was started with {flag} {by_daemon}, which applies to every cluster: omit {flag} from this command"
             ))),
         };
+
         Ok(Self {
             listen: merge("--listen-addr", self.listen, &flags.listen)?,
             advertise: merge("--advertise-addr", self.advertise, &flags.advertise)?,
@@ -96,11 +97,13 @@ impl AddressSpec {
                 SocketAddr::new(host, port.unwrap_or(listen.port()))
             }
         };
+
         if listen.port() == 0 || advertised.port() == 0 {
             let reason =
                 "other nodes cannot connect to port 0: omit the port, or specify another one with --listen-addr";
             return Err(Status::invalid_argument(reason));
         }
+
         let data_path = match parse_host_port("--data-path-addr", &self.data_path)? {
             (None, None) => None,
             (Some(host), None) if !host.is_unspecified() => Some(host),
@@ -125,6 +128,7 @@ impl Addresses {
         if ip.is_loopback() || is_local_address(ip) {
             return Ok(String::new());
         }
+
         let physical = net::netlink::physical_addresses().map_err(|error| Status::internal(error.to_string()))?;
         let own = if physical.is_empty() { default_route_source() } else { interface_address(&physical).ok() };
         match Some(self.listen.ip()).filter(|ip| !ip.is_unspecified()).or(own) {
@@ -155,6 +159,7 @@ fn parse_host_port(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16
     if let Ok(ip) = text.trim_matches(['[', ']']).parse() {
         return Ok((Some(ip), None));
     }
+
     let (host, port) = match text.rsplit_once(':') {
         None => (text, None),
         Some((host, port)) => (host, Some(port.parse().map_err(|_| invalid("the port must be a number up to 65535"))?)),
@@ -162,6 +167,7 @@ fn parse_host_port(flag: &str, text: &str) -> Result<(Option<IpAddr>, Option<u16
     if host.is_empty() {
         return Ok((None, port));
     }
+
     let found = net::netlink::device_addresses(host).map_err(|error| Status::internal(error.to_string()))?;
     let found = found.ok_or_else(|| invalid("not an IP address or the name of a network interface on this machine"))?;
     Ok((Some(interface_address(&found).map_err(|reason| invalid(&reason))?), port))
@@ -227,6 +233,7 @@ mod tests {
         assert_eq!(shown("", "10.0.0.1:7"), "0.0.0.0:2377 10.0.0.1:7");
         assert_eq!(shown("fd00::1", ""), "[fd00::1]:2377 [fd00::1]:2377");
         assert_eq!(shown("[fd00::1]:99", ""), "[fd00::1]:99 [fd00::1]:99");
+
         for (listen, advertise, expected) in [
             ("nowhere0", "", "nowhere0"),
             ("", "0.0.0.0", "other nodes can reach"),
@@ -237,6 +244,7 @@ mod tests {
         ] {
             assert!(find(listen, advertise).unwrap_err().message().contains(expected), "{listen} {advertise}");
         }
+
         let data_path =
             |text: &str| AddressSpec { data_path: text.into(), ..address_flags("10.0.0.1", "") }.resolve(&[], None);
         assert_eq!(data_path("10.0.0.9").unwrap().data_path, Some("10.0.0.9".parse().unwrap()));

@@ -37,6 +37,7 @@ async fn call_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
                 continue;
             }
         };
+
         match tokio::time::timeout(CALL_TIMEOUT, call(MembershipClient::new(channel))).await {
             Ok(Ok(reply)) => return Ok(reply.into_inner()),
             Ok(Err(status)) if status.code() == Code::Unavailable => last = status,
@@ -90,6 +91,7 @@ pub async fn join_with_token(
         for_agent: false,
         certificate_request: key.csr().map_err(internal)?,
     };
+
     let call = |mut client: MembershipClient<Channel>| {
         let request = request.clone();
         async move { client.issue_node_certificate(request).await }
@@ -167,6 +169,7 @@ impl ClusterNode {
             certificate_request,
             ..IssueNodeCertificateRequest::default()
         };
+
         let call = |mut client: MembershipClient<Channel>| {
             let request = request.clone();
             async move { client.issue_node_certificate(request).await }
@@ -202,6 +205,7 @@ impl ClusterNode {
         if is_member && known.as_ref() == Some(&own) {
             return Ok(true);
         }
+
         let request = JoinRaftRequest { raft: own.raft, address: own.address };
         let call = |mut client: MembershipClient<Channel>| {
             let request = request.clone();
@@ -210,6 +214,7 @@ impl ClusterNode {
         let own = membership.address;
         let mut managers: Vec<SocketAddr> =
             membership.manager_addresses().into_iter().filter(|address| *address != own).collect();
+
         // A manager that is not yet a member has no leader to forward the request to.
         managers.extend(is_member.then_some(own));
         call_manager(&managers, &self.client()?, call).await.map(|_| false)

@@ -36,6 +36,7 @@ fn required_files(data_dir: &Path) -> Vec<(PathBuf, Vec<PathBuf>)> {
         (swarm(AGENT_KEY), vec![swarm(ENCRYPTED_KEY)]),
         (image(CATALOG_FILE), vec![image(CATALOG_MARKER)]),
     ];
+
     // Moving the agent's database away is how an operator resets it.
     if database.exists() {
         files.push((database, vec![raft(KEY_FILE), swarm(MEMBERSHIP)]));
@@ -58,11 +59,13 @@ pub fn check(data_dir: &Path) -> Result<()> {
             return Err(damaged(&file, if size.is_some() { "empty" } else { "missing" }));
         }
     }
+
     // With a wrong cluster ID, the node would delete its Raft log as that of a previous cluster.
     let Some(membership) = StateFiles::new(data_dir).load().map_err(|error| explain(data_dir, error))? else {
         return Ok(());
     };
     let certified = api::identity::certificate(&membership.certificate).ok().and_then(|it| api::identity::peer(&it));
+
     if certified.is_none_or(|peer| peer.cluster != membership.cluster) {
         return Err(damaged(
             &data_dir.join(SWARM_DIR).join(MEMBERSHIP),
@@ -108,6 +111,7 @@ fn unreadable_file(data_dir: &Path, error: &Error) -> Option<PathBuf> {
         Error::Failed { source, .. } => source,
         _ => return None,
     };
+
     match source.downcast_ref::<agent::Error>() {
         Some(agent::Error::Damaged { path, .. } | agent::Error::Database { path, .. }) => Some(path.clone()),
         Some(agent::Error::Io { path, source, .. }) if source.kind() == ErrorKind::InvalidData => Some(path.clone()),

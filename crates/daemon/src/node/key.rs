@@ -85,6 +85,7 @@ impl ClusterNode {
             self.store_key_unencrypted().map_err(internal)?;
             return Ok(true);
         }
+
         let is_older = |membership: &MembershipState| {
             membership.for_agent.as_ref().is_none_or(|certificate| certificate.issued_at < membership.issued_at)
         };
@@ -94,6 +95,7 @@ impl ClusterNode {
             self.activate(&renewed).map_err(internal)?;
             return Ok(false);
         }
+
         if !is_encrypted {
             let encrypted = manager.encrypt_node_key(self.key().map_err(internal)?.pem.as_bytes()).map_err(internal)?;
             self.files.save_encrypted_key(&encrypted).map_err(internal)?;

@@ -170,9 +170,11 @@ impl ClusterNode {
             addresses: flags,
             feature_level,
         } = config;
+
         let Channels { managers, status } = channels;
         let files = StateFiles::new(&data_dir);
         let membership = files.load()?;
+
         // Finish or discard a restore that was interrupted.
         let restored = membership.as_ref().map(|membership| membership.cluster);
         manager::recovery::finish_restore(&data_dir, restored).map_err(failed("finish an interrupted restore"))?;
@@ -197,11 +199,13 @@ impl ClusterNode {
             networks,
             running: Mutex::default(),
         });
+
         let mut running = cluster.running.lock().await;
         match membership {
             None => cluster.run_standalone_manager(&mut running).await?,
             Some(membership) => cluster.resume(&mut running, membership).await?,
         }
+
         drop(running);
         tokio::spawn(reconcile::run(cluster.clone()));
         tokio::spawn(removal::watch(cluster.clone()));
@@ -282,12 +286,14 @@ impl ClusterNode {
         let tls = Arc::new(identity.client()?);
         self.tls.send_replace(Some(tls.clone()));
         self.advertised_address.send_replace(membership.address.to_string());
+
         let socket = (membership.role == NodeRole::Manager).then(|| self.socket.clone());
         let advertise_addr = Some(membership.data_path.unwrap_or(membership.address.ip()));
         let addresses = membership.manager_addresses();
         let image_addr = Some(membership.address);
         let identity = Some(Arc::new(identity));
         let issuer_digest = membership.issuer_digest()?;
+
         self.managers.send_replace(ManagerEndpoints {
             node: membership.node,
             is_removed: membership.removed,
@@ -299,6 +305,7 @@ impl ClusterNode {
             image_addr,
             issuer_digest,
         });
+
         self.membership.send_replace(Some(Arc::new(membership.clone())));
         Ok(())
     }

@@ -77,6 +77,7 @@ async fn serve_raft(
         let _ = to_daemon.send(client);
         None
     });
+
     let layer = layer_fn(move |_: Routes| router.clone());
     let serving = server().layer(layer).add_routes(Routes::default()).serve_with_incoming(peers);
     tokio::select! {
@@ -107,6 +108,7 @@ pub async fn serve(
             if client.move_to_current_runtime().is_err() {
                 continue;
             }
+
             // Sending fails only if a server has exited, which also completes this future.
             match client.slot().stage() {
                 None => {}
@@ -119,12 +121,14 @@ pub async fn serve(
         }
         Ok(())
     };
+
     let layer = layer_fn(move |_: Routes| router.clone());
     let anonymous = Server::builder()
         .max_concurrent_streams(ANONYMOUS_STREAMS)
         .layer(layer.clone())
         .add_routes(Routes::default())
         .serve_with_incoming(anonymous);
+
     let workers = server()
         .max_concurrent_streams(WORKER_STREAMS)
         .initial_stream_window_size(WORKER_WINDOW)
@@ -132,6 +136,7 @@ pub async fn serve(
         .layer(layer.clone())
         .add_routes(Routes::default())
         .serve_with_incoming(workers);
+
     // No stream limit: a follower forwards the sessions of all its workers over one connection.
     let managers = server().layer(layer).add_routes(Routes::default()).serve_with_incoming(managers);
     if let Err(error) = tokio::try_join!(sort, anonymous, workers, managers) {
@@ -175,6 +180,7 @@ mod tests {
                 key: key.pem.clone(),
             }
         };
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let config = Arc::new(identity(NodeRole::Manager).server(ClientAuth::Optional).unwrap());

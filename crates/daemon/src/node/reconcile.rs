@@ -34,11 +34,13 @@ pub async fn run(cluster: Arc<ClusterNode>) {
             None => true,
         };
         cluster.copy_settings_to_projects(&*cluster.running.lock().await).await;
+
         let next = cluster.membership().map(|membership| renewal_time(&membership).since(agent::clock::wall()));
         // Ignore a renewal time in the past. It means that the node key is encrypted, so the node's certificate cannot
         // be renewed yet.
         let next = next.filter(|next| !next.is_zero()).map_or(CHECK_INTERVAL, |next| next.min(CHECK_INTERVAL));
         let pause = if done { next } else { RETRY_INTERVAL };
+
         tokio::select! {
             changed = memberships.changed() => if changed.is_err() { return },
             changed = status.changed(), if done => if changed.is_err() { return },
@@ -103,12 +105,14 @@ async fn reconcile(
     if membership.removed {
         return true;
     }
+
     if cluster.status.borrow().removed == Some(cluster.node_id()) {
         if let Err(error) = cluster.retire(membership).await {
             tracing::warn!(%error, "failed to record that this node was removed");
         }
         return false;
     }
+
     if cluster.is_clone() || cluster.files.is_clone() {
         let mut running = cluster.running.lock().await;
         let recorded = cluster.files.set_clone(cluster.is_clone());
@@ -122,6 +126,7 @@ async fn reconcile(
             return recorded.is_ok();
         }
     }
+
     if let Some(moved) = cluster.detect_address_change(membership) {
         tracing::info!(from = %membership.address, to = %moved.address, "this node's address has changed");
         if let Err(error) = cluster.update_membership(&moved).await {
@@ -129,13 +134,16 @@ async fn reconcile(
         }
         return false;
     }
+
     let view = cluster.status.borrow().view.clone();
     let role = view.as_ref().map_or(membership.role, |view| view.role);
     let key_locked = cluster.is_key_locked().unwrap_or(false);
+
     // Managers reject a node without a valid certificate, so obtaining one comes first.
     let has_certificate = key_locked || cluster.has_valid_certificate();
     let is_manager = membership.role == NodeRole::Manager && role == NodeRole::Manager;
     let address_reported = membership.registered_address.is_none_or(|address| address == membership.address.ip());
+
     // A clone must not replace the address of the original, and only a session shows that this machine is not one.
     let may_be_clone =
         has_certificate && !address_reported && view.is_none() && started_at.elapsed() < ADMISSION_TIMEOUT;
@@ -145,6 +153,7 @@ async fn reconcile(
     if has_certificate && membership.role == NodeRole::Worker {
         cluster.ensure_worker_listener(membership).await;
     }
+
     let ca_changed = view.as_ref().is_some_and(|view| !view.ca.is_empty() && view.ca != membership.ca);
     let now = agent::clock::wall();
     let needs_renewal = match key_locked {
@@ -153,18 +162,21 @@ async fn reconcile(
             !has_certificate || role != membership.role || ca_changed || !address_reported || is_due(membership, now)
         }
     };
+
     if needs_renewal {
         if !may_be_clone && backoff.try_attempt(Instant::now(), (membership.managers.clone(), view)) {
             renew(cluster, membership, key_locked).await;
         }
         return false;
     }
+
     *backoff = RenewalBackoff::default();
     // Clear a stale certificate error, which a wrong clock may have caused.
     cluster.status.send_if_modified(|status| status.certificate_error.take().is_some());
     if is_manager && !reconcile_key(cluster, membership).await {
         return false;
     }
+
     let has_moved = |view: &ClusterInfo| !view.managers.is_empty() && view.managers != membership.managers;
     if let Some(view) = view.filter(|view| !key_locked && has_moved(view)) {
         cluster.update_managers(view.managers).await;
@@ -179,9 +191,11 @@ async fn reconcile_manager(cluster: &ClusterNode, membership: &MembershipState, 
         tracing::error!(reason = error.message(), "failed to start this node's manager; retrying");
         return false;
     }
+
     if may_be_clone {
         return false;
     }
+
     cluster.ensure_raft_member(&running, membership).await.unwrap_or_else(|error| {
         tracing::warn!(reason = error.message(), "this manager has not joined the Raft group yet");
         false
@@ -214,10 +228,12 @@ async fn renew(cluster: &ClusterNode, membership: &MembershipState, key_locked: 
             Err(error) => Err(error),
         },
     };
+
     let failure = renewed.err().map(|error| error.message().to_owned());
     if let Some(reason) = &failure {
         tracing::warn!(reason, "failed to renew the node certificate; retrying");
     }
+
     let failure = failure.filter(|_| !cluster.has_valid_certificate());
     cluster.status.send_modify(|status| status.certificate_error = failure);
 }
@@ -283,6 +299,7 @@ mod tests {
             attempts += u32::from(backoff.try_attempt(start + now, Default::default()));
             now += RETRY_INTERVAL;
         }
+
         assert!((100..150).contains(&attempts), "{attempts}");
         let mut with_new_managers = || backoff.try_attempt(start + now, (vec!["10.0.0.9:2377".into()], None));
         assert!(with_new_managers());

@@ -38,6 +38,7 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
             "invalid restore stream: the first message of a restore must be its header",
         ));
     };
+
     let mut bytes = Vec::new();
     while let Some(RestoreRequest { part }) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part else {
@@ -50,6 +51,7 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
         }
         bytes.extend(chunk);
     }
+
     let key: [u8; model::UNLOCK_KEY_LEN] =
         header.key.clone().try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
     let decrypted = tokio::task::spawn_blocking(move || backup::open(bytes.as_slice(), &UnlockKey::new(key))).await;
@@ -195,12 +197,14 @@ impl ClusterNode {
         if *self.locked.borrow() {
             return Err(to_status(&manager::Error::Locked));
         }
+
         let Some(manager) = &running.manager else { return Ok(current) };
         if manager.store().snapshot().cluster.is_none() {
             return Err(Status::failed_precondition(
                 "this manager has not received the cluster state yet: use another manager",
             ));
         }
+
         let is_alone = manager.store().raft().members().len() == 1;
         match if is_alone { None } else { self.working_leader(manager).await } {
             None => Ok(current),

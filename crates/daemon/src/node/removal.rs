@@ -46,6 +46,7 @@ async fn ask_other_managers(cluster: &ClusterNode) -> Option<model::NodeId> {
             api::removal::removed_node(&response.err()?)
         }
     };
+
     let others = membership.manager_addresses().into_iter().filter(|address| *address != membership.address);
     let probes: FuturesUnordered<_> = others.map(probe).collect();
     probes.filter_map(std::future::ready).next().await

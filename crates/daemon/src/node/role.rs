@@ -92,13 +92,16 @@ impl ClusterNode {
         if request.force_new_cluster {
             return self.force_new(request).await;
         }
+
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
+
         // Scripts pass 127.0.0.1 for a single-node swarm only to skip address detection, as the daemon's flag does.
         if request.advertise_address == "127.0.0.1" && !self.flags.advertise.is_empty() {
             request.advertise_address.clear();
         }
+
         let address_flags =
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
@@ -107,6 +110,7 @@ impl ClusterNode {
         let advertised = addresses.advertised;
         let spec = initial_spec(request.spec, manager.store().snapshot().proxy_ports())?;
         control::validate_cluster_spec(&spec)?;
+
         let pools: Result<Vec<AddressPool>, api::Error> =
             request.address_pools.into_iter().map(AddressPool::try_from).collect();
         let address_pools = pools?;
@@ -122,6 +126,7 @@ impl ClusterNode {
             (NodeRole::Manager, identity.ca.clone(), issued.chain);
         (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         membership.managers = vec![advertised.to_string()];
+
         let open = InitSwarm {
             identity,
             spec,
@@ -133,18 +138,21 @@ impl ClusterNode {
             availability,
             data_path_port,
         };
+
         // All validation is done. From here on, only the state machine can reject the request.
         let _paused = self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         let opened = match self.activate(&membership) {
             Ok(()) => manager.init_swarm(open).await.map_err(|error| control::to_status(&error)),
             Err(error) => Err(internal(error)),
         };
+
         if let Err(error) = opened {
             self.delete_identity().map_err(internal)?;
             self.clear_membership();
             self.stop_project_manager(&mut running).await;
             return Err(error);
         }
+
         self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
         let node = self.node_id().to_string();
         let address = advertised.to_string();
@@ -172,6 +180,7 @@ impl ClusterNode {
         {
             return Err(error);
         }
+
         self.update_managers(updated.managers).await;
         let mut status = self.status.subscribe();
         let connected = tokio::time::timeout(JOIN_TIMEOUT, status.wait_for(|status| status.error.is_none())).await;
@@ -199,6 +208,7 @@ impl ClusterNode {
         if let Some(current) = self.membership().filter(|current| is_disconnected_member(current)) {
             return self.rejoin_at(&current, &managers).await;
         }
+
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let address_flags =
@@ -206,6 +216,7 @@ impl ClusterNode {
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&managers, None)?;
         Self::check_discard(&running, request.discard)?;
+
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let cluster = running.manager.as_ref().map(|manager| manager.store().cluster());
@@ -214,12 +225,14 @@ impl ClusterNode {
             address_flags,
             addresses,
         );
+
         let candidate = (membership, availability(request.availability)?);
         let membership = certificate::join_with_token(&token, &managers, &key, candidate).await?;
         let _paused = self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         self.remove_manager(&mut running).await.map_err(internal)?;
         self.status.send_replace(SessionStatus::default());
         self.activate(&membership).map_err(internal)?;
+
         if membership.role == NodeRole::Manager {
             // The port was bound only to check that it was free before making any changes.
             drop(listener);
@@ -227,6 +240,7 @@ impl ClusterNode {
         } else {
             self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
         }
+
         drop(running);
         self.wait_for_session(membership.role).await?;
         let role = api::types::NodeRole::from(membership.role).into();
@@ -283,6 +297,7 @@ impl ClusterNode {
         let membership = self.membership().filter(|membership| *self.locked.borrow() && !membership.removed);
         let membership = membership.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
         self.decrypt_key(Some(&key)).map_err(|error| super::damage::unlock_status(&self.data_dir, &error))?;
+
         let membership = self.renew_after_unlock((*membership).clone()).await;
         // Switch to the manager's identity now, because a connection keeps the identity that it was opened with.
         self.locked.send_replace(false);
@@ -306,6 +321,7 @@ impl ClusterNode {
         if waited {
             return Ok(());
         }
+
         let reason = self.status.borrow().error.clone().unwrap_or_else(|| "no manager has responded".into());
         Err(Status::new(
             Code::DeadlineExceeded,
@@ -392,14 +408,17 @@ impl ClusterNode {
         if is_demoted {
             self.store_key_unencrypted().map_err(internal)?;
         }
+
         self.files.save(&membership).map_err(internal)?;
         if is_demoted {
             self.remove_manager(&mut running).await.map_err(internal)?;
         }
+
         self.activate(&membership).map_err(internal)?;
         if before.role == NodeRole::Worker && membership.role == NodeRole::Manager {
             self.ensure_manager(&mut running, &membership).await?;
         }
+
         if let Some(listener) = &running.listener {
             let identity = membership.identity(&key);
             let config = identity.server(api::tls::ClientAuth::Optional).map_err(internal)?;

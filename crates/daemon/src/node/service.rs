@@ -46,6 +46,7 @@ impl Swarm for SwarmApi {
             return Ok(Response::new(GetSwarmResponse { node, ..GetSwarmResponse::default() }));
         };
         let SessionStatus { error, certificate_error, .. } = self.cluster.status.borrow().clone();
+
         Ok(Response::new(GetSwarmResponse {
             node,
             cluster: membership.cluster.to_string(),

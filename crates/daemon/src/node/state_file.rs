@@ -94,6 +94,7 @@ impl MembershipState {
         let managers = Vec::new();
         let issued_at = Timestamp::default();
         let expires_at = Timestamp::default();
+
         Self {
             format: FORMAT,
             cluster,
@@ -121,6 +122,7 @@ impl MembershipState {
         let before = self.address.to_string();
         let now = address.to_string();
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
+
         // The first manager never joined, so it has no recorded address yet. Record the old address, so that the
         // reconcile loop detects the change and reports the new address to the managers.
         let registered_address = if address.ip() == self.address.ip() {
@@ -128,6 +130,7 @@ impl MembershipState {
         } else {
             self.registered_address.or(Some(self.address.ip()))
         };
+
         Self {
             listen,
             address,
@@ -317,6 +320,7 @@ mod tests {
             "issued_at": 1, "expires_at": 2, "listen": "0.0.0.0:2377", "address": "10.0.0.1:2377", "managers": ["10.0.0.1:2377"],
             "address_flags": {"listen": "", "advertise": "10.0.0.1:2377", "data_path": ""}}"#;
         fs::write(dir.path().join(DIR).join(FILE), text).unwrap();
+
         let membership = StateFiles::new(dir.path()).load().unwrap().unwrap();
         assert_eq!((membership.role, membership.cluster), (NodeRole::Manager, ClusterId::from_random(1)));
         assert_eq!(
@@ -337,19 +341,23 @@ mod tests {
         files.save(&membership).unwrap();
         assert!(files.load().unwrap() == Some(membership));
         assert_eq!(files.key().unwrap().public, key.public);
+
         for name in [FILE, KEY] {
             let mode = fs::metadata(dir.path().join(DIR).join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
+
         files.save_encrypted_key(b"sealed").unwrap();
         assert!(files.key().is_err());
         assert!(files.encrypted_key().unwrap().unwrap() == b"sealed");
         assert_ne!(files.agent_key().unwrap().public, key.public);
+
         files.save_plaintext_key(&key).unwrap();
         assert_eq!(files.key().unwrap().public, key.public);
         files.delete_all().unwrap();
         assert!(files.load().unwrap().is_none());
         assert!(files.key().unwrap().public != key.public);
+
         fs::write(dir.path().join(DIR).join(FILE), "{").unwrap();
         assert!(files.load().is_err());
     }

@@ -52,11 +52,13 @@ fn drain(buffer: &mut BytesMut, limit: Limit, filter: Option<Filter>, principal:
         if buffer.len() < HEADER_LEN + length {
             break;
         }
+
         let mut message = buffer.split_to(HEADER_LEN + length).freeze().slice(HEADER_LEN..);
         limit.check_fields(&message)?;
         if let Some(filter) = filter {
             message = filter(message, principal)?.into();
         }
+
         output.put_u8(0);
         output.put_u32(u32::try_from(message.len()).map_err(|_| Status::out_of_range("the message is too large"))?);
         output.put_slice(&message);

@@ -72,6 +72,7 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     if is_admin && !is_limited {
         return response;
     }
+
     if let Some(status) = Status::from_header_map(response.headers()) {
         if status.code() == Code::PermissionDenied && !is_admin {
             record(&status);
@@ -80,10 +81,12 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
             return response;
         }
     }
+
     let filter = rule.response.filter(|_| !is_admin);
     if filter.is_none() && !is_limited {
         return response;
     }
+
     let limit = if is_proxied { Limit::of_node(uri.path()) } else { Limit::TRUSTED };
     response.map(|body| messages::filter_response(body, limit, filter, principal))
 }
@@ -102,10 +105,12 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
     if principal.role == Role::Admin {
         return Ok((rule, request));
     }
+
     // The scope also keeps a request to another node from using the tunnels that are reserved for admins.
     if rule.role == Role::Deployer || request.headers().contains_key(api::tunnel::NODE_HEADER) {
         request.extensions_mut().insert(Scope(principal.stacks.clone()));
     }
+
     let limit = if rule.role == Role::Viewer { Limit::READ } else { Limit::CHANGE };
     request.headers_mut().remove(http::header::CONTENT_LENGTH);
     let body = std::mem::take(request.body_mut());

@@ -90,6 +90,7 @@ fn hide_container_values(spec: &mut types::ContainerSpec) {
     if let Some(log) = &mut spec.log {
         log.options.retain(|option, _| PUBLIC_LOG_OPTIONS.contains(&option.as_str()));
     }
+
     for mount in &mut spec.mounts {
         if let Some(types::mount::Source::Volume(types::VolumeMount { spec: Some(volume), .. })) = &mut mount.source {
             volume.driver_opts.values_mut().for_each(hide);

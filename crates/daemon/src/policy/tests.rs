@@ -95,6 +95,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
         log: Some(message!(types::LogConfig { options: canary("tag") })),
         mounts: vec![message!(types::Mount { source: Some(types::mount::Source::Volume(volume)) })]
     }));
+
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
     let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
     let release = message!(types::Release { services: Vec::from_iter(spec.clone()) });
@@ -117,6 +118,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
         message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log, error });
     let spec = Some(message!(types::ConfigSpec { stack: Some("shop".into()), data: CANARY.into() }));
     let configs = vec![message!(types::Config { spec })];
+
     for (method, message) in [
         ("/ListServices", message!(control::ListServicesResponse { services: services.clone() }).encode_to_vec()),
         ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
@@ -142,6 +144,7 @@ async fn values_in_images_volumes_and_events_are_shown_only_to_admins() {
     let steps = vec![message!(image::HistoryStep { created_by: CANARY.into(), comment: CANARY.into() })];
     let entries = vec![message!(image::BuildCacheEntry { description: CANARY.into() })];
     let mirrors = vec![format!("https://{CANARY}@mirror.example")];
+
     for (method, message) in [
         ("/InspectImage", found.encode_to_vec()),
         ("/ListImages", message!(node::ListImagesResponse { images: vec![found] }).encode_to_vec()),

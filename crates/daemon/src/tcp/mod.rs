@@ -89,6 +89,7 @@ impl Authenticator {
         if self.tls.is_operator(client.certificates()) {
             return self.admit(client, Principal::new(name, Role::Admin));
         }
+
         client.slot().enter(Stage::Queued);
         let certificate = client.certificates().first().filter(|it| api::identity::is_from_user_ca(it));
         let certificate = certificate.map(api::identity::to_pem);

@@ -18,6 +18,7 @@ pub async fn serve(client: Client, status: Status) {
         let response = if is_grpc { status.into_http() } else { ApiError::from(status).into_response() };
         std::future::ready(Ok::<_, Infallible>(response))
     });
+
     // An error only means that the client has gone or has reached a limit.
     let _ = match is_grpc {
         true => http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(client), service).await,

@@ -41,11 +41,13 @@ impl ListenerTls {
         if let Some(cached) = cache.get(&local).filter(|cached| cached.ca == ca && is_recent(cached.created_at)) {
             return cached.config.clone();
         }
+
         let config = self.build(ca.as_deref(), local, now);
         let config = config.inspect_err(|error| tracing::warn!(%error, "refusing remote clients")).ok().map(Arc::new);
         if cache.len() >= CACHED_MAX {
             cache.clear();
         }
+
         cache.insert(local, Cached { ca, created_at: now, config: config.clone() });
         config
     }
@@ -63,6 +65,7 @@ impl ListenerTls {
             }
             (None, None) => return Err(failed(ACTION)("no user exists yet, or this node is not an unlocked manager")),
         };
+
         let mut config = identity.server(ClientAuth::Required)?;
         // Prefer HTTP/1.1, because curl also offers h2 for Engine API requests. gRPC clients offer only h2.
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec(), b"h2".to_vec()];

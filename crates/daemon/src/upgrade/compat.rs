@@ -77,6 +77,7 @@ fn compare(text: &str, needed: impl Iterator<Item = (&'static str, u32)>) -> Res
     let read =
         lines.filter_map(|line| line.split_once(' ')).filter_map(|(version, name)| Some((name, version.parse().ok()?)));
     let read: BTreeMap<&str, u32> = read.collect();
+
     for (name, version) in needed {
         let supported = read.get(name).copied().unwrap_or(0);
         if supported < version {

@@ -12,6 +12,7 @@ pub fn reap() -> Result<()> {
     if children.is_empty() {
         return Ok(());
     }
+
     let mut sigchld = signal(SignalKind::child()).map_err(Error::Signals)?;
     tokio::spawn(async move {
         loop {

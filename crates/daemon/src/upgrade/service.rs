@@ -127,6 +127,7 @@ impl Daemon for DaemonApi {
             }),
             Err(status) => Err(status),
         };
+
         match checked {
             Ok(release) => {
                 tracing::info!(release, "switching to the new binary; containers keep running");
@@ -152,6 +153,7 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
     }
+
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o755).open(path).map_err(failed)?;
     let mut length = 0;
     while let Some(UpgradeRequest { chunk }) = chunks.message().await? {
@@ -164,6 +166,7 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(failed)?;
     }
+
     let synced = tokio::task::spawn_blocking(move || file.sync_all()).await;
     synced.map_err(|error| Status::internal(error.to_string()))?.map_err(failed)
 }

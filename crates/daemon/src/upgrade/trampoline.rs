@@ -69,6 +69,7 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             command
         }
     };
+
     let error = command.arg0(std::env::args_os().next().unwrap_or_default()).args(args).exec();
     log_line(&format!("orca: cannot restart the daemon: {error}"));
     ExitCode::FAILURE
@@ -92,17 +93,20 @@ fn trial_run(program: &Path, args: &[OsString]) -> Result<(), String> {
     let address = SocketAddr::from_abstract_name(&name).map_err(failed)?;
     let ready = UnixDatagram::bind_addr(&address).map_err(failed)?;
     ready.set_read_timeout(Some(POLL_INTERVAL)).map_err(failed)?;
+
     let mut command = Command::new(program);
     command
         .args(args)
         .env(NOTIFY_SOCKET_VAR, format!("@{name}"))
         .env_remove(ROLLBACK_REASON_VAR)
         .stderr(Stdio::piped());
+
     // SAFETY: prctl(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
         // Terminating this process must also stop the trial daemon.
         command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::TERM))?));
     }
+
     let mut daemon = command.spawn().map_err(|error| format!("cannot execute the new binary: {error}"))?;
     let last_line = forward_stderr(&mut daemon);
     let outcome = wait_until_ready(&mut daemon, &ready, &last_line);

@@ -84,6 +84,7 @@ pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Resu
             plan => break (proposal, plan?),
         }
     };
+
     let snapshot = app.cluster.snapshot();
     let only_node = snapshot.local_node.filter(|_| client.is_for_projects()).and_then(|id| snapshot.node(id));
     let node_name = |id: &str| snapshot.find_node(id).or(only_node).map_or_else(|| id.to_owned(), |node| node.name());
@@ -102,6 +103,7 @@ pub async fn confirm(State(app): State<App>, Json(confirmation): Json<Confirmati
             let message = format!("{} has changed since the preview, so nothing was done.", proposal.subject);
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, message));
         }
+
         let may_retry = proposal.operation.is_versioned();
         match proposal.operation.execute(confirmation.request.client(&app)).await {
             Ok(()) => return Ok(Json(Accepted {})),

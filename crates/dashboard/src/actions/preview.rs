@@ -68,6 +68,7 @@ impl Preview {
         for spec in plan.specs {
             after.push(spec.try_into()?);
         }
+
         let restarted = plan.services.iter().filter(|it| restarts_all(it)).map(|it| it.name.clone());
         let interrupted = restarted.chain(plan.interrupted).collect();
         // The dry run also completes the rollouts that are in progress on other nodes.
@@ -81,6 +82,7 @@ impl Preview {
         tasks.iter().for_each(|task| *counts.entry(task.effect).or_default() += 1);
         tasks.sort_by_key(|task| task.effect != Effect::Pending);
         tasks.truncate(MAX_TASKS);
+
         let command =
             flags.iter().chain(&command).fold("orca".to_owned(), |line, word| format!("{line} {}", quote(word)));
         Ok(Self { revision, command, notes, interrupted, diffs: diffs(&before, &after), tasks, counts })
@@ -96,6 +98,7 @@ fn side_effects(plan: &PlanResponse) -> Result<Vec<String>> {
             .map(compose::DryRunStep::from)
             .map(|step| format!("Network {} is {}.", step.name, step.action.to_lowercase())),
     );
+
     let moved = plan.volume_move.clone().map(VolumeMove::try_from).transpose()?.filter(|it| it.volumes.len() > 1);
     notes.extend(
         moved.map(|it| format!("These volumes move together, because the same tasks use them: {}.", it.names())),

@@ -44,6 +44,7 @@ pub fn applicable(service: &Service) -> Vec<&'static str> {
         ("restart", !spec.mode.is_job() && has_tasks && !has_canary),
         ("rollback", service.can_roll_back() && !has_canary),
     ];
+
     let is_managed = service.removing || spec.step_of.is_some();
     actions.into_iter().filter(|(_, applies)| *applies && !is_managed).map(|(name, _)| name).collect()
 }
@@ -89,11 +90,13 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
         return Err(ApiError::conflict(format!("cannot scale {name}: a global service has one task on each node")));
     };
     let argument = format!("{name}={replicas}");
+
     if replicas.saturating_sub(current) > MAX_ADDED_REPLICAS {
         return Err(ApiError::bad_request(format!(
             "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `orca service scale {argument}`"
         )));
     }
+
     let spec = ServiceSpec { mode, ..service.spec.clone() };
     let is_project = !spec.is_swarm();
     // Unlike `orca compose scale`, this command needs no Compose file.

@@ -13,6 +13,7 @@ pub async fn rollback(app: &App, stack: &str, release: u64) -> Result<Proposal> 
     if release == 0 {
         return Err(ApiError::bad_request("release numbers start at 1"));
     }
+
     let services = service::list(app.client(), Some(stack.to_owned())).await?;
     let revision = revision(Vec::from_iter(services.iter().map(service::revision_of)));
     let operation = Operation::RollbackStack(RollbackStackRequest { stack: stack.to_owned(), release });

@@ -32,6 +32,7 @@ pub async fn start_move(app: &App, name: &str, source: NodeId, target: NodeId) -
     let request =
         MoveVolumeRequest { name: name.to_owned(), source: source.to_string(), target: Some(target.to_string()) };
     let operation = Operation::MoveVolume(request);
+
     // Only the managers know which other volumes and tasks would move too.
     let plan = operation.plan(app.client()).await?;
     let volumes = plan.volume_move.map(VolumeMove::try_from).transpose()?.map(|planned| planned.names());

@@ -81,10 +81,12 @@ impl Snapshot {
             let found = service.active_routes().filter_map(|route| self.certificates.get_key_value(&route.host));
             reply.certificates.extend(found.map(|(host, status)| (host.clone(), status.clone().into())));
         }
+
         if !reply.services.is_empty() {
             reply.failures = self.nodes().filter_map(ProxyFailure::of).collect();
             reply.ports = self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports.into());
         }
+
         // Values that came from the model always convert back.
         RouteTable::try_from(reply).unwrap_or_default()
     }
@@ -99,27 +101,34 @@ impl Snapshot {
         (self.loaded, self.version) = (true, update.version);
         (self.leader, self.unreachable) = (update.leader.parse().ok(), unreachable);
         self.apply_removals(&update)?;
+
         if let Some(cluster) = update.cluster {
             self.is_swarm = cluster.identity.is_some();
             self.cluster = Some(Arc::new(cluster.try_into()?));
         }
+
         for node in update.nodes {
             self.state.put_node(node.try_into()?);
         }
+
         for service in update.services {
             self.state.put_service(service.try_into()?);
         }
+
         for task in update.tasks {
             let waiting = update.waiting.remove(&task.id);
             self.state.put_task(task.try_into()?, waiting);
         }
+
         for network in update.networks {
             let network = Network::try_from(network)?;
             Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
         }
+
         for (host, status) in update.certificates {
             Arc::make_mut(&mut self.certificates).insert(host, status.try_into()?);
         }
+
         update.events.into_iter().for_each(|event| self.state.push_event(event));
         Ok(has_changed)
     }
@@ -144,6 +153,7 @@ impl Snapshot {
             ConnectionState::NoLeader => Some("Reconnected to the cluster.".to_owned()),
             _ => None,
         };
+
         let elected = current.leader.filter(|new| self.leader.is_some_and(|old| old != *new));
         let elected = elected.and_then(|id| current.node(id)).map(|it| format!("The leader changed to {}.", it.name()));
         let message = Vec::from_iter(recovery.into_iter().chain(elected)).join(" ");
@@ -214,6 +224,7 @@ mod tests {
             snapshot.connected(Snapshot { leader: Some(node_id(2)), ..cluster() });
             assert_eq!(notice(&snapshot), Some("The leader changed to n2."));
         }
+
         snapshot.disconnected(ConnectionStatus::new(ConnectionState::Unreachable, "refused"));
         snapshot.connected(cluster());
         assert_eq!(notice(&snapshot), Some("Reconnected to the daemon. The leader changed to n1."));

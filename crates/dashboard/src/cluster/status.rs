@@ -98,6 +98,7 @@ mod tests {
             locked,
             ..GetSwarmResponse::default()
         };
+
         let manager = node(NodeRole::Manager, false);
         let mut refused = Status::unavailable("transport error");
         refused.set_source(std::sync::Arc::new(std::io::Error::other("connection refused")));

@@ -48,6 +48,7 @@ pub fn running_task(service: u32, slot: u32) -> Task {
         finished_at: Timestamp::NEVER,
         attachments: Vec::new(),
     };
+
     Task {
         id: TaskId::from_random((service * 1000 + slot).into()),
         meta: Meta { version: 1, created_at: NOW, updated_at: NOW },

@@ -128,6 +128,7 @@ impl Watcher {
                 Ok(None) => return Err(Status::unavailable("the daemon closed the connection")),
                 Err(error) => return Err(error),
             };
+
             let is_complete = !update.partial;
             has_changed |= current.apply(update)?;
             if is_complete && std::mem::take(&mut has_changed) {

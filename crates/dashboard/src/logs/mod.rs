@@ -96,6 +96,7 @@ async fn serve(app: App, request: Request, mut socket: Socket) -> Result<()> {
         outbox: Mutex::default(),
         history_reads: slots::Slots::default(),
     });
+
     tokio::select! {
         result = supervise(&app, &request, &shared, positions) => result,
         result = deliver(&shared.outbox, socket) => result,
@@ -133,6 +134,7 @@ async fn supervise(
         let keys: BTreeSet<String> = targets.iter().map(|target| target.label.key.clone()).collect();
         shared.outbox.lock().set_containers(labels, &keys, omitted.len());
         readers.retain(|key, _| keys.contains(key));
+
         // All lines of a container that starts later are new.
         let history = is_first_round.then(|| (HISTORY_LINES / keys.len().max(1)).min(HISTORY_LINES_PER_CONTAINER));
         for target in targets {
@@ -146,6 +148,7 @@ async fn supervise(
             tasks.spawn(reader.run(receiver));
             readers.insert(key, sender);
         }
+
         while tasks.try_join_next().is_some() {}
         is_first_round = false;
         tokio::time::sleep(request.source.interval()).await;

@@ -79,6 +79,7 @@ impl Outbox {
         if lines.is_empty() {
             return;
         }
+
         let bytes = size_of::<Chunk>() + container.name.len() + lines.iter().map(Entry::size).sum::<usize>();
         self.bytes += bytes;
         while self.bytes > MAX_BYTES

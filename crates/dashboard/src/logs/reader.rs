@@ -94,6 +94,7 @@ impl Reader {
                 status = interruption(&mut target) => Err(status),
                 result = self.read(follow) => result,
             };
+
             match result {
                 Ok(()) if follow => sleep(RETRY_INTERVAL).await,
                 Ok(()) => {
@@ -151,6 +152,7 @@ impl Reader {
         if follow {
             self.report(ReadState::Live);
         }
+
         while let Some(mut lines) = stream.next().await? {
             lines.retain(|line| {
                 position.advance(line.time());
@@ -170,6 +172,7 @@ impl Reader {
         let _permit = self.shared.history_reads.acquire(&self.node_id).await;
         let mut history = History::new(wanted);
         let mut end = None;
+
         // A fixed end lets the read finish even if the container writes faster than its log can be read.
         let Some(mut until) = self.time_from_end(1, self.request.until).await? else {
             return Ok((history, Position::default()));
@@ -191,6 +194,7 @@ impl Reader {
                     .filter_map(|line| self.shared.formatter.format(line))
                     .for_each(|entry| history.push(entry));
             }
+
             newer.entries.into_iter().for_each(|entry| history.push(entry));
             end.get_or_insert(position);
             (until, window) = (since.saturating_sub(1), window.saturating_mul(WINDOW_GROWTH));

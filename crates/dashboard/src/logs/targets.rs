@@ -100,6 +100,7 @@ fn of_task(snapshot: &Snapshot, task: &Task) -> Option<Target> {
     let is_up = matches!(status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting);
     let running = is_up && !task.status.state.is_terminal();
     let label = Label { key: key(&node, &container), name, node: host.name(), running };
+
     Some(Target {
         label,
         node,
@@ -141,12 +142,14 @@ mod tests {
             started_at: number.try_into().unwrap(),
             ..Target::default()
         };
+
         let mut omitted = BTreeSet::new();
         limit(&mut (0..=MAX_CONTAINERS).map(target).collect(), &mut omitted);
         assert_eq!(omitted, BTreeSet::from(["1".to_owned()]));
         let mut targets = vec![target(1), target(2), target(2)];
         limit(&mut targets, &mut omitted);
         assert_eq!(targets, [target(2)]);
+
         limit(&mut targets, &mut omitted);
         assert!(omitted.is_empty());
     }

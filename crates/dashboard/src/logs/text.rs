@@ -88,6 +88,7 @@ impl Formatter {
         if !self.controls.is_match(raw) {
             return (raw.to_owned(), Vec::new());
         }
+
         let mut text = String::new();
         let mut styles = Vec::new();
         let mut end = 0;
@@ -101,6 +102,7 @@ impl Formatter {
                 styles.push((offset, sgr.as_str().to_owned()));
             }
         }
+
         text.push_str(&raw[end..]);
         (text, styles)
     }

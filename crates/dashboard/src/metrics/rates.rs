@@ -61,6 +61,7 @@ impl Baseline {
                     used: Amount::default(),
                     limit: Amount::default(),
                 };
+
                 let error = Some(error.chars().take(MAX_ERROR_CHARS).collect());
                 let new_owners = tasks.len();
                 return NodeSample {
@@ -71,6 +72,7 @@ impl Baseline {
                 };
             }
         };
+
         self.uptime = counters.uptime;
         // A lower uptime means that the host has rebooted.
         let seconds = (counters.uptime > before.uptime).then(|| (counters.uptime - before.uptime) as f32 / NANOS);
@@ -81,18 +83,21 @@ impl Baseline {
             let previous = before.containers.get(&container);
             let shared = previous.map(|it| it.owner.clone()).filter(|it| **it == owner);
             sample.new_owners += usize::from(shared.is_none());
+
             let owner = shared.unwrap_or_else(|| Arc::new(owner));
             self.containers.insert(container, Previous { owner: owner.clone(), pid: now.pid, cpu: now.cpu });
             let cpu =
                 seconds.filter(|_| before.uptime > 0).map(|seconds| cpu_nanos(now, previous) as f32 / NANOS / seconds);
             let limit =
                 Amount { cpu: now.cpu_limit.map(|it| it as f32 / NANOS), memory: now.memory_limit.map(|it| it as f32) };
+
             sample.containers.push(ContainerSample {
                 owner,
                 used: Amount { cpu, memory: Some(now.memory as f32) },
                 limit,
             });
         }
+
         sample.containers.shrink_to_fit();
         self.proxy = counters.proxy.map(|proxy| (proxy.pid, route_counts(proxy)));
         sample.has_proxy = self.proxy.is_some();

@@ -68,6 +68,7 @@ async fn read_round(client: &Connection, snapshot: &Snapshot, baselines: &mut Ha
     if ids.is_empty() {
         ids.extend(snapshot.local_node);
     }
+
     baselines.retain(|id, _| ids.contains(id));
     let mut nodes = Vec::with_capacity(ids.len());
     let mut traffic = Traffic::new();
@@ -75,6 +76,7 @@ async fn read_round(client: &Connection, snapshot: &Snapshot, baselines: &mut Ha
     while let Some(reading) = readings.next().await {
         nodes.push(baselines.entry(reading.id).or_default().advance(reading, &mut traffic));
     }
+
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let traffic =
         snapshot.services().filter_map(|it| traffic.get(&it.spec.name).map(|rates| (name_of(it), *rates))).collect();

@@ -126,10 +126,12 @@ fn usage_at(round: &Round, source: &Source) -> (Point<Usage>, Vec<Missing>) {
         if containers.is_empty() && !is_whole {
             continue;
         }
+
         if let Some(reason) = node.error.clone() {
             missing.push(Missing { node: node.name.clone(), reason });
             continue;
         }
+
         used.extend(containers.iter().map(|it| it.used));
         used.extend(containers.is_empty().then_some(Amount { cpu: Some(0.0), memory: Some(0.0) }));
         match is_whole {
@@ -137,6 +139,7 @@ fn usage_at(round: &Round, source: &Source) -> (Point<Usage>, Vec<Missing>) {
             false => limits.extend(containers.iter().map(|it| it.limit)),
         }
     }
+
     let used = total(&used);
     let limit = total(&limits);
     let values = Usage { cpu: used.cpu, cpu_limit: limit.cpu, memory: used.memory, memory_limit: limit.memory };
@@ -160,6 +163,7 @@ fn traffic_at(round: &Round, source: &Source) -> (Point<Requests>, Vec<Missing>)
     if included == 0 {
         return (Point { at: round.at, partial: !missing.is_empty(), values: Requests::default() }, missing);
     }
+
     let mut sum = RequestRates::default();
     round.traffic.iter().filter(|(service, _)| source.has_service(service)).for_each(|(_, rates)| sum.add(rates));
     let [p50, p95, p99] = [0.5, 0.95, 0.99].map(|fraction| percentile(&sum.latencies, fraction));

@@ -30,6 +30,7 @@ fn reading(node: u8, seconds: u64, counter: Counter) -> Reading {
         let cpu = count * SECOND;
         let cpu_limit = (node == 0).then_some(SECOND);
         let containers = vec![ContainerCounters { id, pid, cpu, memory: 10, cpu_limit, memory_limit: Some(64) }];
+
         ReadCountersResponse {
             uptime: seconds * SECOND,
             cpus: 8,
@@ -38,6 +39,7 @@ fn reading(node: u8, seconds: u64, counter: Counter) -> Reading {
             proxy: Some(ProxyCounters { pid, routes }),
         }
     });
+
     let owner = Owner { container, task: Some((TaskId::from_random(node.into()), name())) };
     Reading {
         id: NodeId::from_random(node.into()),
@@ -126,6 +128,7 @@ fn history_is_ordered_and_bounded_by_age_and_size() {
     for at in [1, 9, RETENTION_MS + 5, RETENTION_MS + 2] {
         history.push(Round { at, ..Round::default() });
     }
+
     assert_eq!(times(&history), [9, RETENTION_MS + 2]);
     assert_eq!(cpu(&history).len(), 3, "an empty point separates distant rounds");
     for at in 1..=5 {

@@ -105,6 +105,7 @@ impl Handler {
         let session = self.sessions.authenticate(key, &credentials::cookies(request.headers(), origin));
         let session = session.ok_or_else(not_signed_in)?;
         origin::require_header(&request)?;
+
         // From now on, a flood of unauthenticated connections cannot evict this one.
         peer.slot.enter(Stage::User);
         let is_post = request.method() == Method::POST;
@@ -112,11 +113,13 @@ impl Handler {
             self.sessions.end(key);
             return Ok(([(SET_COOKIE, credentials::set_cookie(origin, None))], Json(())).into_response());
         }
+
         request.extensions_mut().insert(session);
         let Ok(mut response) = self.api.clone().oneshot(request).await;
         if is_post {
             self.app.refresh.send_replace(());
         }
+
         // The daemon rejected the context. For the page, status 401 means that its own session has ended.
         if response.status() == StatusCode::UNAUTHORIZED {
             *response.status_mut() = StatusCode::FORBIDDEN;

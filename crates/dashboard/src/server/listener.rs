@@ -43,12 +43,14 @@ impl Listener {
         if tls.is_none() && !address.ip().is_loopback() {
             return Err(Error::TlsRequired(address));
         }
+
         let bound = match TcpListener::bind(address).await {
             Err(error) if error.kind() == ErrorKind::AddrInUse && requested.is_none() => {
                 TcpListener::bind(SocketAddr::new(address.ip(), 0)).await
             }
             bound => bound,
         };
+
         let listener = bound.and_then(|socket| Ok(Self { address: socket.local_addr()?, socket, tls }));
         listener.map_err(|source| Error::Listen { address, source })
     }
@@ -92,6 +94,7 @@ async fn serve_requests(
         let peer = peer.clone();
         async move { Ok::<_, Infallible>(handler.handle(request.map(Body::new), &peer).await) }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)

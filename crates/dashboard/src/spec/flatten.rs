@@ -55,17 +55,20 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
         verbatim: String::new(),
         ..spec.clone()
     };
+
     settings.container(take(&mut rest.container));
     settings.mode(take(&mut rest.mode));
     settings.labels("deploy.labels", take(&mut rest.labels));
     settings.update("deploy.update_config", spec.update_config());
     settings.update("deploy.rollback_config", rest.rollback.take());
     take(&mut rest.ports).iter().for_each(|port| settings.set("ports", port_text(port)));
+
     for mut route in take(&mut rest.routes) {
         let key = format!("x-orca-routes[{}{}]", take(&mut route.host), take(&mut route.path));
         settings.set_some(&format!("{key}.max_body_size"), route.max_body_size.take().map(binary_size));
         settings.fields::<RouteSpec>(&key, &route);
     }
+
     if let NetworkMode::Networks(attachments) = &mut rest.network {
         for mut attachment in take(attachments) {
             let name = take(&mut attachment.network);
@@ -73,6 +76,7 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
             settings.set("networks", name);
         }
     }
+
     settings.fields("", &rest);
     settings
 }
@@ -125,6 +129,7 @@ impl Settings {
         if let Some(duration) = duration_text(value).filter(|_| value != default) {
             return self.set(key, duration);
         }
+
         match value {
             _ if value == default => {}
             Value::Object(fields) => {
@@ -168,6 +173,7 @@ impl Settings {
         self.set_some("command", rest.command.take().as_deref().map(command_line));
         self.set_some("shm_size", rest.shm_size.take().map(binary_size));
         self.set_some("healthcheck.test", rest.healthcheck.as_mut().and_then(|it| it.test.take()).map(test_text));
+
         // Stacks and projects have different defaults, so the condition is always listed.
         self.walk("deploy.restart_policy.condition", &to_json(&take(&mut rest.restart.condition)), &Value::Null);
         self.sensitive("environment", take(&mut rest.env));
@@ -178,9 +184,11 @@ impl Settings {
         for secret in take(&mut rest.secrets) {
             self.file("secrets", &secret.secret, secret.id, &secret.file);
         }
+
         for config in take(&mut rest.configs) {
             self.file("configs", &config.config, config.id, &config.file);
         }
+
         for (name, hooks) in [("post_start", take(&mut rest.post_start)), ("pre_stop", take(&mut rest.pre_stop))] {
             for (index, mut hook) in hooks.into_iter().enumerate() {
                 self.set(&format!("{name}[{index}].command"), command_line(&take(&mut hook.command)));
@@ -220,12 +228,14 @@ impl Settings {
             MountSource::Image { image, .. } => format!("image {}", take(image)),
             MountSource::VolumesOf { container } => format!("volumes of {}", take(container)),
         };
+
         self.set(&key, format!("{origin}{}", if read_only { ", read-only" } else { "" }));
         let defaults = json!({
             "path": "", "image": "", "container": "", "no_copy": false, "create": false, "long_syntax": false,
             "spec": model::VolumeSpec::default(), "propagation": Propagation::default(),
             "recursive": Recursive::default(),
         });
+
         for options in to_json(&source).as_object().into_iter().flat_map(|variant| variant.values()) {
             self.walk(&key, options, &defaults);
         }

@@ -33,6 +33,7 @@ fn settings_use_compose_keys_and_omit_defaults() {
     web.container.restart.delay = Some(Duration::from_secs(90));
     web.container.mounts = vec![volume(VolumeSpec::default())];
     web.kind = ServiceKind::Swarm(model::UpdateConfig { parallelism: 0, ..Default::default() });
+
     let lines = Vec::from_iter(settings(&web, false).iter().map(|it| format!("{}: {}", it.key, it.value)));
     let expected = [
         "cap_add: NET_ADMIN\nSYS_TIME",

@@ -103,16 +103,19 @@ impl Follower {
         let mut targets = per_node::targets(&snapshot);
         targets.retain(|target| self.node.as_ref().is_none_or(|id| *id == target.id));
         self.delay = MIN_INTERVAL.max(INTERVAL_PER_NODE * targets.len() as u32);
+
         // The daemon would deny each poll, and record the denial in the log.
         if !self.app.is_admin() {
             return Err(ApiError::forbidden("only admins can read the audit logs of nodes"));
         }
+
         let limit = ENTRIES_MAX.div_ceil(targets.len().max(1));
         self.tails.retain(|id, _| targets.iter().any(|target| target.id == *id));
         let (responses, missing) = ask_nodes(&self.app, targets.clone(), |client, target| {
             read(client, self.tails.get(&target.id).map_or(Timestamp(0), Tail::since), limit)
         })
         .await;
+
         for (target, mut newer) in responses {
             for id in newer.events.iter_mut().filter_map(|event| event.attributes.get_mut("target")) {
                 if let Some(node) = snapshot.find_node(id) {
@@ -121,6 +124,7 @@ impl Follower {
             }
             self.tails.entry(target.id).or_default().merge(newer, limit);
         }
+
         let logs = targets.into_iter().filter_map(|target| {
             let tail = self.tails.get(&target.id)?;
             let events = tail.events.iter().map(EventRow::from).collect();

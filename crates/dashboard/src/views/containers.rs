@@ -124,6 +124,7 @@ pub async fn detail(app: App, node: String, id: String) -> Result<ContainerDetai
     let networks = container.attachments.into_iter().map(|it| Network { name: it.network, addresses: it.addresses });
     let spec = container.spec.unwrap_or_default();
     let status = container.status.unwrap_or_default();
+
     Ok(ContainerDetail {
         row,
         command: human::command_line(&container.args),

@@ -45,6 +45,7 @@ pub fn cluster(snapshot: &Snapshot) -> Result<Vec<NetworkRow>> {
             services.entry(&attachment.network).or_default().insert(service.spec.name.clone());
         }
     }
+
     let mut containers = BTreeMap::<_, BTreeSet<Attached>>::new();
     for node in snapshot.nodes() {
         for endpoint in &node.description.attached {
@@ -53,6 +54,7 @@ pub fn cluster(snapshot: &Snapshot) -> Result<Vec<NetworkRow>> {
             containers.entry(endpoint.network).or_default().extend(attached);
         }
     }
+
     // As in `orca network ls`, the managers' `bridge` network is left out, because each node has a local one.
     let rows = snapshot.networks().filter(|network| network.spec.name != "bridge").map(|network| NetworkRow {
         id: network.id.to_string(),

@@ -74,6 +74,7 @@ where
         let request = app.client_for(&target.id).map(|client| ask(client, &target));
         requests.push(await_response(target, request, deadline));
     }
+
     let mut results: Vec<_> = futures::stream::iter(requests).buffer_unordered(CONCURRENT_NODES).collect().await;
     results.sort_by(|(a, _), (b, _)| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
     let mut responses = Vec::new();

@@ -67,6 +67,7 @@ fn certificate(status: CertificateStatus, now: Timestamp) -> Certificate {
         (true, true) => "needs attention",
         (true, false) => "valid",
     };
+
     Certificate {
         state,
         source: status.source.as_str(),

@@ -43,11 +43,13 @@ pub async fn list(app: App) -> Result<Vec<SecretRow>> {
         services: users.remove(&(kind, name.to_owned())).unwrap_or_default(),
         created_at: millis(meta.created_at),
     };
+
     let mut rows = Vec::new();
     for secret in secrets {
         let Secret { spec, meta, .. } = Secret::try_from(secret)?;
         rows.push(row(Kind::Secret, &spec.name, spec.owning_stack(), &meta));
     }
+
     for config in configs {
         let Config { spec, meta, .. } = Config::try_from(config)?;
         rows.push(row(Kind::Config, &spec.name, spec.owning_stack(), &meta));

@@ -92,6 +92,7 @@ mod tests {
                 if stack == "shop" { ServiceKind::Swarm(UpdateConfig::default()) } else { ServiceKind::Project };
             snapshot.state.put_service(member);
         }
+
         snapshot.state.put_service(service(4));
         snapshot.state.put_task(pending_task(2, 1), Some("no suitable node".into()));
         let rows = list(&snapshot).unwrap();

@@ -36,12 +36,14 @@ pub fn detail(snapshot: &Snapshot, id: &str) -> Result<TaskDetail> {
     let container = task.status.container.as_ref();
     let has_ended = task.status.state.is_terminal();
     let is_reachable = snapshot.node_of(task).is_some_and(|node| node.state != NodeState::Down);
+
     // Another container may have the addresses of an ended task by now.
     let attachments = container.filter(|_| !has_ended).into_iter().flat_map(|it| &it.attachments);
     let addresses =
         attachments.flat_map(|it| it.addresses.iter().map(move |ip| Address::new(snapshot, it.network, *ip)));
     let mut others: Vec<&Task> = snapshot.tasks_in_slot(task).filter(|other| other.id != task.id).collect();
     others.sort_by_key(|other| Reverse(other.meta.created_at));
+
     Ok(TaskDetail {
         row: TaskRow::new(snapshot, task),
         stack: snapshot.service(task.service).and_then(|service| service.spec.owning_stack()).map(str::to_owned),

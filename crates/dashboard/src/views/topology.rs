@@ -42,6 +42,7 @@ pub fn topology(snapshot: &Snapshot) -> Topology {
             tasks.entry(task.node).or_default().push(shown);
         }
     }
+
     let mut nodes: Vec<&Node> = snapshot.nodes().collect();
     nodes.sort_by_cached_key(|&node| natural_key(&node.description.hostname));
     let unassigned = tasks.remove(&None).unwrap_or_default();
@@ -49,6 +50,7 @@ pub fn topology(snapshot: &Snapshot) -> Topology {
         node: NodeSummary::new(snapshot, node),
         tasks: tasks.remove(&Some(node.id)).unwrap_or_default(),
     };
+
     Topology {
         services: services.into_iter().map(|service| ServiceSummary::new(snapshot, service)).collect(),
         nodes: nodes.into_iter().map(with_tasks).collect(),

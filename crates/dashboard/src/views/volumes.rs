@@ -101,6 +101,7 @@ fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
         MovePhase::Failed => ("failed", moving.error.clone()),
         _ => ("moving", volumes.describe_move(moving)),
     };
+
     let step = match moving.phase {
         MovePhase::Copying => 1,
         MovePhase::Stopping => 2,
@@ -108,6 +109,7 @@ fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
         MovePhase::Releasing | MovePhase::Activating => 4,
         MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => 5,
     };
+
     let [source, target] = [moving.source, moving.target].map(|id| volumes.node_name(id));
     MoveRow { id: moving.id.to_string(), volumes: moving.names(), source, target, state, step, message }
 }

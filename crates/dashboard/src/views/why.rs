@@ -97,11 +97,13 @@ impl Subscription {
         if self.pulled_at.elapsed() < PULL_INTERVAL {
             return;
         }
+
         let mut tasks = match self.subject {
             Subject::Service => snapshot.find_service(&self.id).map(|it| worst_first(snapshot, it)).unwrap_or_default(),
             Subject::Task => Vec::from_iter(snapshot.find_task(&self.id)),
             Subject::Node => return,
         };
+
         tasks.truncate(ITEMS_MAX);
         tasks.retain(|task| is_slow(task));
         self.pulls = explain::pulls::fetch_progress(&self.app.client(), snapshot, &tasks).await;
@@ -114,6 +116,7 @@ impl Subscription {
         let mut explainer = Explainer::new(snapshot, snapshot.now);
         (explainer.pulls, explainer.limit) = (self.pulls.clone(), ITEMS_MAX);
         let missing = |kind: &str| ApiError::not_found(format!("no such {kind}: {id}"));
+
         Ok(Why::from(match self.subject {
             Subject::Service => {
                 let service = snapshot.find_service(id).ok_or_else(|| missing("service"))?;

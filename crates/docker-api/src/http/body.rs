@@ -39,6 +39,7 @@ async fn read_json(request: Request) -> Result<Value> {
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
+
     // A web page can send the other media types to any address without a CORS preflight.
     if media_type != "application/json" {
         return Err(ApiError::bad_request(format!(

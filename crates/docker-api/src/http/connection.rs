@@ -62,24 +62,28 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
         }
         .boxed()
     });
+
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .half_close(allows_half_close)
         .title_case_headers(true)
         .serve_connection(TokioIo::new(stream), service);
+
     let (head, session) = tokio::select! {
         biased;
         Ok(takeover) = hijacked => takeover,
         _ = &mut connection => return linger(connection.into_parts().io.into_inner()).await,
         () = &mut closed => return,
     };
+
     let http1::Parts { io, read_buf, .. } = connection.into_parts();
     let mut stream = io.into_inner();
     if !read_buf.is_empty() {
         let (reader, writer) = tokio::io::split(stream);
         stream = Box::new(tokio::io::join(Cursor::new(read_buf).chain(reader), writer));
     }
+
     let session = async {
         if stream.write_all(&head).await.is_ok() && stream.flush().await.is_ok() {
             // docker-py reads the headers through a buffer and the stream without it, so it loses output that arrives
@@ -88,6 +92,7 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
             session(stream).await;
         }
     };
+
     tokio::select! {
         () = session => {}
         () = closed.then(|()| tokio::time::sleep(DISCONNECT_GRACE)) => {}

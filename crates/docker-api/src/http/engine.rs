@@ -82,6 +82,7 @@ impl Engine {
         if let Ok(container) = local.node.inspect_container(inspect(&found.container)).await {
             return Ok((local, container.into_inner()));
         }
+
         let mut remote = self.on_node(&found.node)?;
         let container = remote.node.inspect_container(inspect(&found.container)).await?.into_inner();
         Ok((remote, container))

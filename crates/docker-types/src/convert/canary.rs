@@ -16,6 +16,7 @@ pub(super) fn canary(service: &model::Service) -> Option<Canary> {
         start_timeout: nanos(config.start_timeout),
         promote: config.promote.as_str(),
     });
+
     let status = service.canary().map(|status| CanaryStatus {
         phase: status.phase.as_str(),
         reason: status.reason.clone(),

@@ -86,6 +86,7 @@ fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) 
         value /= step;
         unit += 1;
     }
+
     // Scientific notation gives the exponent of the value after rounding.
     let scientific = format!("{value:.*e}", digits - 1);
     let exponent = scientific.rsplit('e').next().and_then(|text| text.parse().ok()).unwrap_or(0);

@@ -18,6 +18,7 @@ pub fn image_inspect(image: &Image) -> ImageInspect {
     let last = document.get("history").and_then(Json::as_array).and_then(|history| history.last());
     let history_comment = last.and_then(|last| last.get("comment")).and_then(Json::as_str).unwrap_or_default();
     let comment = if text("comment").is_empty() { history_comment } else { text("comment") };
+
     ImageInspect {
         id: image.id.clone(),
         repo_tags: image.references.clone(),

@@ -13,6 +13,7 @@ pub fn mount(mount: &model::Mount) -> Mount {
         read_only: mount.read_only,
         ..Mount::default()
     };
+
     match &mount.source {
         MountSource::Volume { name, no_copy, subpath, spec } => Mount {
             volume_options: VolumeOptions {

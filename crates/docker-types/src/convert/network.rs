@@ -68,6 +68,7 @@ fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
             info: BackendInfo { node: backend.node.clone(), serves: backend.is_serving.to_string() },
         }
     };
+
     ServiceInfo {
         vip: on_network.map(|on| on.vips.join(",")).unwrap_or_default(),
         ports: endpoint.ports.iter().map(port).collect(),

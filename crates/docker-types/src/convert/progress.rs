@@ -93,12 +93,14 @@ mod tests {
         let expected =
             json!({"status": "Downloading", "progressDetail": {"current": 1, "total": 2}, "id": "0123456789ab"});
         assert_eq!(messages(layer, false)[0], expected);
+
         let done = TransferDone {
             reference: "host:5000/box:1".into(),
             digest: "sha256:a".into(),
             size: 7,
             ..Default::default()
         };
+
         let pushed = messages(Event::Done(done), true);
         assert_eq!(pushed[0], json!({"status": "1: digest: sha256:a size: 7"}));
         assert_eq!(pushed[1]["aux"], json!({"Tag": "1", "Digest": "sha256:a", "Size": 7}));

@@ -24,11 +24,13 @@ pub fn route(spec: &RouteSpec) -> Route {
         response_timeout,
         max_body_size,
     } = spec.clone();
+
     let (certificate_secret, key_secret) = match tls {
         RouteTls::Secrets { certificate, key } => (Some(certificate), Some(key)),
         _ => (None, None),
     };
     let nanos = |timeout: Duration| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+
     Route {
         host,
         path,

@@ -54,6 +54,7 @@ fn spec(Cluster { spec, identity, .. }: &Cluster, autolock: bool) -> SwarmSpec {
         ca_cert: ca.clone(),
         ..ExternalCa::default()
     });
+
     let history = if spec.task_history == u32::MAX { -1 } else { i64::from(spec.task_history) };
     SwarmSpec {
         name: "default".into(),

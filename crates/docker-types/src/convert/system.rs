@@ -120,11 +120,13 @@ pub fn swarm_info(swarm: &GetSwarmResponse) -> SwarmInfo {
     if swarm.cluster.is_empty() {
         return SwarmInfo { local_node_state: "inactive".into(), ..SwarmInfo::default() };
     }
+
     let state = match (swarm.locked, swarm.error.is_empty()) {
         (true, _) => "locked",
         (false, true) => "active",
         (false, false) => "error",
     };
+
     SwarmInfo {
         node_id: swarm.node.clone(),
         node_addr: swarm.address.clone(),

@@ -22,6 +22,7 @@ pub fn task(task: &model::Task, networks: &[Network]) -> Task {
         network: attached_network(attachment.network, networks),
         addresses: attachment.addresses.iter().map(|address| cidr(*address, attachment.network, networks)).collect(),
     };
+
     Task {
         id: task.id.to_string(),
         meta: meta(&task.meta),
@@ -47,6 +48,7 @@ pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network])
     if source.spec_version == service.spec_version {
         (shown.spec.placement, shown.spec.force_update) = (placement(&spec.placement), spec.force_update);
     }
+
     if source.status.state == TaskState::Running {
         let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
         shown.status.port_status.ports = ports.map(port).collect();
@@ -55,6 +57,7 @@ pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network])
             shown.status.state = TaskState::Starting.to_string();
         }
     }
+
     shown.desired_state = desired_state(source, service).to_string();
     shown.job_iteration = spec.mode.is_job().then_some(ObjectVersion { index: source.spec_version });
     // Swarm numbers the slots of a job from 0.

@@ -38,11 +38,13 @@ fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
         secret_id: secret.id.map(|id| id.to_string()).unwrap_or_default(),
         secret_name: secret.secret.clone(),
     };
+
     let config = |config: &model::ConfigFile| ConfigFileReference {
         file: file_target(&config.file, config.file.path.strip_prefix('/').filter(|name| *name == config.config)),
         config_id: config.id.map(|id| id.to_string()).unwrap_or_default(),
         config_name: config.config.clone(),
     };
+
     ContainerSpec {
         image: container.image.clone(),
         labels: container.labels.clone(),
@@ -137,6 +139,7 @@ fn networks(mode: &NetworkMode, known: &[Network]) -> Vec<NetworkAttachmentConfi
         let target = network.map_or_else(|| spec.network.clone(), |network| network.id.to_string());
         NetworkAttachmentConfig { target, aliases: spec.aliases.clone(), ..Default::default() }
     };
+
     match (mode, mode.attachments()) {
         (NetworkMode::Host, _) => builtin("host"),
         (NetworkMode::None, _) => builtin("none"),
@@ -159,6 +162,7 @@ fn privileges(security: &SecurityOptions) -> Privileges {
         SeccompProfile::Unconfined => ("unconfined", ""),
         SeccompProfile::Custom(profile) => ("custom", profile.as_str()),
     };
+
     let apparmor = if security.apparmor.as_deref() == Some("unconfined") { "disabled" } else { "" };
     Privileges {
         selinux_context: SelinuxContext {

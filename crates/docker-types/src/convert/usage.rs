@@ -27,6 +27,7 @@ pub fn container_stats(
     if !usage.running {
         return idle;
     }
+
     ContainerStats {
         cpu_stats: cpu_stats(usage.cpu, &details, host),
         pids_stats: PidsStats { current: usage.pids, limit: details.pids_limit.unwrap_or(0) },

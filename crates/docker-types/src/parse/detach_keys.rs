@@ -39,6 +39,7 @@ impl DetachKeys {
         if self.keys.is_empty() {
             return (typed.to_vec(), false);
         }
+
         let mut passed = Vec::with_capacity(typed.len());
         for &byte in typed {
             self.pending.push(byte);

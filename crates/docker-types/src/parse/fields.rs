@@ -58,6 +58,7 @@ pub fn healthcheck(config: HealthConfig) -> Result<Option<Healthcheck>, ValueErr
     if test.is_none() && config.test.iter().any(|word| !word.is_empty()) {
         return Err("Test in Healthcheck must start with NONE, CMD or CMD-SHELL".into());
     }
+
     Ok(non_zero(Healthcheck {
         test,
         interval: duration("Interval", config.interval)?,
@@ -93,12 +94,14 @@ pub fn endpoint(
             warnings.push(format!("driver option {key} of network {network} has no effect"));
         }
     }
+
     let mac_address = requested_mac(&settings)?;
     let ipam = settings.ipam_config.unwrap_or_default();
     let link_local = |text: &String| {
         let address = text.parse::<IpAddr>().map_err(invalid("LinkLocalIPs"))?;
         model::check_link_local(address).map(|()| address).map_err(invalid("LinkLocalIPs"))
     };
+
     // Compose repeats links, and Docker accepts that.
     let links = settings.links.iter().flatten().map(|link| parse_links(std::slice::from_ref(link)));
     let links = links.collect::<Result<Vec<_>, _>>().map_err(invalid("Links"))?;

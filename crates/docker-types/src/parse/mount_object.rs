@@ -26,6 +26,7 @@ fn convert(mount: Mount) -> Result<model::Mount, ValueError> {
     if let Some((_, field, _)) = options.iter().find(|(kind, _, is_set)| *is_set && *kind != mount.kind) {
         return Err(format!("field {field} must not be specified").into());
     }
+
     let source = match mount.kind.as_str() {
         "bind" | "image" if mount.source.is_empty() => return Err("field Source must not be empty".into()),
         "tmpfs" if !mount.source.is_empty() => return Err("field Source must not be specified".into()),
@@ -44,6 +45,7 @@ fn bind(path: String, options: &BindOptions) -> Result<MountSource, ValueError> 
     if !path.starts_with('/') && !path.starts_with("{{") {
         return Err(format!("invalid mount path: '{path}' mount path must be absolute").into());
     }
+
     let propagation = match options.propagation.as_str() {
         "" => Propagation::default(),
         name => Propagation::from_name(name).ok_or_else(|| format!("invalid propagation mode: {name}"))?,

@@ -16,6 +16,7 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError
         [source, target, options] => (Some(source), target, options),
         _ => return Err("expected [SOURCE:]TARGET[:OPTIONS]".into()),
     };
+
     let source = match source {
         Some(path) if path.starts_with(['/', '.', '~']) => bind(absolute(working_directory, path)?),
         name => volume_by_name(name)?,
@@ -172,6 +173,7 @@ mod tests {
         let bind = parse("type=bind,src=sub,dst=/b,ro,bind-recursive=readonly,bind-propagation=rshared").unwrap();
         assert!(bind.read_only);
         assert!(bind.target == "/b");
+
         let MountSource::Bind { path, create, recursive, propagation, .. } = bind.source else { panic!() };
         assert_eq!((path.as_str(), create), ("/work/sub", false));
         assert_eq!((recursive, propagation), (Recursive::Readonly, Propagation::Rshared));
@@ -179,11 +181,13 @@ mod tests {
         let MountSource::Volume { name, no_copy, subpath, spec } = volume.source else { panic!() };
         assert_eq!((name.as_deref(), no_copy, subpath.as_deref()), (Some("vol"), true, Some("x")));
         assert_eq!((spec.labels["a"].as_str(), spec.driver_opts["o"].as_str()), ("b", "size=1m,mode=700"));
+
         let tmpfs = parse("type=tmpfs,target=/t,tmpfs-size=1m,tmpfs-mode=700,readonly=false").unwrap();
         assert_eq!(
             tmpfs.source,
             MountSource::Tmpfs { size: Some(1 << 20), mode: Some(0o700), options: Vec::new(), long_syntax: true }
         );
+
         let image = parse("type=image,source=busybox,target=/i,image-subpath=etc").unwrap();
         assert!(matches!(image.source, MountSource::Image { subpath: Some(_), .. }));
         for bad in [

@@ -38,6 +38,7 @@ pub fn service_spec(
         singleton: given.singleton.unwrap_or_default(),
         ..model::ServiceSpec::default()
     };
+
     spec.normalize_job_restart();
     Ok(spec)
 }
@@ -73,6 +74,7 @@ fn update_config(given: &UpdateConfig) -> Result<model::UpdateConfig, ValueError
     if !(0.0..=1.0).contains(&given.max_failure_ratio) {
         return Err("invalid MaxFailureRatio: expected a number from 0 to 1".into());
     }
+
     Ok(model::UpdateConfig {
         parallelism: given.parallelism,
         delay: Duration::from_nanos(given.delay),

@@ -24,6 +24,7 @@ pub fn cluster_spec(given: &SwarmSpec, before: ClusterSpec) -> Result<ClusterSpe
     let history = given.orchestration.task_history_retention_limit;
     let raft = &given.raft;
     let old = before.recorded;
+
     Ok(ClusterSpec {
         task_history: history.map_or(before.task_history, |limit| u32::try_from(limit).unwrap_or(u32::MAX)),
         heartbeat: duration(given.dispatcher.heartbeat_period, before.heartbeat),

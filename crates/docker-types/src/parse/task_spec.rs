@@ -135,6 +135,7 @@ fn security(given: &Privileges, warnings: &mut Vec<String>) -> Result<SecurityOp
     if given.credential_spec.values().any(|value| !value.is_empty()) {
         warnings.push("CredentialSpec has no effect: it only applies to Windows".into());
     }
+
     let context = &given.selinux_context;
     let parts = [("user", &context.user), ("role", &context.role), ("type", &context.kind), ("level", &context.level)];
     let labels = parts.iter().filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}:{value}"));
@@ -172,6 +173,7 @@ pub(crate) fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>
     if generic().any(|resource| resource.named_resource_spec.is_some()) {
         warnings.push("NamedResourceSpec has no effect: generic resources are reserved by count".into());
     }
+
     let counts = generic().filter_map(|resource| resource.discrete_resource_spec.as_ref());
     model::Resources {
         limits: model::Limits {
@@ -204,12 +206,14 @@ pub(crate) fn placement(given: &Placement, warnings: &mut Vec<String>) -> Result
     for constraint in &given.constraints {
         placement.constraints.push(constraint.parse().map_err(invalid("Constraints"))?);
     }
+
     for preference in &given.preferences {
         match preference.spread.spread_descriptor.parse::<model::Attribute>() {
             Ok(attribute) => placement.preferences.push(attribute),
             Err(error) => warnings.push(format!("a placement preference has no effect: {error}")),
         }
     }
+
     // An empty operating system or architecture matches every node.
     let name = |it: &Platform| format!("{}/{}", non_zero(it.os.as_str()).unwrap_or("linux"), it.architecture);
     placement.platforms = given.platforms.iter().map(name).collect();

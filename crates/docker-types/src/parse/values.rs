@@ -23,6 +23,7 @@ pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
     };
     let targets = port_range(target)?;
     let published = if matches!(published, "" | "0") { None } else { Some(port_range(published)?) };
+
     // A single container port with a range of host ports means any free host port in that range.
     let choose_from = published.clone().filter(|published| targets.len() == 1 && published.len() > 1);
     let published = if choose_from.is_some() { None } else { published };
@@ -30,6 +31,7 @@ pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
     if published.as_ref().is_some_and(|published| published.len() != targets.len()) {
         return Err("the ranges of published and container ports differ in length".into());
     }
+
     let specs = targets.enumerate().map(|(index, target)| PortSpec {
         host_ip,
         published: published.as_ref().and_then(|published| published.clone().nth(index)),
@@ -68,6 +70,7 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let first = port(first)?;
     let last = port(last)?;
+
     if first > last {
         Err(format!("invalid port range {text:?}: the start is greater than the end").into())
     } else {
@@ -144,9 +147,11 @@ mod tests {
         assert_eq!(one("127.0.0.1:53:53/udp").protocol, Protocol::Udp);
         assert_eq!(one("[::1]:53:53").host_ip, Some("::1".parse().unwrap()));
         assert_eq!((one("80:80/TCP").target, exposed("53-54/Udp").unwrap().join(" ")), (80, "53/udp 54/udp".into()));
+
         for any in ["127.0.0.1::80", "127.0.0.1:0:80", "0:80"] {
             assert_eq!((one(any).published, one(any).target), (None, 80), "{any}");
         }
+
         assert_eq!(ports("7000-7002:8000-8002").unwrap().len(), 3);
         let any = one("7000-7002:80");
         assert_eq!((any.published, any.choose_from), (None, Some(PortRange { first: 7000, last: 7002 })));

@@ -20,10 +20,12 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
         stored, unchanged, given: name, labels, mode, endpoint_mode, kind, force_update, placement.constraints,
         placement.preferences, placement.max_replicas, placement.platforms
     );
+
     // `insertDefaults` makes the default explicit.
     if given.rollback.unwrap_or_default() != unchanged.rollback.unwrap_or_default() {
         stored.rollback = given.rollback;
     }
+
     stored.ports = list(stored.ports, &unchanged.ports, given.ports, |port| (port.published, port.target));
     stored.network = network(stored.network, &unchanged.network, given.network);
     stored.container = container(stored.container, &unchanged.container, given.container);
@@ -34,6 +36,7 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
     if given.stop_grace() != unchanged.stop_grace() {
         stored.stop_grace_period = given.stop_grace_period;
     }
+
     // Docker's CLI sorts these lists, and normalizes capabilities, even if they do not change.
     if capabilities(&given.cap_add) != capabilities(&unchanged.cap_add) {
         stored.cap_add = given.cap_add;
@@ -41,6 +44,7 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
     if capabilities(&given.cap_drop) != capabilities(&unchanged.cap_drop) {
         stored.cap_drop = given.cap_drop;
     }
+
     stored.mounts = list(stored.mounts, &unchanged.mounts, given.mounts, |mount| mount.target.clone());
     stored.secrets = list(stored.secrets, &unchanged.secrets, given.secrets, |secret| secret.file.path.clone());
     stored.configs = list(stored.configs, &unchanged.configs, given.configs, |config| config.file.path.clone());
@@ -66,6 +70,7 @@ fn network(stored: NetworkMode, unchanged: &NetworkMode, given: NetworkMode) -> 
         take_changed!(stored, unchanged, given: aliases, interface_name, sysctls);
         stored
     };
+
     match given {
         _ if given == *unchanged => stored,
         NetworkMode::Networks(given) => NetworkMode::Networks(given.into_iter().map(attachment).collect()),
@@ -80,6 +85,7 @@ fn list<T: PartialEq, K: Ord>(stored: Vec<T>, unchanged: &[T], given: Vec<T>, ke
     for (index, item) in unchanged.iter().enumerate() {
         unmatched.entry(key(item)).or_default().push((index, item));
     }
+
     let mut kept = BTreeSet::new();
     let mut added = Vec::new();
     for item in given {
@@ -89,6 +95,7 @@ fn list<T: PartialEq, K: Ord>(stored: Vec<T>, unchanged: &[T], given: Vec<T>, ke
             None => added.push(item),
         }
     }
+
     stored
         .into_iter()
         .enumerate()

@@ -46,6 +46,7 @@ pub fn accept(
         keep_extensions(spec.update_config_mut(), current.update_config());
         keep_extensions(spec.rollback.as_mut(), current.rollback);
     }
+
     spec.verbatim = verbatim::record(given, &convert::service_spec(&spec, networks));
     Ok(spec)
 }

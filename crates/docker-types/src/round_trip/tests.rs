@@ -19,11 +19,13 @@ fn orca_spec() -> model::ServiceSpec {
     spec.ports = vec![PortSpec { target: 80, snat: true, ..PortSpec::default() }];
     let attachment = AttachmentSpec { network: "front".into(), gateway_priority: 3, ..AttachmentSpec::default() };
     spec.network = NetworkMode::Networks(vec![attachment]);
+
     let container = &mut spec.container;
     (container.image, container.entrypoint, container.shm_size) = ("web".into(), Some(Vec::new()), Some(1));
     container.restart.condition = RestartCondition::UnlessStopped;
     container.resources.limits.cpu_shares = Some(2);
     container.security.apparmor = Some("custom".into());
+
     let external = VolumeSpec { external: true, ..VolumeSpec::default() };
     let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: external };
     container.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }];
@@ -48,6 +50,7 @@ fn docker_spec() -> Value {
         "CapabilityAdd": ["CAP_SYSLOG"], "CapabilityDrop": ["ALL"], "OomScoreAdj": 1, "Isolation": "default",
         "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}],
     });
+
     let task = json!({
         "ContainerSpec": container, "ForceUpdate": 1, "Runtime": "container", "LogDriver": {"Name": "none"},
         "Resources": {"Limits": {"NanoCPUs": 1, "MemoryBytes": 2, "Pids": 3}, "Reservations": {"NanoCPUs": 4}},
@@ -57,6 +60,7 @@ fn docker_spec() -> Value {
             "Platforms": [{"Architecture": "amd64", "OS": "linux"}]},
         "Networks": [{"Target": "back", "Aliases": ["a"], "DriverOpts": {"foo": "bar"}}],
     });
+
     let port = json!({"Name": "p", "Protocol": "udp", "TargetPort": 1, "PublishedPort": 2, "PublishMode": "host"});
     json!({"Name": "db", "Labels": {"a": "b"}, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 3}},
         "EndpointSpec": {"Mode": "dnsrr", "Ports": [port]}, "UpdateConfig": rolling, "RollbackConfig": rolling})

@@ -44,16 +44,19 @@ pub fn restore(shown: &mut ServiceSpec, stored: &model::ServiceSpec, networks: &
             *shown = recorded;
         }
     }
+
     let Ok(parts) = serde_json::from_str::<Verbatim>(&stored.verbatim) else { return };
     let task = &mut shown.task_template;
     replace(&mut task.resources, parts.resources, |it| task_spec::resources(it, &mut Vec::new()));
     replace(&mut task.restart_policy, parts.restart_policy, task_spec::restart_policy);
     replace(&mut task.placement, parts.placement, |it| task_spec::placement(it, &mut Vec::new()));
+
     if let Some(recorded) = parts.networks
         && task_spec::networks(&recorded, networks, &mut Vec::new()).is_ok_and(|mode| mode == stored.network)
     {
         task.networks = recorded;
     }
+
     if parts.service_networks {
         shown.networks.clone_from(&task.networks);
     }

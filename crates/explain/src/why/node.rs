@@ -25,6 +25,7 @@ impl Explainer<'_> {
             let destination = self.state.node_of(next).map_or_else(|| "(not scheduled yet)".into(), Node::name);
             Some((next.id, format!("{} moved to {destination} {}", short_name(task), self.ago(next.meta.created_at))))
         });
+
         let stranded = remaining.iter().filter(|_| node.state == NodeState::Down).map(|task| {
             let text = match self.state.waiting(task.id) {
                 Some(reason) => format!("{} has not moved yet: {reason}", short_name(task)),
@@ -32,6 +33,7 @@ impl Explainer<'_> {
             };
             (task.id, text)
         });
+
         let mut all = stranded.chain(moved);
         let items = all.by_ref().take(self.limit).collect();
         let omitted = all.count();
@@ -48,23 +50,28 @@ impl Explainer<'_> {
                 format!("is down: it stopped sending heartbeats and was marked down {}", self.ago(since))
             }
         };
+
         let mut lines = vec![format!("Node {} ({}) {state}.", node.name(), node.spec.role)];
         for (name, message) in node.describe_conditions(self.state.nodes()) {
             lines.push(format!("The node has the condition {name}: {message}."));
         }
+
         if node.has_failed_disk() {
             lines.push("The node gets no new tasks until its disk works again.".into());
         } else if node.is_impaired(self.state.nodes()) {
             lines.push("New tasks go to other nodes where possible.".into());
         }
+
         if let Some((other, at)) = find_duplicate_address(self.state.nodes(), node) {
             lines.push(format!("Node {} also advertises the address {at}: {DUPLICATE_ADDRESS_HINT}.", other.name()));
         }
+
         let what = match node.spec.availability {
             Availability::Active => return lines,
             Availability::Pause => "accepts no new tasks: it was paused",
             Availability::Drain => "accepts no tasks: it was drained",
         };
+
         let event = self.last_change(node, "availability.new", node.spec.availability.as_str());
         let changed_by = event.map(|event| format!(" by {} {}", event.actor, self.ago(Timestamp(event.at))));
         lines.push(format!("The node {what}{}.", changed_by.unwrap_or_default()));
@@ -111,6 +118,7 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
         human::binary_size(used_memory),
         human::binary_size(all_memory),
     )];
+
     let is_full = |used: u64, all: u64| all > 0 && used.saturating_mul(10) >= all.saturating_mul(9);
     let mut name = |what: &str, amount: &dyn Fn(&Task) -> u64, format_amount: &dyn Fn(u64) -> String| {
         let mut largest: Vec<&&Task> = tasks.iter().filter(|task| amount(task) > 0).collect();
@@ -147,22 +155,26 @@ mod tests {
             attributes: [(key.to_owned(), value.to_owned())].into(),
             ..AuditEvent::default()
         };
+
         let audit_log = vec![event("availability.new", "drain", "ann@host2"), event("state.new", "down", "")];
         let mut before = task(1, 1, Some(gone.id));
         (before.desired, before.status.state) = (TaskState::Shutdown, TaskState::Orphaned);
         let mut after = task(2, 1, Some(other.id));
         after.meta.created_at = Timestamp(before.meta.created_at.0 + 1);
         std::sync::Arc::make_mut(&mut after.spec).container.resources.reservations.memory = 950;
+
         let tasks = vec![before, after];
         let nodes = vec![gone.clone(), other.clone()];
         let state = Objects { nodes, tasks, audit_log, ..Objects::default() }.into_state();
         let explain = |node| Explainer::new(&state, Timestamp(10)).node(node).to_string();
         let text = explain(&gone);
+
         for expected in
             ["host1 (worker) is down:", "drained by ann@host2", "- web.1 moved to host2", "0 tasks on this node"]
         {
             assert!(text.contains(expected), "{expected}: {text}");
         }
+
         let text = explain(&other);
         assert!(text.contains("memory is reserved: web.1 950B."), "{text}");
         assert!(!text.contains("also advertises"), "{text}");
@@ -181,9 +193,11 @@ mod tests {
                 mtu: None,
                 stale_since: None,
             };
+
             (node.key, node.description.mesh) = (vec![1], Some(end));
             node
         });
+
         let state = Objects { nodes: nodes.to_vec(), ..Objects::default() }.into_state();
         let text = Explainer::new(&state, Timestamp(10)).node(&nodes[0]).to_string();
         assert!(text.contains("host2 also advertises the address 192.0.2.1:2378: if one of the nodes"), "{text}");

@@ -25,6 +25,7 @@ fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
         (None, 0, _) => "responds with 503, because no task is running and healthy".to_owned(),
         (None, ready, all) => format!("forwards to port {} of {ready}/{all} tasks", route.spec.target),
     };
+
     let certificate = match &route.certificate {
         Some(it) if !it.expires_at.is_set() && it.next_attempt > now => {
             let wait = human::duration(it.next_attempt.since(now)).to_lowercase();

@@ -18,6 +18,7 @@ impl Explainer<'_> {
             };
             (task.id, self.task(task) + old)
         };
+
         Explanation {
             lines: [self.describe_replicas(service), self.describe_changes(service)].concat(),
             items: tasks.iter().take(self.limit).map(item).collect(),
@@ -61,22 +62,26 @@ impl Explainer<'_> {
         } else if service.retiring {
             lines.push("The service has left its stack, and is removed once a release has succeeded.".into());
         }
+
         if let Some(traffic) = describe_traffic(&service.incoming).filter(|_| service.awaits_traffic()) {
             lines.push(format!("The service gets {traffic} once it works, and the current holder has been updated."));
         }
         if let Some(traffic) = describe_traffic(&service.outgoing) {
             lines.push(format!("The service keeps {traffic} until a successor works."));
         }
+
         let id = service.id.to_string();
         if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {
             let at = self.ago(Timestamp(event.at));
             let keys = event.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
             lines.push(format!("{} {}d the service {at}{keys}.", event.actor, event.action));
         }
+
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
             lines.push(format!("Update status ({}): {}.", self.ago(at), update.message));
         }
+
         if let Some(serving) = service.serving().filter(|_| service.stable().is_none()) {
             let image = &serving.spec.container.image;
             let name = &service.spec.name;
@@ -87,6 +92,7 @@ impl Explainer<'_> {
                 ));
             }
         }
+
         lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
         lines

@@ -51,6 +51,7 @@ impl Explainer<'_> {
             (None, Some(id)) => format!(" on removed node {id}"),
             (None, None) => String::new(),
         };
+
         let status = &task.status;
         let state = match status.container.as_ref().map(|container| container.phase) {
             Some(ContainerPhase::Restarting) => "restarting".to_owned(),
@@ -60,6 +61,7 @@ impl Explainer<'_> {
             Some(ContainerPhase::Exited) if status.state == TaskState::Running => "stopped".to_owned(),
             _ => status.state.to_string(),
         };
+
         let mut text = format!("{} is {state}{place} (last change {})", task.name, self.ago(status.at));
         let mut add = |detail: &str| {
             let _ = write!(text, "; {detail}");
@@ -70,6 +72,7 @@ impl Explainer<'_> {
         if let Some(error) = &status.error {
             add(error);
         }
+
         // For a running container, the status message may explain why it was restarted.
         let runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Running);
         let has_details = status.state < TaskState::Running || runs && status.message != "running";
@@ -78,22 +81,27 @@ impl Explainer<'_> {
         } else if has_details && !status.message.is_empty() {
             add(&status.message);
         }
+
         if let Some(moved) = self.explain_move(task) {
             add(&moved);
         }
+
         if status.state == TaskState::Shutdown && task.desired == TaskState::Running && !task.is_compose_container() {
             add(
                 "its container was stopped or removed: if its restart policy does not replace it, run `orca service update --force`",
             );
         }
+
         if task.intent.stopped {
             let id = task.id.to_string();
             let stop_event = self.state.events().rfind(|event| event.id == id && event.action == "stop");
             add(&format!("stopped by {}", stop_event.map_or("a user", |event| event.actor.as_str())));
         }
+
         for (name, message) in node.into_iter().flat_map(|node| node.describe_conditions(self.state.nodes())) {
             add(&format!("its node has the condition {name} ({message})"));
         }
+
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");
             for name in task.volumes.keys().filter(|_| task.is_live()) {
@@ -102,6 +110,7 @@ impl Explainer<'_> {
                 ));
             }
         }
+
         if let Some(container) = &status.container {
             if container.restart_count > 0 {
                 let times = if container.restart_count == 1 { "time" } else { "times" };
@@ -110,9 +119,11 @@ impl Explainer<'_> {
             } else if let Some(code) = container.exit_code.filter(|_| status.state.is_terminal()) {
                 add(&format!("exited with code {code}"));
             }
+
             if container.oom_killed {
                 add("killed by the kernel's OOM killer");
             }
+
             match container.health {
                 Health::Unhealthy if status.error.is_none() => add("its health check fails"),
                 Health::Starting if !has_details || status.message.is_empty() => {
@@ -121,9 +132,11 @@ impl Explainer<'_> {
                 Health::None | Health::Starting | Health::Healthy | Health::Unhealthy => {}
             }
         }
+
         if status.state == TaskState::Orphaned && !has_details {
             add("its node missed its heartbeats for too long");
         }
+
         if task.failed_attempts > 0 {
             let tries = if task.failed_attempts == 1 {
                 "1 earlier attempt".to_owned()
@@ -160,12 +173,14 @@ mod tests {
         (before.desired, before.status.state) = (TaskState::Shutdown, TaskState::Shutdown);
         let mut after = task(2, 1, Some(second.id));
         after.meta.created_at = Timestamp(5);
+
         let service = Service::new(before.service, Meta::default(), ServiceSpec::default(), false);
         let services = vec![service];
         let nodes = vec![first, second];
         let tasks = vec![before, after.clone()];
         let mut cluster = Objects { services, nodes, tasks, ..Objects::default() };
         change(&mut cluster);
+
         let text = cluster.explain(&after);
         text.split_once("moved from node host1 because ").unwrap().1.to_owned()
     }
@@ -181,12 +196,14 @@ mod tests {
             ..AuditEvent::default()
         };
         assert_eq!(move_reason(|_| ()), "this spreads the tasks more evenly");
+
         let lost = |cluster: &mut Objects| cluster.tasks[0].status.state = TaskState::Orphaned;
         assert_eq!(move_reason(lost), "that node missed its heartbeats for too long");
         let unfit = |cluster: &mut Objects| {
             cluster.services[0].spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
         };
         assert_eq!(move_reason(unfit), "that node no longer meets the placement constraints");
+
         let drain = |cluster: &mut Objects| cluster.nodes[0].spec.availability = Availability::Drain;
         assert_eq!(move_reason(drain), "that node was drained");
         // Only the availability at the time of the move matters, not a later change.
@@ -197,6 +214,7 @@ mod tests {
             ];
         };
         assert_eq!(move_reason(was_drained), "that node was drained");
+
         let is_drained = |cluster: &mut Objects| {
             drain(cluster);
             cluster.audit_log = vec![availability_event(cluster, 6, "drain", "active")];
@@ -228,11 +246,13 @@ mod tests {
             task.status.container = Some(container(phase, restart_count));
             Objects::default().explain(&task)
         };
+
         let text = explain(ContainerPhase::Restarting, 3);
         assert!(text.contains(" is restarting (last change "), "{text}");
         let detail = "; restarted 3 times, last exit code 137; killed by the kernel's OOM killer";
         assert!(text.ends_with(detail), "{text}");
         assert!(explain(ContainerPhase::Paused, 0).contains("orca unpause"));
+
         let text = explain(ContainerPhase::Running, 1);
         assert!(text.contains(" is running (last change "), "{text}");
         assert!(text.contains("; restarted 1 time, "), "{text}");
@@ -249,6 +269,7 @@ mod tests {
             cluster.put_task(task.clone(), (state == TaskState::Pending).then(|| why.to_owned()));
             Explainer::new(&cluster, Timestamp(10)).task(&task)
         };
+
         let pending = explain(TaskState::Pending, "");
         assert!(pending.contains(" is pending (last change "), "{pending}");
         assert!(pending.ends_with(why), "{pending}");
@@ -269,6 +290,7 @@ mod tests {
             Objects::default().explain(&task).split_once("; ").unwrap().1.to_owned()
         };
         assert_eq!(explain(None, "running", Health::Unhealthy), "its health check fails");
+
         let error = "its health check fails: connection refused";
         assert_eq!(explain(Some(error), "running", Health::Unhealthy), error);
         let message = "running again, as its health check had failed";

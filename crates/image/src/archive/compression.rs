@@ -70,6 +70,7 @@ impl<R: Read> Decoder<R> {
             Decoder::Gzip(decoder) => decoder.into_inner(),
             Decoder::Zstd(decoder) => decoder.finish(),
         };
+
         loop {
             let count = rest.fill_buf()?.len();
             if count == 0 {

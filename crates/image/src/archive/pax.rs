@@ -40,6 +40,7 @@ impl Extensions {
         if value.contains(&0) && !key.starts_with(XATTR_PREFIX) {
             return Err(malformed());
         }
+
         match key {
             b"path" => self.path = Some(value.to_vec()),
             b"linkpath" => self.link = Some(value.to_vec()),
@@ -93,6 +94,7 @@ fn timestamp(text: &[u8]) -> Option<(i64, u32)> {
     if !fraction.iter().all(u8::is_ascii_digit) {
         return None;
     }
+
     let nanos = (0..9).fold(0, |nanos, at| nanos * 10 + fraction.get(at).map_or(0, |digit| u32::from(digit - b'0')));
     match (negative, nanos) {
         (false, nanos) => Some((seconds, nanos)),

@@ -36,6 +36,7 @@ pub(crate) fn read_ahead<T>(mut source: impl Read + Send, consume: impl FnOnce(R
             }
         }
     };
+
     std::thread::scope(|scope| {
         std::thread::Builder::new().name("read-ahead".into()).spawn_scoped(scope, fill)?;
         Ok(consume(ReadAhead { full, used, current: Cursor::default() }))

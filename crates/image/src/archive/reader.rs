@@ -58,10 +58,12 @@ impl<R: Read> TarReader<R> {
             if !is_extension(kind) {
                 return self.entry(&header, size, extensions).map(Some);
             }
+
             extension_headers += 1;
             if extension_headers > 8 {
                 return Err(Error::archive("an entry has more than 8 extension headers"));
             }
+
             let limit =
                 if kind.is_gnu_longname() || kind.is_gnu_longlink() { PATH_LIMIT as u64 + 1 } else { PAX_LIMIT };
             let data = self.read_extension(size, limit)?;
@@ -88,6 +90,7 @@ impl<R: Read> TarReader<R> {
         if extensions.sparse || header.entry_type() == EntryType::GNUSparse {
             return Err(Error::entry(&path, "sparse files are not supported: create the archive without --sparse"));
         }
+
         let malformed = |field: &str| Error::entry(&path, format!("its {field} is malformed"));
         let size = extensions.size.unwrap_or(header_size);
         let link = || -> Result<Vec<u8>> {
@@ -95,6 +98,7 @@ impl<R: Read> TarReader<R> {
             let link = link.ok_or_else(|| malformed("link target"))?;
             if link.is_empty() || link.len() > PATH_LIMIT { Err(malformed("link target")) } else { Ok(link) }
         };
+
         let device = || -> Result<(u32, u32)> {
             let number = |part: io::Result<Option<u32>>| part.ok().flatten().ok_or_else(|| malformed("device number"));
             Ok((number(header.device_major())?, number(header.device_minor())?))
@@ -116,11 +120,13 @@ impl<R: Read> TarReader<R> {
                 ));
             }
         };
+
         let id = |value: Option<u64>, field: io::Result<u64>, name: &str| -> Result<u32> {
             let value = value.map_or(field, Ok).map_err(|_| malformed(name))?;
             // chown(2) treats -1 as "unchanged", which would leave the file owned by root.
             u32::try_from(value).map(|id| if id == u32::MAX { 0 } else { id }).map_err(|_| malformed(name))
         };
+
         let uid = id(extensions.uid, header.uid(), "uid")?;
         let gid = id(extensions.gid, header.gid(), "gid")?;
         let mode = header.mode().map_err(|_| malformed("mode"))? & 0o7777;
@@ -130,12 +136,14 @@ impl<R: Read> TarReader<R> {
                 (i64::try_from(header.mtime().map_err(|_| malformed("mtime"))?).map_err(|_| malformed("mtime"))?, 0)
             }
         };
+
         let content = match kind {
             Kind::File(size) => size,
             // Some tar writers record the target's size on a link, although no content follows.
             Kind::HardLink(_) | Kind::Symlink(_) => 0,
             _ => size,
         };
+
         self.begin_content(content)?;
         Ok(Entry { path, kind, mode, uid, gid, mtime, xattrs: extensions.xattrs })
     }
@@ -171,6 +179,7 @@ impl<R: Read> TarReader<R> {
         if header.as_bytes().iter().all(|&b| b == 0) {
             return Ok(None);
         }
+
         let bytes = header.as_bytes();
         let sum: u32 =
             bytes[..148].iter().chain(&bytes[156..]).map(|&b| u32::from(b)).sum::<u32>() + 8 * u32::from(b' ');
@@ -217,6 +226,7 @@ impl<R: Read> Read for TarReader<R> {
         if want == 0 {
             return Ok(0);
         }
+
         let count = match self.inner.read(&mut buffer[..want]) {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(read_error(error).into()),
             read => read?,
@@ -224,6 +234,7 @@ impl<R: Read> Read for TarReader<R> {
         if count == 0 {
             return Err(truncated().into());
         }
+
         self.content_left -= count as u64;
         Ok(count)
     }

@@ -35,6 +35,7 @@ impl<W: Write> TarWriter<W> {
         if records.len() as u64 > PAX_LIMIT {
             return Err(Error::entry(&entry.path, "it has more than 1 MiB of extended attributes"));
         }
+
         if !records.is_empty() {
             let mut header = blank_header(EntryType::XHeader, b"PaxHeaders/entry");
             header.set_size(records.len() as u64);
@@ -43,6 +44,7 @@ impl<W: Write> TarWriter<W> {
             self.write(&records, &entry.path)?;
             self.pad(records.len() as u64, &entry.path)?;
         }
+
         let mut header = main_header(entry)?;
         self.header(&mut header, &entry.path)
     }
@@ -65,6 +67,7 @@ impl<W: Write> TarWriter<W> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Error::io("read", String::from_utf8_lossy(path), error)),
             };
+
             self.out.write_all(&self.buffer[..count]).map_err(|error| write_failed(path, error))?;
             left -= count as u64;
         }
@@ -124,6 +127,7 @@ fn main_header(entry: &Entry) -> Result<Header> {
         Kind::CharDevice(..) => (EntryType::Char, 0, None),
         Kind::BlockDevice(..) => (EntryType::Block, 0, None),
     };
+
     let mut header = blank_header(kind, &entry.path);
     header.set_size(size.min(SIZE_LIMIT));
     header.set_mode(entry.mode & 0o7777);
@@ -133,6 +137,7 @@ fn main_header(entry: &Entry) -> Result<Header> {
     if let Some(target) = link {
         copy_truncated(&mut header.as_old_mut().linkname, target);
     }
+
     if let Kind::CharDevice(major, minor) | Kind::BlockDevice(major, minor) = entry.kind {
         let set = header.set_device_major(major).and_then(|()| header.set_device_minor(minor));
         set.map_err(|error| Error::entry(&entry.path, error))?;
@@ -146,6 +151,7 @@ fn records(entry: &Entry) -> Vec<u8> {
     if entry.path.len() > NAME_LIMIT {
         record(&mut records, b"path", &entry.path);
     }
+
     match &entry.kind {
         Kind::Symlink(target) | Kind::HardLink(target) if target.len() > NAME_LIMIT => {
             record(&mut records, b"linkpath", target);
@@ -153,14 +159,17 @@ fn records(entry: &Entry) -> Vec<u8> {
         Kind::File(size) if *size > SIZE_LIMIT => record(&mut records, b"size", size.to_string().as_bytes()),
         _ => {}
     }
+
     for (key, id) in [(&b"uid"[..], entry.uid), (b"gid", entry.gid)] {
         if u64::from(id) > ID_LIMIT {
             record(&mut records, key, id.to_string().as_bytes());
         }
     }
+
     if entry.mtime.0 < 0 || entry.mtime.0.unsigned_abs() > SIZE_LIMIT {
         record(&mut records, b"mtime", entry.mtime.0.to_string().as_bytes());
     }
+
     for (name, value) in &entry.xattrs {
         record(&mut records, &[XATTR_PREFIX, name.as_slice()].concat(), value);
     }
@@ -200,6 +209,7 @@ mod tests {
             entry(b"null", Kind::CharDevice(1, 3)),
             entry(b"pipe", Kind::Fifo),
         ];
+
         entries[1].xattrs = vec![(b"user.x".to_vec(), b"a\0=\n".to_vec())];
         entries[2].uid = 4_000_000_000;
         entries[2].mtime = (-5, 0);
@@ -211,6 +221,7 @@ mod tests {
                 writer.content(&entry.path, &mut &b"abc"[..], size).unwrap();
             }
         }
+
         let bytes = writer.finish().unwrap();
         let mut reader = TarReader::new(bytes.as_slice(), Limits::default());
         for expected in &entries {

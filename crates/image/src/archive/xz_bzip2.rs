@@ -17,6 +17,7 @@ pub fn decode_xz_or_bzip2<'s>(mut source: impl Read + 's) -> io::Result<Box<dyn 
     let kind = (head.starts_with(b"\xfd7zXZ\0"), head.starts_with(b"BZh"));
     let (source, bytes_read) = CountingReader::new(Cursor::new(head).chain(source));
     let source = BufReader::new(source);
+
     Ok(match kind {
         (true, _) => {
             Box::new(RatioLimited::new(XzReader::new_mem_limit(source, true, XZ_MEMORY_LIMIT_KIB), bytes_read))

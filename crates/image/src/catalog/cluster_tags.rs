@@ -121,13 +121,16 @@ mod tests {
         let name = |tag: &str| format!("registry.orca/app:{tag}").parse::<Reference>().unwrap();
         let mut catalog = Catalog::default();
         catalog.add(image, Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"manifest"), 1), vec![1], 0);
+
         for (tag, digest) in ["latest", "b"].into_iter().zip(top) {
             catalog.tag(&name(tag), &image, 0).unwrap();
             catalog.set_top_digest(&name(tag).to_string(), digest);
         }
+
         assert_eq!(catalog.top_digest("registry.orca/app"), Some(top[0]));
         assert_eq!(catalog.top_digest(&name("b").at_digest(top[1]).to_string()), Some(top[1]));
         assert_eq!(catalog.top_digest(&format!("registry.orca/other@{}", top[1])), None);
+
         // Retagging and removing both clear the top-level digest.
         catalog.tag(&name("b"), &image, 1).unwrap();
         catalog.remove("registry.orca/app", &ImageUsers::new(), false).unwrap();

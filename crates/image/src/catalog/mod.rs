@@ -191,10 +191,12 @@ impl Catalog {
         if !self.images.contains_key(id) {
             return Err(Error::NoSuchImage(id.to_string()));
         }
+
         let name = name.clone().with_default_tag().to_string();
         for record in self.images.values_mut() {
             record.drop_tag(&name);
         }
+
         self.withdrawn.remove(&name);
         if let Some(record) = self.images.get_mut(id) {
             record.tagged = now;
@@ -213,6 +215,7 @@ impl Catalog {
         if let Some(id) = self.by_name(text) {
             return Ok(id);
         }
+
         let prefix = text.strip_prefix("sha256:").unwrap_or(text);
         let is_hex = (1..=64).contains(&prefix.len()) && prefix.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         let matches: Vec<Digest> = if is_hex {
@@ -227,6 +230,7 @@ impl Catalog {
         } else {
             Vec::new()
         };
+
         match matches.as_slice() {
             [] => Err(Error::NoSuchImage(text.to_owned())),
             [id] => Ok(*id),

@@ -100,6 +100,7 @@ impl ImageRecord {
             let id = id.short();
             return Err(Error::NameInUse { reference: text.to_owned(), container, id });
         }
+
         let canonical = name.to_string();
         let mut dropped = Vec::new();
         if self.drop_tag(&canonical) || self.digests.remove(&canonical) {
@@ -109,6 +110,7 @@ impl ImageRecord {
             let other = name.at_digest(*digest).to_string();
             dropped.extend(self.digests.take(&other));
         }
+
         let repository = name.name();
         let tagged = self.tags.iter().any(|tag| tag.starts_with(&format!("{repository}:")));
         if !tagged {
@@ -128,11 +130,13 @@ impl ImageRecord {
             let names = self.tags.iter().map(|name| familiar(name)).collect();
             return Err(Error::MultipleNames { id: id.short(), names });
         }
+
         if let Some(user) = user.filter(|user| user.running || !force) {
             let (how, state) =
                 if user.running { ("cannot be forced", "running") } else { ("must be forced", "stopped") };
             return Err(Error::InUse { id: id.short(), how, state, container: user.container.clone() });
         }
+
         self.tag_times.clear();
         self.whole.clear();
         Ok(std::mem::take(&mut self.tags).into_iter().chain(std::mem::take(&mut self.digests)).collect())

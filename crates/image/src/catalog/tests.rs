@@ -36,6 +36,7 @@ fn images_are_found_by_name_id_prefix_and_digest() {
     ] {
         assert_eq!(catalog.resolve(text).unwrap(), id(1), "{text}");
     }
+
     assert_eq!(catalog.resolve("example.com/db:2").unwrap(), id(2));
     for text in ["postgres", "app:v2", "ffffffffffff", "", "sha256:"] {
         assert!(matches!(catalog.resolve(text), Err(Error::NoSuchImage(_))), "{text}");
@@ -78,13 +79,16 @@ fn removing_last_name_deletes_image() {
     assert_eq!(catalog().remove("app", &used(true), false).unwrap(), [untagged("app:latest")]);
     let mut one_name = catalog();
     one_name.remove("app", &none, false).unwrap();
+
     let before = one_name.clone();
     let error = one_name.remove("app:v1", &used(false), false).unwrap_err().to_string();
     assert!(error.contains("(must force) - container c0ffee is using its referenced image"), "{error}");
     assert_eq!(one_name, before);
+
     for running in [true, false] {
         assert_eq!(one_name.clone().remove("app:v1", &used(running), true).unwrap(), [untagged("app:v1")]);
     }
+
     assert_eq!(one_name.remove("app:v1", &none, false).unwrap(), [untagged("app:v1"), Removal::Deleted(id(1))]);
     assert!(matches!(one_name.resolve("app:v1"), Err(Error::NoSuchImage(_))));
 }
@@ -131,10 +135,12 @@ fn prune_removes_untagged_unused_images() {
     assert_eq!(catalog.clone().prune(&used(false), false, |_| true), []);
     assert_eq!(catalog.clone().prune(&none, false, |_| false), []);
     assert_eq!(catalog.clone().prune(&none, false, |_| true), [Removal::Deleted(id(1))]);
+
     // Other nodes depend on images with a `registry.orca` tag.
     let mut published = catalog.clone();
     published.tag(&"registry.orca/app:1".parse().unwrap(), &id(2), NOW).unwrap();
     assert!(!published.prune(&none, true, |_| true).contains(&Removal::Deleted(id(2))));
+
     let mut all = catalog.prune(&none, true, |_| true);
     all.retain(|removal| matches!(removal, Removal::Deleted(_)));
     assert_eq!(all.len(), 2);
@@ -152,6 +158,7 @@ fn old_manifest_digest_still_resolves() {
             assert_eq!(catalog.resolve(&text).unwrap(), id(1), "{text}");
         }
     }
+
     assert_eq!(catalog.get(&id(1)).unwrap().manifests().count(), 2);
     let path = std::path::Path::new("index.json");
     assert_eq!(Catalog::parse(path, &catalog.to_bytes().unwrap()).unwrap(), catalog);
@@ -177,12 +184,14 @@ fn version_1_golden_file_round_trips() {
     let expected = catalog();
     assert_eq!(Catalog::parse(path, golden).unwrap(), expected);
     assert_eq!(expected.to_bytes().unwrap(), golden.trim_ascii_end());
+
     // Existing tags keep their time when another tag is added.
     let mut newer = expected;
     newer.tag(&name("other"), &id(1), NOW + 1).unwrap();
     newer.add(id(3), Descriptor::new(MEDIA_MANIFEST, id(103), 7), vec![1000], NOW + 1);
     assert_eq!(newer.get(&id(1)).unwrap().tagged_at("docker.io/library/app:latest"), NOW);
     assert_eq!(Catalog::parse(path, &newer.to_bytes().unwrap()).unwrap(), newer);
+
     let newer = Catalog::parse(path, br#"{"version":2,"whatever":1}"#);
     assert!(matches!(newer, Err(Error::StoreVersion { found: 2, known: 1, .. })));
 }
@@ -194,11 +203,13 @@ fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
     assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "built or loaded");
     catalog.add_digest(&name("example.com/db"), id(102), &id(2));
     assert_eq!(catalog.eviction_candidate(&id(2), &unused).unwrap().names.len(), 2);
+
     let users = [(id(2), ImageUser { container: "stopped".into(), running: false })].into();
     assert_eq!(catalog.eviction_candidate(&id(2), &users), None);
     for tag in ["app", "app:v1"] {
         catalog.tag(&name(tag), &id(2), NOW).unwrap();
     }
+
     assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "has a local tag");
     assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "has no name");
     catalog.add_digest(&name("registry.orca/app"), id(101), &id(1));

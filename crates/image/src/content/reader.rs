@@ -28,6 +28,7 @@ impl<R: Read> Read for VerifiedReader<R> {
             }
             return Ok(count);
         }
+
         if let Some(hasher) = self.hasher.take() {
             let actual = hasher.size();
             verify(&format!("blob {}", self.expected), &self.expected, self.size, &hasher.finish(), actual)?;

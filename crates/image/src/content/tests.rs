@@ -64,12 +64,14 @@ fn ingest_computes_uncompressed_digest() {
         encoder.write_all(&plain).unwrap();
         encoder.finish().unwrap()
     };
+
     let zstd = zstd::encode_all(&plain[..], 1).unwrap();
     for blob in [&plain, &gzip, &zstd] {
         let ingested = ingest(&f.store, &blob[..], 1 << 20).unwrap();
         assert_eq!(ingested.blob.digest, Digest::sha256(blob));
         assert_eq!(ingested.diff, Ok((Digest::sha256(&plain), plain.len() as u64)));
     }
+
     let truncated = ingest(&f.store, &gzip[..gzip.len() - 4], 1 << 20).unwrap();
     assert!(truncated.diff.is_err());
     assert_eq!(truncated.blob.digest, Digest::sha256(&gzip[..gzip.len() - 4]));

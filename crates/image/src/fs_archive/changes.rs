@@ -72,6 +72,7 @@ impl Diff<'_> {
             names.sort_unstable();
             names.dedup();
         }
+
         for name in names {
             let length = path.len();
             if !path.is_empty() {
@@ -105,6 +106,7 @@ impl Diff<'_> {
         if is_mount_point(&new, path, &self.lower, &self.mount_points)? {
             return Ok(());
         }
+
         let is_dir = new.kind() == FileType::Directory;
         let opaque = is_dir && xattr::is_opaque(&new.fd).map_err(|error| read_error(path, error))?;
         let kind = match &old {
@@ -114,6 +116,7 @@ impl Diff<'_> {
         if let Some(kind) = kind {
             self.report(kind, path)?;
         }
+
         if is_dir {
             self.reported.push(kind.is_some());
             let below = match &old {
@@ -162,6 +165,7 @@ fn differs(old: &MergedEntry, new: &Node, path: &str) -> Result<bool> {
     if new.kind() != FileType::RegularFile {
         return Ok(false);
     }
+
     let read =
         |fd: &OwnedFd| xattr::read(fd, xattr::belongs_to_file).map_err(|error| read_error(path.as_bytes(), error));
     Ok(read(&fd)? != read(&new.fd)?)

@@ -96,6 +96,7 @@ pub fn extract(source: impl Read, root: &Root, at: &[u8], options: ExtractOption
         extraction.apply(&entry, &mut tar)?;
         extraction.stats.entries += 1;
     }
+
     extraction.flush_mtimes(None)?;
     // Drain the padding that the sender writes after the last entry.
     let mut rest = tar.into_inner();
@@ -126,6 +127,7 @@ impl<'a> Extraction<'a> {
                 ResolveMode::InRoot => ResolveFlags::IN_ROOT,
                 ResolveMode::NoSymlinks => ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS,
             };
+
         let now = clock_gettime(ClockId::RealtimeCoarse);
         let extraction = Extraction {
             root,
@@ -138,6 +140,7 @@ impl<'a> Extraction<'a> {
             buffer: vec![0; COPY_BUFFER],
             stats: ExtractStats::default(),
         };
+
         match extraction.open(b"") {
             Ok(_) => Ok(extraction),
             Err(Errno::NOENT) => Err(Error::NoSuchPath { path: String::from_utf8_lossy(at).into_owned() }),
@@ -159,6 +162,7 @@ impl<'a> Extraction<'a> {
             };
             Ok([&[to.as_slice()][..], rest].concat().join(&b'/'))
         };
+
         entry.path = rename(&entry.path)?;
         if let Kind::HardLink(target) = &mut entry.kind {
             *target = rename(target)?;
@@ -185,12 +189,14 @@ impl<'a> Extraction<'a> {
         {
             return fd.try_clone().map_err(|error| write_error(entry, error));
         }
+
         let fd = match self.open(&path) {
             Err(Errno::NOENT) => self.create_parents(entry, dirs)?,
             opened => opened.map_err(|error| parent_error(entry, error))?,
         };
         let copy = fd.try_clone().map_err(|error| write_error(entry, error))?;
         let stat = rustix::fs::fstat(&fd).map_err(|error| write_error(entry, error))?;
+
         // An archive may revisit a directory whose final mtime was already set. Save that mtime so that it can be
         // restored afterwards.
         let changed = (stat.st_ctime, stat.st_ctime_nsec as i64);
@@ -201,6 +207,7 @@ impl<'a> Extraction<'a> {
         {
             self.pending_mtimes.push((path.clone(), (stat.st_mtime, stat.st_mtime_nsec as u32)));
         }
+
         self.cached = Some((path, fd));
         Ok(copy)
     }
@@ -249,6 +256,7 @@ impl<'a> Extraction<'a> {
                 "device nodes cannot be copied: create the device with mknod instead",
             ));
         }
+
         let parts = components(&entry.path)?;
         // An entry for the destination directory itself is ignored.
         let Some((name, dirs)) = parts.split_last() else { return Ok(()) };
@@ -256,6 +264,7 @@ impl<'a> Extraction<'a> {
         let parent = self.parent(entry, dirs)?;
         let old = stat_at(&parent, &name).map_err(|error| write_error(entry, error))?;
         self.check_conflict(entry, old.as_ref())?;
+
         if entry.kind == Kind::Directory {
             if self.options.keep_directories && self.open(&parts.join(&b'/')).is_ok() {
                 return Ok(());
@@ -264,11 +273,13 @@ impl<'a> Extraction<'a> {
             self.pending_mtimes.push((parts.join(&b'/'), entry.mtime));
             return Ok(());
         }
+
         if let Kind::HardLink(target) = &entry.kind
             && components(target)? == parts
         {
             return Err(Error::entry(&entry.path, "it is a hard link to itself"));
         }
+
         if old.is_some() {
             self.cached = None;
             match remove_at(&parent, &name) {
@@ -279,6 +290,7 @@ impl<'a> Extraction<'a> {
                 removed => removed.map_err(|error| write_error(entry, error))?,
             }
         }
+
         match &entry.kind {
             Kind::File(_) => self.file(&parent, &name, entry, content),
             Kind::HardLink(target) => self.hard_link(&parent, &name, entry, target),
@@ -330,6 +342,7 @@ impl<'a> Extraction<'a> {
             let flags = OFlags::WRONLY | OFlags::TRUNC | OFlags::CLOEXEC;
             rustix::fs::open(path.as_str(), flags, Mode::empty()).map(File::from)
         };
+
         let mut file = open().map_err(|error| write_error(entry, error))?;
         self.write_content(&mut file, entry, content)
     }
@@ -371,6 +384,7 @@ impl<'a> Extraction<'a> {
             _ => Err(Errno::INVAL),
         }
         .map_err(failed)?;
+
         if let Some((uid, gid)) = self.owner(entry)? {
             rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?;
         }
@@ -383,6 +397,7 @@ impl<'a> Extraction<'a> {
         if let Some((uid, gid)) = self.owner(entry)? {
             rustix::fs::fchown(&fd, Some(uid), Some(gid)).map_err(failed)?;
         }
+
         rustix::fs::fchmod(&fd, Mode::from_raw_mode(self.mode(entry))).map_err(failed)?;
         for (name, value) in &entry.xattrs {
             if !self.allows_xattr(name) {
@@ -464,6 +479,7 @@ mod tests {
             resolve_mode: ResolveMode::NoSymlinks,
             rename: None,
         };
+
         std::fs::create_dir(dir.path().join("before")).unwrap();
         let modified = |name: &str| std::fs::metadata(dir.path().join(name)).unwrap().mtime();
         let mut extraction = Extraction::new(&root, b"", options).unwrap();
@@ -473,6 +489,7 @@ mod tests {
             extraction.apply(&entry, &mut io::empty()).unwrap();
             extraction.pending_mtimes.len()
         };
+
         let depths = (0..50).map(|number| {
             let name = format!("top/{number}");
             add("top", Kind::Directory)
@@ -480,6 +497,7 @@ mod tests {
                 .max(add(&format!("{name}/file"), Kind::File(0)))
         });
         assert_eq!(depths.max(), Some(2), "only the current chain of nested directories may be pending");
+
         // An archive may return to an earlier directory, and may add files to a directory that already existed.
         add("top/7/later", Kind::File(0));
         add("before/file", Kind::File(0));

@@ -55,12 +55,14 @@ pub fn pack_layer(
     packer.max_mtime = options.max_mtime;
     let mut own: BTreeSet<Vec<u8>> = MOUNT_POINTS.iter().map(|path| path.to_vec()).collect();
     let lower = MergedRoot::new(lower.to_vec());
+
     for path in &options.mount_points {
         // A mount on a symlink is made where the symlink leads.
         let path = lower.canonicalize(path).unwrap_or_else(|_| path.clone());
         let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !part.is_empty()).collect();
         own.extend((1..=parts.len()).map(|depth| parts[..depth].join(&b'/')));
     }
+
     let mut writer = LayerPacker { packer, lower, mount_points: own };
     writer.contents(&root, &mut Vec::new(), 0)?;
     writer.packer.finish()
@@ -71,6 +73,7 @@ pub(super) fn is_mount_point(node: &Node, path: &[u8], lower: &MergedRoot, known
     if !known.contains(path) {
         return Ok(false);
     }
+
     let empty = match node.kind() {
         FileType::RegularFile => node.stat.st_size == 0,
         FileType::Directory => {
@@ -111,19 +114,23 @@ impl<W: Write> LayerPacker<'_, W> {
             let whiteout = [&path[..start], WHITEOUT, &path[start..]].concat();
             return self.marker(whiteout);
         }
+
         if path[start..].starts_with(WHITEOUT) {
             return Err(Error::entry(
                 path,
                 "names that start with .wh. are reserved for whiteouts in image layers: rename the file",
             ));
         }
+
         if is_mount_point(node, path, &self.lower, &self.mount_points)? {
             return Ok(());
         }
+
         let candidate = node.entry(path, &IdMap::default()).map_err(|error| read_error(path, error))?;
         if candidate.is_some_and(|entry| entry.kind.is_forbidden_device()) {
             return Err(Error::entry(path, "this device node is not allowed in an image: remove it"));
         }
+
         self.packer.put(node, path)?;
         if node.kind() != FileType::Directory {
             return Ok(());

@@ -65,6 +65,7 @@ impl Node {
             }
             names.push(name);
         }
+
         names.sort_unstable();
         Ok(names)
     }
@@ -108,10 +109,12 @@ impl Node {
             FileType::BlockDevice => Kind::BlockDevice(device.0, device.1),
             FileType::Socket | FileType::Unknown => return Ok(None),
         };
+
         let mut path = path.to_vec();
         if kind == Kind::Directory {
             path.push(b'/');
         }
+
         let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
         // Skip the xattrs of a symlink, which are only relevant to the host.
         let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { xattr::read(&self.fd, is_wanted)? };

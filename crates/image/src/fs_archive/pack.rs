@@ -82,6 +82,7 @@ impl<'a, W: Write> Packer<'a, W> {
         if node.kind() != FileType::Directory {
             return Ok(());
         }
+
         check_depth(path, depth)?;
         for name in node.names(path)? {
             let length = path.len();
@@ -109,6 +110,7 @@ impl<'a, W: Write> Packer<'a, W> {
         if let Some(max_mtime) = self.max_mtime {
             entry.mtime.0 = entry.mtime.0.min(max_mtime);
         }
+
         if let Some(identity) = node.hard_link_id() {
             if let Some(first) = self.links.get(&identity) {
                 entry.kind = Kind::HardLink(first.clone());
@@ -119,6 +121,7 @@ impl<'a, W: Write> Packer<'a, W> {
                 self.links.insert(identity, path.to_vec());
             }
         }
+
         let Kind::File(size) = entry.kind else { return self.tar.entry(&entry) };
         let mut content = node.content().map_err(failed)?;
         self.tar.entry(&entry)?;

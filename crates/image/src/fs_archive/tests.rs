@@ -75,10 +75,12 @@ fn directories_and_files_do_not_replace_each_other() {
     fs::create_dir_all(to.join("y")).unwrap();
     fs::write(from.join("y"), "").unwrap();
     fs::write(to.join("x"), "").unwrap();
+
     for name in ["x", "y"] {
         let error = unpacked(&packed(&from, name, name), &to, "", options(ResolveMode::InRoot)).unwrap_err();
         assert!(error.to_string().contains("cannot overwrite"), "{error}");
     }
+
     let replacing = ExtractOptions { on_conflict: OnConflict::Replace, ..options(ResolveMode::InRoot) };
     unpacked(&packed(&from, "x", "x"), &to, "", replacing).unwrap();
     assert!(to.join("x").is_dir());
@@ -98,20 +100,24 @@ fn symlinks_cannot_escape_root() {
     symlink("/etc", root.join("absolute")).unwrap();
     symlink("../../../../etc", root.join("climbing")).unwrap();
     symlink(dir.path(), root.join("out")).unwrap();
+
     for path in ["absolute/secret", "climbing/secret"] {
         let archive = packed(&root, path, "s");
         assert!(archive.windows(15).any(|text| text == b"the container's"));
     }
+
     let open = Root::open(&root).unwrap();
     assert!(matches!(open.stat(b"out/secret"), Err(Error::NoSuchPath { .. })));
     assert_eq!(open.stat(b"absolute").unwrap().target.as_deref(), Some(&b"/etc"[..]));
     assert_eq!(open.stat(b"absolute/").unwrap().target, None);
+
     // Extract through the same symlinks.
     let from = dir.path().join("from");
     fs::create_dir(&from).unwrap();
     fs::write(from.join("new"), "").unwrap();
     unpacked(&packed(&from, "new", "climbing/new"), &root, "", options(ResolveMode::InRoot)).unwrap();
     assert!(root.join("etc/new").exists());
+
     let error =
         unpacked(&packed(&from, "new", "absolute/new"), &root, "", options(ResolveMode::NoSymlinks)).unwrap_err();
     assert!(error.to_string().contains("symlink"), "{error}");
@@ -143,6 +149,7 @@ fn symlink_swap_during_copy_cannot_escape_root() {
                 rustix::fs::renameat_with(CWD, root.join("real"), CWD, root.join("link"), exchange).unwrap();
             }
         });
+
         let open = Root::open(&root).unwrap();
         for _ in 0..400 {
             let mut out = Vec::new();
@@ -163,9 +170,11 @@ fn overlay(dir: &Path) -> (PathBuf, PathBuf) {
     for path in ["etc", "gone/deep", "opaque/old", "same"] {
         fs::create_dir_all(lower.join(path)).unwrap();
     }
+
     for path in ["etc/passwd", "etc/touched", "opaque/kept", "file"] {
         fs::write(lower.join(path), "below").unwrap();
     }
+
     let copied = std::process::Command::new("cp").arg("-a").arg(&lower).arg(&upper).status().unwrap();
     assert!(copied.success());
     fs::remove_dir_all(upper.join("gone")).unwrap();
@@ -174,6 +183,7 @@ fn overlay(dir: &Path) -> (PathBuf, PathBuf) {
     for path in ["gone", "file"] {
         rustix::fs::mknodat(CWD, upper.join(path), FileType::CharacterDevice, Mode::empty(), 0).unwrap();
     }
+
     rustix::fs::setxattr(upper.join("opaque"), "trusted.overlay.opaque", b"y", XattrFlags::empty()).unwrap();
     fs::write(upper.join("etc/passwd"), "changed here").unwrap();
     fs::create_dir_all(upper.join("new/sub")).unwrap();
@@ -197,6 +207,7 @@ fn changes_match_docker_diff() {
         reported.push(format!("{letter} {}", String::from_utf8(change.path).unwrap()));
         Ok(())
     };
+
     changes(&upper, &[lower], &mut on_change).unwrap();
     let expected = [
         "C /etc",
@@ -219,17 +230,21 @@ fn packed_layer_has_oci_whiteouts_and_no_mount_points() {
     let mut archive = Vec::new();
     let packed = pack_layer(&upper, &[lower], &IdMap::default(), &LayerOptions::default(), &mut archive).unwrap();
     assert!(packed.entries > 8);
+
     let mut reader = crate::archive::TarReader::new(archive.as_slice(), crate::archive::Limits::default());
     let mut names = Vec::new();
     while let Some(entry) = reader.next_entry().unwrap() {
         names.push(String::from_utf8(entry.path).unwrap());
     }
+
     for name in [".wh.gone", ".wh.file", "opaque/", "opaque/.wh..wh..opq", "new/sub/file", "etc/passwd"] {
         assert!(names.iter().any(|found| found == name), "{name} in {names:?}");
     }
+
     for name in ["etc/hosts", "proc/"] {
         assert!(!names.iter().any(|found| found == name), "{name} in {names:?}");
     }
+
     rustix::fs::mknodat(CWD, upper.join("disk"), FileType::BlockDevice, Mode::empty(), rustix::fs::makedev(8, 0))
         .unwrap();
     let error =
@@ -247,6 +262,7 @@ fn remove_cannot_escape_root() {
     fs::write(dir.path().join("outside"), "").unwrap();
     symlink("../..", root.join("app/up")).unwrap();
     symlink("/app", root.join("link")).unwrap();
+
     let open = Root::open(&root).unwrap();
     remove(&open, b"/link/old").unwrap();
     remove(&open, b"app/up/outside").unwrap();
@@ -255,6 +271,7 @@ fn remove_cannot_escape_root() {
     assert!(!root.join("app/old").exists());
     assert!(root.join("app/kept").exists());
     assert!(dir.path().join("outside").exists());
+
     // Removing a symlink does not remove its target.
     remove(&open, b"link").unwrap();
     assert!(!root.join("link").exists());
@@ -272,11 +289,13 @@ fn pack_each_stores_files_under_given_names() {
     fs::write(from.join("f"), "1").unwrap();
     fs::write(from.join("d/g"), "2").unwrap();
     fs::set_permissions(to.join("app/d"), fs::Permissions::from_mode(0o700)).unwrap();
+
     let entries: [(&[u8], &[u8]); 4] =
         [(b"f", b"app/new/f"), (b"d", b"app/d"), (b"d/g", b"app/d/g"), (b"gone", b"gone")];
     let mut archive = Vec::new();
     let packed = pack_each(&Root::open(&from).unwrap(), entries, &IdMap::default(), &mut archive).unwrap();
     assert_eq!(packed.entries, 3);
+
     let keeping = ExtractOptions { keep_directories: true, ..options(ResolveMode::InRoot) };
     unpacked(&archive, &to, "", keeping).unwrap();
     assert_eq!(fs::read_to_string(to.join("app/new/f")).unwrap(), "1");

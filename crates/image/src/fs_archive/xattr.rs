@@ -26,6 +26,7 @@ pub(super) fn read(node: &OwnedFd, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<A
     let names = read_value(|buffer| rustix::fs::listxattr(path.as_str(), buffer))?.unwrap_or_default();
     let mut names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| is_wanted(name)).collect();
     names.sort_unstable();
+
     let mut found = Vec::with_capacity(names.len());
     for name in names {
         // The xattr may have been removed since it was listed.

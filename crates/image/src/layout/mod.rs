@@ -118,6 +118,7 @@ impl Layout {
                 names.iter().for_each(|name| layout.add_to_index(image.manifest.clone(), name.as_ref()));
             }
         }
+
         files.publish(&layout.content)?;
         Ok(layout)
     }
@@ -135,6 +136,7 @@ impl Layout {
         if let [image] = found.as_slice() {
             return Ok((*image).clone());
         }
+
         let mut names: Vec<&str> = images.iter().filter_map(display_name).collect();
         names.dedup();
         let names = if names.is_empty() { "all are unnamed".to_owned() } else { names.join(", ") };
@@ -170,6 +172,7 @@ impl Layout {
             }
             error => error,
         })?;
+
         let digest = &descriptor.digest;
         let size = bytes.len() as u64;
         verify(&format!("document {digest}"), digest, descriptor.size, digest, size)?;
@@ -213,6 +216,7 @@ impl Layout {
         for digest in self.content.list()? {
             blobs.insert(digest, self.content.file(&digest)?.1);
         }
+
         let mut documents = vec![("index.json", self.index.lock().clone())];
         if docker {
             let entry = |image: &Descriptor| -> Result<Value> {
@@ -222,6 +226,7 @@ impl Layout {
             };
             documents.push(("manifest.json", self.images()?.iter().map(entry).collect::<Result<Value>>()?));
         }
+
         let written = write_layout(&self.content, &mut tar::Builder::new(writer), &documents, &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))
     }

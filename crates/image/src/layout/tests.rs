@@ -70,6 +70,7 @@ fn invalid_or_incomplete_archives_leave_no_files() {
     let mut archive = Vec::new();
     layout.pack(false, &mut archive).unwrap();
     drop(layout);
+
     let read = Layout::from_archive(archive.as_slice(), dir.path()).unwrap();
     let error = read.document(&read.find(None).unwrap()).unwrap_err().to_string();
     assert!(error.contains("is missing"), "{error}");
@@ -78,6 +79,7 @@ fn invalid_or_incomplete_archives_leave_no_files() {
     for bad in [&archive[..700], b"no archive".as_slice(), neither.as_slice()] {
         assert!(Layout::from_archive(bad, dir.path()).is_err());
     }
+
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     assert!(Layout::open(dir.path()).is_err());
 }
@@ -108,6 +110,7 @@ fn invalid_index_and_mismatched_documents_are_rejected() {
         assert!(Layout::open(dir.path()).is_err(), "{bad}");
         assert!(Layout::create(dir.path()).is_err(), "{bad}");
     }
+
     let wrong_size = Descriptor { size: image.size + 1, ..image.clone() };
     assert!(layout.document(&wrong_size).is_err());
     fs::write(layout.content().path(&image.digest), "other").unwrap();

@@ -33,6 +33,7 @@ impl ImageConfig {
             let reason = format!("{field} has {actual} {unit}, more than the limit of {limit}");
             Err(Error::document(format!("config of {what}"), reason))
         };
+
         let run = &self.config;
         let labels = (run.labels.len(), run.labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>());
         for (field, (entries, bytes), limit) in [
@@ -49,6 +50,7 @@ impl ImageConfig {
             check(field, entries, limit, "entries")?;
             check(field, bytes, FIELD_BYTES, "bytes")?;
         }
+
         for (field, text) in [
             ("User", run.user.as_str()),
             ("WorkingDir", run.working_dir.as_str()),

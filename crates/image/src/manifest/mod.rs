@@ -111,12 +111,14 @@ impl Manifest {
         if parse_json::<ManifestKindProbe>(what, bytes)?.suggests_index() {
             return Err(Error::document(what, AMBIGUOUS));
         }
+
         if manifest.schema_version != 2 {
             return Err(Error::document(
                 what,
                 format!("schemaVersion {} is not supported, only 2", manifest.schema_version),
             ));
         }
+
         if manifest.layers.len() > LAYER_LIMIT {
             return Err(Error::document(
                 what,
@@ -192,6 +194,7 @@ impl Index {
         let exact = |descriptor: &&Descriptor| descriptor.platform.as_ref() == Some(platform);
         let chosen = self.images().find(exact).or_else(|| self.images().find(compatible));
         let chosen = chosen.or_else(|| self.images().find(|descriptor| descriptor.platform.is_none()));
+
         chosen.filter(|descriptor| descriptor.size <= DOCUMENT_LIMIT).ok_or_else(|| {
             let mut available: Vec<String> =
                 self.images().filter_map(|descriptor| Some(descriptor.platform.as_ref()?.to_string())).collect();
@@ -308,6 +311,7 @@ pub fn declared_media_type(bytes: &[u8]) -> String {
         media_type: Option<String>,
         manifests: Option<serde::de::IgnoredAny>,
     }
+
     let typed = serde_json::from_slice::<MediaTypeProbe>(bytes).ok();
     let is_index = typed.as_ref().is_some_and(|typed| typed.manifests.is_some());
     let declared =

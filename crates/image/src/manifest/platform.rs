@@ -86,6 +86,7 @@ impl FromStr for Platform {
         if !(2..=3).contains(&parts.len()) || !parts.iter().all(word) {
             return Err(invalid());
         }
+
         Ok(Platform {
             os: parts[0].to_ascii_lowercase(),
             architecture: normalize_architecture(&parts[1].to_ascii_lowercase()).to_owned(),

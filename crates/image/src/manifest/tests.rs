@@ -7,11 +7,13 @@ fn parses_docker_configs_with_nulls() {
                   "ExposedPorts":{"80/tcp":{}},"Healthcheck":{"Test":["CMD-SHELL","true"],"Interval":5000000000},
                   "Shell":["/bin/bash","-c"],"ArgsEscaped":true},
         "rootfs":{"type":"layers","diff_ids":null},"history":null,"docker_version":"20.10"}"#;
+
     let config = ImageConfig::parse("config", text).unwrap();
     assert_eq!(config.config.cmd, Some(vec!["sh".to_owned()]));
     assert!(config.config.exposed_ports.contains_key("80/tcp"));
     assert_eq!(config.config.healthcheck.unwrap().interval, 5_000_000_000);
     assert_eq!(config.config.shell.unwrap(), ["/bin/bash", "-c"]);
+
     let no_run_config =
         br#"{"architecture":"amd64","os":"linux","config":null,"rootfs":{"type":"layers","diff_ids":[]}}"#;
     assert_eq!(ImageConfig::parse("config", no_run_config).unwrap().config, RunConfig::default());
@@ -30,6 +32,7 @@ fn unknown_properties_are_skipped() {
     assert!(manifest.is_image());
     assert!(manifest.layers[0].size == 2);
     assert!(manifest.layers[0].annotation("a") == Some("b"));
+
     let index = format!(r#"{{"schemaVersion":2,"manifests":[{descriptor}],"odd":1,"artifactType":"x"}}"#);
     assert_eq!(Index::parse("i", index.as_bytes()).unwrap().manifests.len(), 1);
     let config = br#"{"architecture":"amd64","os":"linux","os.features":["x"],"variant":"v2","odd":1,
@@ -45,6 +48,7 @@ fn missing_required_fields_are_rejected() {
         "digest": "sha256:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"}});
     let parses = |document: &serde_json::Value| Manifest::parse("m", document.to_string().as_bytes()).is_ok();
     assert!(parses(&complete));
+
     for (parent, key) in [
         ("", "schemaVersion"),
         ("", "config"),
@@ -57,11 +61,13 @@ fn missing_required_fields_are_rejected() {
         part.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(key);
         assert!(!parses(&part), "without {parent}/{key}");
     }
+
     for (pointer, value) in [("/config/digest", "sha256:44"), ("/config/digest", "odd"), ("/config/size", "2")] {
         let mut odd = complete.clone();
         *odd.pointer_mut(pointer).unwrap() = value.into();
         assert!(!parses(&odd), "{pointer} {value}");
     }
+
     assert!(Index::parse("i", br#"{"schemaVersion":2}"#).is_err());
     assert!(Index::parse("i", br#"{"manifests":[]}"#).is_err());
 }

@@ -127,16 +127,19 @@ fn parse(text: &str) -> Result<Reference, &'static str> {
     if text.len() == 64 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
         return Err("a 64-digit hexadecimal string is an image ID and cannot be used as a name");
     }
+
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (rest, Some(parse_digest(digest)?)),
         None => (text, None),
     };
     let (name, tag) = split_tag(rest);
+
     if let Some(tag) = tag
         && !grammar::is_tag(tag)
     {
         return Err("a tag must have 1 to 128 letters, digits, '_', '.' or '-', and must not start with '.' or '-'");
     }
+
     let (domain, path) = split_domain(name);
     if !grammar::is_domain(&domain) {
         return Err("the registry is not a valid host[:port]");
@@ -147,6 +150,7 @@ fn parse(text: &str) -> Result<Reference, &'static str> {
     if path.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err("repository name must be lowercase");
     }
+
     if !grammar::is_path(&path) {
         return Err(
             "repository name must consist of lower-case letters and digits, separated by '.', '_', '__', '-' or '/'",

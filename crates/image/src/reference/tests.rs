@@ -37,6 +37,7 @@ fn valid_references_are_normalized() {
     ] {
         assert_eq!(canonical(text), expected, "{text}");
     }
+
     assert_eq!(canonical(&format!("repo@{DIGEST}")), format!("docker.io/library/repo@{DIGEST}"));
     assert_eq!(canonical(&format!("test:5000/repo:tag@{DIGEST}")), format!("test:5000/repo:tag@{DIGEST}"));
 }

@@ -41,6 +41,7 @@ impl MergedRoot {
             Err(Error::NotFoundInRootfs { .. }) => return Ok(false),
             Err(error) => return Err(error),
         };
+
         let target = rustix::fs::openat(
             CWD,
             dst,
@@ -48,6 +49,7 @@ impl MergedRoot {
             Mode::empty(),
         )
         .map_err(|error| Error::io("open", dst.display(), error))?;
+
         let root = target.try_clone().map_err(|error| Error::io("open", dst.display(), error))?;
         TreeCopier { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
         Ok(true)
@@ -82,6 +84,7 @@ impl TreeCopier {
                 reason: format!("the tree is deeper than {DEPTH_LIMIT} directories"),
             });
         }
+
         for name in source.names(path)? {
             let child_path = format!("{}/{}", path.trim_end_matches('/'), String::from_utf8_lossy(&name));
             let failed = |error: Errno| Error::io("copy", &child_path, error);
@@ -101,6 +104,7 @@ impl TreeCopier {
             }
             at.pop();
         }
+
         let stat = source.stat(path)?;
         copy_metadata(&source.fds[0], target, &stat).map_err(|error| Error::io("copy", path, error))
     }
@@ -115,6 +119,7 @@ impl TreeCopier {
             }
             self.links.insert(inode, at.join(&b'/'));
         }
+
         if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile {
             return copy_file(leaf, target);
         }
@@ -151,10 +156,12 @@ fn copy_file(leaf: &Leaf, target: &OwnedFd) -> io::Result<()> {
         OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
         Mode::empty(),
     )?;
+
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let created = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
     let mut source = File::from(source);
     let mut created = File::from(created);
+
     // Between two files, `io::copy` uses `copy_file_range`, which shares or copies blocks inside the kernel.
     io::copy(&mut source, &mut created)?;
     copy_metadata(&source, &created, &leaf.stat)?;
@@ -170,17 +177,20 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
     } else {
         rustix::fs::mknodat(target, name, kind, Mode::empty(), stat.st_rdev)?;
     }
+
     let (uid, gid) = owner(stat);
     rustix::fs::chownat(target, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
     if kind != FileType::Symlink {
         set_node_mode(target, name, stat.st_mode)?;
     }
+
     let from = proc_path(&leaf.dir, name);
     let to = proc_path(target, name);
     for key in xattr_names(|buffer| rustix::fs::llistxattr(from.as_slice(), buffer))? {
         let value = read_xattr(|buffer| rustix::fs::lgetxattr(from.as_slice(), key.as_slice(), buffer))?;
         rustix::fs::lsetxattr(to.as_slice(), key.as_slice(), &value, XattrFlags::empty())?;
     }
+
     rustix::fs::utimensat(target, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(())
 }

@@ -49,16 +49,19 @@ impl MergedRoot {
         let mut pending = Vec::new();
         let mut symlinks = 0;
         push_components(&mut pending, path);
+
         while let Some(name) = pending.pop() {
             if name == b".." {
                 resolved.pop();
                 continue;
             }
+
             let entry = match resolved.last() {
                 None => root.lookup(&name, &shown)?,
                 Some((_, Some(MergedEntry::Dir(parent)))) => parent.lookup(&name, &shown)?,
                 Some(_) => None,
             };
+
             match entry {
                 Some(MergedEntry::Leaf(link)) if FileType::from_raw_mode(link.stat.st_mode) == FileType::Symlink => {
                     symlinks += 1;
@@ -72,6 +75,7 @@ impl MergedRoot {
                 }
                 entry => resolved.push((name, entry)),
             }
+
             // Bounds the number of directories that a hostile image can have created.
             if resolved.len() > DEPTH_LIMIT {
                 return Err(Error::io("resolve", &*shown, Errno::NAMETOOLONG));
@@ -90,6 +94,7 @@ fn copy_up(parent: &OwnedFd, (name, entry): &Component) -> Result<OwnedFd, Errno
         Err(Errno::EXIST) => return open(),
         created => created?,
     }
+
     let directory = open()?;
     match entry {
         Some(MergedEntry::Dir(lower)) => copy_metadata(&lower.fds[0], &directory, &rustix::fs::fstat(&lower.fds[0])?)?,
@@ -116,10 +121,12 @@ mod tests {
         fs::write(lower.join("file"), "").unwrap();
         symlink("../../../run/lock", lower.join("link")).unwrap();
         symlink("loop", lower.join("loop")).unwrap();
+
         let root = MergedRoot::new(vec![upper.clone(), lower]);
         root.create_directory("/run").unwrap();
         assert_eq!(fs::read_dir(&upper).unwrap().count(), 0);
         assert_eq!(root.canonicalize(b"link/./a/../b").unwrap(), b"/run/lock/b");
+
         root.create_directory("/link/b").unwrap();
         assert!(upper.join("run/lock/b").is_dir());
         assert_eq!(root.metadata("/run").unwrap().unwrap().mode, 0o1770);

@@ -53,6 +53,7 @@ impl MergedDir {
                 break;
             }
         }
+
         if fds.is_empty() {
             return Err(Error::NotFoundInRootfs { path: "/".to_owned() });
         }
@@ -86,12 +87,14 @@ impl MergedDir {
             if is_whiteout(&stat) {
                 break;
             }
+
             if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
                 if merged.is_empty() {
                     return Ok(Some(MergedEntry::Leaf(Leaf { dir: Rc::clone(dir), name, stat })));
                 }
                 break;
             }
+
             let fd = rustix::fs::openat(dir.as_ref(), &name, dir_flags(), Mode::empty()).map_err(failed)?;
             let opaque = is_opaque(&fd).map_err(failed)?;
             merged.push(Rc::new(fd));
@@ -127,6 +130,7 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<MergedEntry> {
     let mut stack = vec![MergedDir::root(layers)?];
     let mut todo: Vec<Vec<u8>> = Vec::new();
     push_components(&mut todo, path.as_bytes());
+
     let mut symlinks = 0;
     while let Some(part) = todo.pop() {
         if part == b".." {
@@ -135,6 +139,7 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<MergedEntry> {
             }
             continue;
         }
+
         let current = stack.last().ok_or_else(not_found)?;
         match current.lookup(&part, path)?.ok_or_else(not_found)? {
             MergedEntry::Dir(dir) => stack.push(dir),

@@ -84,11 +84,13 @@ impl MergedRoot {
         let MergedEntry::Leaf(leaf) = self.resolve(path)? else {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "is a directory".to_owned() });
         };
+
         // Check the opened file, because a container could replace a file in a volume with a device.
         let node = leaf.open_path(path)?;
         if !rustix::fs::fstat(&node).is_ok_and(|stat| Metadata::from_stat(&stat).is_file) {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "it is not a regular file".to_owned() });
         }
+
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let fd = rustix::fs::open(format!("/proc/self/fd/{}", node.as_raw_fd()), flags, Mode::empty())
             .map_err(|error| Error::io("open", path, error))?;
@@ -97,6 +99,7 @@ impl MergedRoot {
             .take(max_bytes.saturating_add(1))
             .read_to_end(&mut bytes)
             .map_err(|error| Error::io("read", path, error))?;
+
         if bytes.len() as u64 > max_bytes {
             let actual = u64::try_from(leaf.stat.st_size).unwrap_or(u64::MAX);
             return Err(Error::TooLarge { what: path.to_owned(), actual, limit: max_bytes });
@@ -140,6 +143,7 @@ impl MergedRoot {
         if self.is_empty() {
             return Ok(None);
         }
+
         let display_path = String::from_utf8_lossy(path);
         let mut found = MergedEntry::Dir(MergedDir::root(self.layers())?);
         for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty()) {
@@ -157,6 +161,7 @@ impl MergedRoot {
         if self.layers.is_empty() {
             return Ok(None);
         }
+
         let shown = String::from_utf8_lossy(path);
         let mut dir = MergedDir::root(&self.layers)?;
         for part in path.split(|&b| b == b'/').filter(|part| !part.is_empty()) {

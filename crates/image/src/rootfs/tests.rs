@@ -14,6 +14,7 @@ fn fixture() -> (tempfile::TempDir, MergedRoot) {
     {
         fs::create_dir_all(layer.join(name)).unwrap();
     }
+
     for (path, text) in [
         ("low/etc/passwd", "low"),
         ("low/gone", "x"),
@@ -25,6 +26,7 @@ fn fixture() -> (tempfile::TempDir, MergedRoot) {
     ] {
         fs::write(dir.path().join(path), text).unwrap();
     }
+
     rustix::fs::mknodat(CWD, top.join("gone"), FileType::CharacterDevice, Mode::empty(), 0).unwrap();
     rustix::fs::setxattr(top.join("opaque"), OPAQUE_XATTR, b"y", XattrFlags::empty()).unwrap();
     fs::write(dir.path().join("secret"), "host").unwrap();
@@ -34,6 +36,7 @@ fn fixture() -> (tempfile::TempDir, MergedRoot) {
     symlink("etc", top.join("conf")).unwrap();
     fs::hard_link(low.join("merged/sub/b"), low.join("merged/c")).unwrap();
     std::os::unix::fs::chown(top.join("merged"), Some(5), Some(6)).unwrap();
+
     let root = MergedRoot::new(vec![top, low]);
     (dir, root)
 }
@@ -47,9 +50,11 @@ fn files_are_read_as_overlayfs_would_show_them() {
     assert_eq!(read("/conf/../conf/./passwd").unwrap(), "low");
     assert_eq!(read("merged/a").unwrap(), "top a");
     assert_eq!(read("merged/sub/b").unwrap(), "b");
+
     for gone in ["gone", "opaque/old", "escape", "/../secret", "nothing/at/all"] {
         assert!(matches!(read(gone), Err(Error::NotFoundInRootfs { .. })), "{gone}");
     }
+
     assert!(read("loop").unwrap_err().to_string().contains("symlinks"));
     assert!(read("etc").unwrap_err().to_string().contains("directory"));
     assert!(read("etc/passwd/x").unwrap_err().to_string().contains("not a directory"));

@@ -69,10 +69,12 @@ fn handle_request(args: impl IntoIterator<Item = OsString>) -> Result<UnpackStat
     let request: UnpackRequest = parse_json("unpack request", request.as_encoded_bytes())?;
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
         .map_err(|error| Error::io("set", "the parent death signal", error))?;
+
     let parent = rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if parent != Some(request.parent_pid) {
         return Err(Error::document("unpack request", "the parent process has exited"));
     }
+
     let layer = Layer {
         blob: request.blob,
         digest: request.digest,
@@ -99,6 +101,7 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         entry_limit: limits.entries,
         byte_limit: limits.bytes,
     };
+
     let request = String::from_utf8_lossy(&to_json("unpack request", &request)?).into_owned();
     let mut child = Command::new(program)
         .arg("unpack")
@@ -108,12 +111,14 @@ pub(super) fn run(program: &Path, layer: &Layer<'_>, into: &Path, limits: Limits
         .stdout(Stdio::piped())
         .spawn()
         .map_err(|error| Error::io("start", program.display(), error))?;
+
     let mut line = Vec::new();
     let read = child.stdout.take().map(|stdout| stdout.take(REPORT_LIMIT).read_to_end(&mut line));
     let status = child.wait().map_err(|error| Error::io("wait for", program.display(), error))?;
     if let Some(Err(error)) = read {
         return Err(failed(format!("cannot read the unpack process's report: {error}")));
     }
+
     match serde_json::from_slice(&line) {
         Ok(UnpackReport::Unpacked { entries, bytes }) if status.success() => Ok(UnpackStats { entries, bytes }),
         Ok(UnpackReport::Invalid(reason)) => Err(Error::InvalidLayer { layer: layer.diff_id, reason }),

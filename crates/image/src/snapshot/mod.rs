@@ -95,6 +95,7 @@ impl Snapshots {
             }
             self.done.wait(&mut busy);
         }
+
         drop(busy);
         let result = self.unpack(layer, limits, unpacker);
         self.busy.lock().remove(&layer.chain_id);

@@ -27,6 +27,7 @@ pub(crate) fn remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
         Err(Errno::ISDIR | Errno::PERM) => {}
         Err(error) => return Err(error),
     }
+
     let top = open_dir(&parent, name)?;
     let mut moved = 0;
     // Each pass may move deep directories up to the top, where the next pass finds them.
@@ -57,6 +58,7 @@ fn empty_dir(dir: &OwnedFd, top: &OwnedFd, depth: usize, moved: &mut u64) -> Res
             names.push((entry.file_name().to_owned(), entry.file_type()));
         }
     }
+
     for (name, kind) in names {
         if kind != FileType::Directory {
             match rustix::fs::unlinkat(dir, &name, AtFlags::empty()) {
@@ -66,10 +68,12 @@ fn empty_dir(dir: &OwnedFd, top: &OwnedFd, depth: usize, moved: &mut u64) -> Res
                 Err(error) => return Err(error),
             }
         }
+
         if depth >= MAX_OPEN {
             move_up(dir, &name, top, moved)?;
             continue;
         }
+
         let below = open_dir(dir, &name)?;
         empty_dir(&below, top, depth + 1, moved)?;
         drop(below);

@@ -117,6 +117,7 @@ impl DirOpener {
                             return Err(Error::io("create a parent of", String::from_utf8_lossy(entry), error));
                         }
                     }
+
                     let created = self.open(&path).map_err(|error| parent_error(entry, error))?;
                     self.copy_owner_and_mode(&path, &created)?;
                     rustix::fs::futimens(&current, &before).map_err(|error| mtime_error(&path, error))?;

@@ -111,11 +111,13 @@ fn symlinked_parents_cannot_escape_root() {
     let up = Tar::new().dir("d").symlink("d/up", "../..").file("d/up/outside", "evil");
     u.plain("up", up).unwrap();
     assert_eq!(fs::read_to_string(u.path("up/outside")).unwrap(), "evil");
+
     let absolute = Tar::new().symlink("abs", &u.dir.path().display().to_string()).file("abs/outside", "evil");
     assert!(message(u.plain("absolute", absolute)).contains("abs/outside"));
     let overwrite = Tar::new().symlink("f", "../outside").file("f", "evil");
     u.plain("overwrite", overwrite).unwrap();
     assert!(fs::symlink_metadata(u.path("overwrite/f")).unwrap().is_file());
+
     let looped = Tar::new().symlink("a", "b").symlink("b", "a").file("a/x", "evil");
     assert!(message(u.plain("looped", looped)).contains("a/x"));
     assert_eq!(fs::read_to_string(u.path("outside")).unwrap(), "untouched");
@@ -161,6 +163,7 @@ fn directory_mtimes_survive_later_entries() {
         .file("e/f", "2")
         .file("e/.wh.gone", "")
         .hard_link("e/hard", "d/f");
+
     u.plain("t", tar).unwrap();
     for name in ["", "d", "e"] {
         assert_eq!(fs::metadata(u.path("t").join(name)).unwrap().mtime(), 1_000_000_000, "{name:?}");
@@ -177,6 +180,7 @@ fn whiteouts_are_converted_to_overlayfs_format() {
         .file(".wh.again", "")
         .dir("again")
         .file(".wh..wh.plnk", "");
+
     u.plain("w", tar).unwrap();
     let gone = fs::symlink_metadata(u.path("w/gone")).unwrap();
     assert_eq!((gone.mode() & 0o170_000, gone.rdev()), (0o020_000, 0));
@@ -185,6 +189,7 @@ fn whiteouts_are_converted_to_overlayfs_format() {
         let length = rustix::fs::getxattr(u.path("w").join(name), "trusted.overlay.opaque", &mut value[..]).unwrap();
         assert_eq!(&value[..length], b"y", "{name}");
     }
+
     assert!(!u.path("w/.wh..wh.plnk").exists());
     for (case, bad) in [".wh.", ".wh..", ".wh..."].iter().enumerate() {
         assert!(message(u.plain(&format!("bad{case}"), Tar::new().file(bad, ""))).contains("no valid target name"));
@@ -205,6 +210,7 @@ fn whiteouts_do_not_hide_entries_of_same_layer() {
         .file("d/before", "1")
         .file("d/.wh..wh..opq", "")
         .file("d/after", "1");
+
     u.plain("w", tar).unwrap();
     for name in ["first", "last", "d/before", "d/after"] {
         assert_eq!(fs::read_to_string(u.path("w").join(name)).unwrap(), "1", "{name}");
@@ -231,11 +237,13 @@ fn exceeded_limits_and_digest_mismatches_are_reported() {
     let gzip = gzip.finish().unwrap();
     let small = Limits { entries: 10, bytes: 1 << 20 };
     assert!(message(u.unpack("bomb", &gzip, &tar, &[], small)).contains("limit of 1048576 bytes"));
+
     let wrong = u.unpack("wrong", &gzip, b"other", &[], Limits::default());
     assert!(
         matches!(&wrong, Err(Error::DigestMismatch { expected, actual, .. }) if *expected == Digest::sha256(b"other") && *actual == Digest::sha256(&tar))
     );
     assert!(message(u.unpack("cut", &gzip[..gzip.len() / 2], &tar, &[], Limits::default())).contains("truncated"));
+
     let many = (0..11).fold(Tar::new(), |tar, n| tar.file(&format!("f{n}"), "")).end();
     assert!(message(u.unpack("many", &many, &many, &[], small)).contains("limit of 10 entries"));
 }
@@ -260,6 +268,7 @@ fn gnu_tar_archive_round_trips() {
     fs::create_dir(&source).unwrap();
     rustix::fs::setxattr(&source, "user.colour", b"blue", rustix::fs::XattrFlags::empty()).unwrap();
     assert!(Command::new("sh").args(["-c", script, "sh"]).arg(&source).status().unwrap().success());
+
     let packed = fs::read(u.path("packed.tar")).unwrap();
     u.unpack("copy", &packed, &packed, &[], Limits::default()).unwrap();
     let listing = |dir: &Path| {
@@ -267,6 +276,7 @@ fn gnu_tar_archive_round_trips() {
         String::from_utf8(Command::new("sh").args(["-c", find, "sh"]).arg(dir).output().unwrap().stdout).unwrap()
     };
     assert_eq!(listing(&source), listing(&u.path("copy")));
+
     let mut value = [0; 8];
     assert_eq!(rustix::fs::getxattr(u.path("copy"), "user.colour", &mut value[..]).unwrap(), 4);
 }

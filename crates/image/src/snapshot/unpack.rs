@@ -33,6 +33,7 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
     let file = File::open(&layer.blob).map_err(|error| Error::io("open", layer.blob.display(), error))?;
     let source = VerifiedReader::new(file, layer.digest, layer.size);
     let mut decoder = Decoder::detect(source).map_err(read_failed)?;
+
     // For an uncompressed layer, verifying the blob's digest also verifies the diff ID.
     let is_plain = matches!(decoder, Decoder::None(_)) && layer.digest == layer.diff_id;
     let limits = Limits { bytes: limits.bytes.min(max_uncompressed_size(layer.size)), ..limits };
@@ -44,6 +45,7 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
         let (entries, content) = unpack(TarReader::new(HashingReader::new(content), limits), layer, into)?;
         Ok((entries, content.finish()))
     });
+
     let (entries, (diff_id, size)) = unpacked.map_err(read_failed)??;
     decoder.drain().map_err(read_failed)?;
     verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
@@ -125,6 +127,7 @@ impl<'a> LayerWriter<'a> {
                 "this device node is not allowed in an image (a disk, memory or whiteout device)",
             ));
         }
+
         let parts = components(&entry.path)?;
         let Some((name, dirs)) = parts.split_last() else {
             return self.apply_root(entry);
@@ -135,11 +138,13 @@ impl<'a> LayerWriter<'a> {
         if name.starts_with(WHITEOUT) {
             return self.whiteout(entry, dirs, name);
         }
+
         let name = c_string(name)?;
         let existing = self.remove_existing(entry, dirs, &name)?;
         if let Kind::HardLink(target) = &entry.kind {
             return self.hard_link(entry, target, dirs, &name);
         }
+
         let parent = self.dirs.parent(&entry.path, dirs)?;
         let created = match &entry.kind {
             Kind::Directory => create_dir(parent, &name, entry, existing),
@@ -175,11 +180,13 @@ impl<'a> LayerWriter<'a> {
         if is_dir && entry.kind == Kind::Directory {
             return Ok(Existing::Directory);
         }
+
         if let Kind::HardLink(target) = &entry.kind
             && components(target)?.split_last() == Some((&name.to_bytes(), dirs))
         {
             return Err(Error::entry(&entry.path, "it is a hard link to itself"));
         }
+
         remove_at(parent, name).map_err(|error| unpack_error(entry, error))?;
         self.dirs.close_parent()?;
         Ok(if is_whiteout(&old) { Existing::Whiteout } else { Existing::Nothing })
@@ -190,14 +197,17 @@ impl<'a> LayerWriter<'a> {
         if name == OPAQUE {
             return set_opaque(parent).map_err(|error| unpack_error(entry, error));
         }
+
         if name.starts_with(WHITEOUT_META) {
             // AUFS metadata. The layer format reserves this prefix, and Docker skips such entries.
             return Ok(());
         }
+
         let hidden = &name[WHITEOUT.len()..];
         if matches!(hidden, b"" | b"." | b"..") {
             return Err(Error::entry(&entry.path, "the whiteout has no valid target name"));
         }
+
         let hidden = c_string(hidden)?;
         let result = match stat(parent, &hidden).map_err(|error| unpack_error(entry, error))? {
             None => rustix::fs::mknodat(parent, &hidden, FileType::CharacterDevice, Mode::empty(), 0),
@@ -219,6 +229,7 @@ impl<'a> LayerWriter<'a> {
         let from = self.dirs.open_existing(&entry.path, target_dirs)?;
         let target_name = c_string(target_name)?;
         let parent = self.dirs.parent(&entry.path, dirs)?;
+
         rustix::fs::linkat(&from, &target_name, parent, name, AtFlags::empty()).map_err(|error| {
             let target = String::from_utf8_lossy(target);
             let reason = match error {
@@ -273,11 +284,13 @@ fn create_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Er
         Kind::BlockDevice(major, minor) => node(FileType::BlockDevice, rustix::fs::makedev(*major, *minor))?,
         Kind::Directory | Kind::File(_) | Kind::HardLink(_) => return Err(Errno::INVAL),
     }
+
     let (uid, gid) = owner(entry);
     rustix::fs::chownat(parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
     if !matches!(entry.kind, Kind::Symlink(_)) {
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())?;
     }
+
     if !entry.xattrs.is_empty() {
         let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
         path.extend_from_slice(name.to_bytes());

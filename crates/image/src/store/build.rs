@@ -99,6 +99,7 @@ impl Store {
         if !self.has_entries(&layer.blob)? {
             return Ok(None);
         }
+
         let digest = layer.blob.digest;
         let size = layer.blob.size;
         let built = BuiltLayer { descriptor: layer.layer_descriptor(), diff_id: digest, size };
@@ -114,6 +115,7 @@ impl Store {
         // Layers that were pulled only for a build are recorded in the build cache, keyed by digest.
         let cached_size = |digest: &Digest| Some(self.cache_get(digest)?.0.layer?.size);
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids).enumerate();
+
         layers
             .map(|(index, (descriptor, diff_id))| BuiltLayer {
                 descriptor: descriptor.clone(),

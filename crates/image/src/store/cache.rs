@@ -134,6 +134,7 @@ impl Store {
         if record.version != VERSION {
             return None;
         }
+
         let lease = self.lease(record.digests());
         let layer_exists = record.layer.as_ref().is_none_or(|layer| self.content.contains(&layer.descriptor.digest));
         layer_exists.then_some((record, lease))
@@ -214,6 +215,7 @@ impl Store {
                 entries.push(CacheEntry { key, record, last_used: i64::try_from(used).unwrap_or(i64::MAX), size });
             }
         }
+
         entries.sort_by(|a, b| b.last_used.cmp(&a.last_used).then_with(|| a.key.cmp(&b.key)));
         Ok(entries)
     }
@@ -253,6 +255,7 @@ impl Store {
         let _alone = self.gc_lock.write();
         let used = self.leases.digests();
         removed.retain(|entry| !(entry.record.is_mount() && used.contains(&entry.key)));
+
         for entry in &removed {
             if entry.record.is_mount() {
                 trash.discard(&self.cache_mounts().join(entry.key.hex()))?;
@@ -260,6 +263,7 @@ impl Store {
             let path = self.cache_path(&entry.key);
             ignore_not_found(fs::remove_file(&path)).map_err(|error| Error::io("remove", path.display(), error))?;
         }
+
         self.sweep(&BTreeSet::new(), &trash)?;
         Ok(removed)
     }
@@ -290,14 +294,17 @@ mod tests {
         let (first, used) = store.cache_mount("first", 7).unwrap();
         let (second, unused) = store.cache_mount("second", 7).unwrap();
         drop(unused);
+
         for mount in [&first, &second] {
             fs::create_dir_all(mount).unwrap();
             fs::write(mount.join("file"), [0; 100]).unwrap();
         }
+
         assert_eq!(store.cache_entries().unwrap().iter().map(|entry| entry.size).collect::<Vec<_>>(), [100, 100]);
         assert_eq!(store.recent_cache(150).unwrap().len(), 1);
         let removed = store.prune_cache(|_| true).unwrap();
         assert_eq!((removed.len(), removed[0].size, first.exists(), second.exists()), (1, 100, true, false));
+
         drop(used);
         assert_eq!((store.prune_cache(|_| true).unwrap().len(), first.exists()), (1, false));
         assert_eq!(fs::read_dir(dir.path().join("image/staging")).unwrap().count(), 0);
@@ -311,10 +318,12 @@ mod tests {
         let record = CacheRecord::new("COPY".to_owned(), None, None, 7);
         store.cache_put(&first, &record.alias_to(second)).unwrap();
         assert!(store.cache_get(&first).is_none(), "the alias has no target yet");
+
         store.cache_put(&second, &record).unwrap();
         let found = store.cache_get(&first).unwrap().0;
         assert_eq!((found.created, found.same), (7, Some(second)));
         assert_eq!(store.cache_get(&second).unwrap().0, record);
+
         store.cache_put(&second, &record.alias_to(first)).unwrap();
         assert!(store.cache_get(&first).is_none(), "a cycle of aliases must be a cache miss");
     }

@@ -40,6 +40,7 @@ impl Store {
         if let Some(name) = name.as_ref().filter(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
+
         let _lease = self.lease(parent.manifest.layers.iter().map(|layer| layer.digest));
         let layer = ingest(&self.content, layer, self.limits.bytes)?;
         let layer = Some(layer).filter(|layer| self.has_entries(&layer.blob).unwrap_or(true));
@@ -51,6 +52,7 @@ impl Store {
             config.rootfs.diff_ids.push(diff.map_err(|reason| Error::document("the container's layer", reason))?.0);
             layers.push(layer.layer_descriptor());
         }
+
         config.history.push(History {
             created: Some(created.clone()),
             created_by: Some(created_by),
@@ -58,6 +60,7 @@ impl Store {
             comment: message.clone(),
             empty_layer: layer.is_none().then_some(true),
         });
+
         let config = ImageConfig { created: Some(created), author, comment: message, config: run, ..config };
         let mut sizes = Vec::from_iter(self.layers_of(parent).iter().map(|layer| layer.size));
         sizes.extend(layer.as_ref().and_then(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size));
@@ -85,11 +88,13 @@ impl Store {
         let id = Digest::sha256(&bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, bytes.len() as u64), layers);
         let manifest = to_json("image manifest", &manifest)?;
+
         // Parse the manifest again to enforce the usual manifest limits.
         Manifest::parse("image manifest", &manifest)?;
         layer.map_or(Ok(()), |layer| self.publish(layer.blob))?;
         self.content.put(&bytes)?;
         let descriptor = Descriptor::new(MEDIA_MANIFEST, self.content.put(&manifest)?, manifest.len() as u64);
+
         self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
             Ok(id)

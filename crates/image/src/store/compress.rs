@@ -23,6 +23,7 @@ impl Store {
         if !image.manifest.layers.iter().any(Descriptor::is_plain_layer) {
             return Ok(());
         }
+
         let _lease = self.lease(image.manifest.layers.iter().map(|layer| layer.digest));
         let mut staged = Vec::new();
         for layer in image.manifest.layers.iter_mut().filter(|layer| layer.is_plain_layer()) {
@@ -30,11 +31,13 @@ impl Store {
             *layer = Descriptor::new(MEDIA_LAYER_GZIP, blob.digest, blob.size);
             staged.push(blob);
         }
+
         let manifest = to_json("image manifest", &image.manifest)?;
         let _shared = self.gc_lock.read();
         staged.into_iter().try_for_each(|blob| self.publish(blob))?;
         let digest = self.content.put(&manifest)?;
         let descriptor = Descriptor::new(&descriptor.media_type, digest, manifest.len() as u64);
+
         self.update_catalog(|catalog| {
             catalog.replace_manifest(id, descriptor);
             Ok(())

@@ -36,11 +36,13 @@ impl Store {
             let size = if step.empty_layer == Some(true) { 0 } else { sizes.next().unwrap_or_default() };
             steps.push(entry(step, size));
         }
+
         steps.extend(sizes.map(|size| entry(&History::default(), size)));
         if let Some(last) = steps.last_mut() {
             last.id = Some(id);
             last.tags = record.tags.iter().map(|name| familiar(name)).collect();
         }
+
         steps.reverse();
         Ok(steps)
     }

@@ -81,9 +81,11 @@ impl Store {
                 self.publish(staged.blob)?;
             }
         }
+
         for candidate in &candidates {
             self.content.put(&candidate.manifest_bytes)?;
         }
+
         self.update_catalog(|catalog| {
             for candidate in &candidates {
                 catalog.add(candidate.id, candidate.manifest.clone(), candidate.sizes.clone(), now);
@@ -91,6 +93,7 @@ impl Store {
             }
             Ok(())
         })?;
+
         let names =
             |names: Vec<Reference>| names.iter().map(|name| name.clone().with_default_tag().familiar()).collect();
         Ok(candidates
@@ -243,6 +246,7 @@ impl ArchiveFiles {
             verify(&format!("layer {} uncompressed", layer.digest), expected, *bytes, actual, *bytes)?;
             sizes.push(*bytes);
         }
+
         let digest = Digest::sha256(&manifest_bytes);
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         Ok(ArchiveImage {

@@ -117,12 +117,14 @@ impl Store {
         let lock_path = root.join("lock");
         let lock = File::options().create(true).truncate(false).write(true).open(&lock_path);
         let lock = lock.map_err(|error| Error::io("open", lock_path.display(), error))?;
+
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
             |error| match error {
                 rustix::io::Errno::WOULDBLOCK => Error::StoreBusy { path: root.clone() },
                 error => Error::io("lock", lock_path.display(), error),
             },
         )?;
+
         let staging = root.join("staging");
         remove_tree(&staging)?;
         let content = Arc::new(ContentStore::open(&root, &staging)?);
@@ -133,6 +135,7 @@ impl Store {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Catalog::default(),
             Err(error) => return Err(Error::io("read", index.display(), error)),
         };
+
         Ok(Store {
             root,
             content,
@@ -281,15 +284,18 @@ impl Store {
             for manifest in &record.previous_manifests {
                 images.push(GcRefs::new(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
             }
+
             for digest in &record.pinned {
                 // A node that pulled one platform has the index, but not the other manifests.
                 let blobs = self.reachable_digests(digest).unwrap_or_else(|_| [*digest].into());
                 images.push(GcRefs { blobs, ..GcRefs::default() });
             }
+
             for digest in record.whole.values() {
                 images.push(GcRefs { blobs: self.reachable_digests(digest)?, ..GcRefs::default() });
             }
         }
+
         let leased = self.leases.digests();
         images.push(GcRefs { blobs: leased.clone(), snapshots: leased });
         images.push(self.cache_refs()?);
@@ -297,6 +303,7 @@ impl Store {
         let blobs = self.content.list()?.into_iter().collect();
         let snapshots = self.snapshots.list()?.into_iter().collect();
         let plan = gc::plan(&images, in_use, &blobs, &snapshots);
+
         // Remove blobs first, because that needs no disk space and frees some.
         plan.blobs.iter().try_for_each(|digest| trash.discard(&self.content.path(digest)))?;
         plan.snapshots.iter().try_for_each(|chain_id| trash.discard(&self.snapshots.path(chain_id)))?;
@@ -350,6 +357,7 @@ impl Store {
         let _shared = self.gc_lock.read();
         layers.into_iter().try_for_each(|layer| self.publish(layer.blob))?;
         self.content.put(&config_bytes)?;
+
         let digest = self.content.put(&manifest)?;
         let descriptor = Descriptor::new(MEDIA_MANIFEST, digest, manifest.len() as u64);
         self.update_catalog(|catalog| {

@@ -52,6 +52,7 @@ impl Store {
         if depth > NESTING_LIMIT {
             return Err(Error::document(what, format!("indexes are nested more than {NESTING_LIMIT} levels deep")));
         }
+
         if seen.insert(*root) {
             let bytes = self.content.read(root, DOCUMENT_LIMIT)?;
             let references: References = parse_json(&what, &bytes)?;
@@ -94,6 +95,7 @@ impl Store {
         let manifest = Manifest::parse(&what, &bytes)?;
         let config = ImageConfig::parse(&what, &self.content.read(&manifest.config.digest, DOCUMENT_LIMIT)?)?;
         manifest.check_config(&what, &config)?;
+
         let selected = config.platform();
         if !platform.can_run(&selected) {
             let wanted = platform.to_string();
@@ -137,6 +139,7 @@ impl Store {
         if let Some(missing) = tree.into_iter().find(|digest| !self.content.contains(digest)) {
             return Err(Error::NoSuchBlob(missing));
         }
+
         let host_or_first = |index: &Index| {
             let selected = index.pick(&what, &host).or_else(|error| index.images().next().ok_or(error));
             selected.map(|selected| selected.digest)
@@ -148,6 +151,7 @@ impl Store {
         let media_type = manifest.media_type.as_deref().unwrap_or(MEDIA_MANIFEST);
         let descriptor = Descriptor::new(media_type, digest, bytes.len() as u64);
         let _shared = self.gc_lock.read();
+
         self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
             catalog.tag(name, &id, now)?;
@@ -168,6 +172,7 @@ impl Store {
             let reason = format!("not an image: its config has media type {:?}", manifest.config.media_type);
             return Err(Error::document(what, reason));
         }
+
         let config = ImageConfig::parse(what, &self.content.read(&manifest.config.digest, DOCUMENT_LIMIT)?)?;
         manifest.check_config(what, &config)?;
         let layers = manifest.layers.iter().zip(&config.rootfs.diff_ids);

@@ -168,6 +168,7 @@ impl Store {
         let record = catalog.get(&catalog.by_name(&tag)?)?;
         let repo_digests = record.digests_of(name);
         let pulled = !repo_digests.is_empty();
+
         // Prefer the registry's index if it is stored, because registries serve that digest and nodes of other
         // architectures need it. If no registry has the image under this name, use the original manifest digest, even
         // if the image was recompressed for a push under another name.
@@ -274,6 +275,7 @@ impl Store {
                 found.extend(paths);
             }
         }
+
         found.sort();
         found.dedup();
         found

@@ -58,11 +58,13 @@ impl Store {
         };
         let removals = self.update_catalog(|catalog| Ok(catalog.prune(&users, rules.all, passes)))?;
         self.sweep(&BTreeSet::new(), &trash)?;
+
         let removed: BTreeSet<Digest> = removals.iter().filter_map(Removal::deleted).collect();
         let (removed, kept): (Vec<_>, Vec<_>) = info.iter().partition(|(id, _)| removed.contains(id));
         let kept: BTreeSet<Digest> = kept.iter().flat_map(|(_, info)| info.layers.keys().copied()).collect();
         let mut freed: BTreeMap<Digest, u64> = removed.into_iter().flat_map(|(_, info)| info.layers.clone()).collect();
         freed.retain(|chain_id, _| !kept.contains(chain_id));
+
         let reclaimed = freed.values().sum();
         Ok(PruneReport { reclaimed, removals })
     }
@@ -92,6 +94,7 @@ impl Store {
         if layers.last().is_some_and(|top| leased.contains(&top.digest)) {
             return Ok(false);
         }
+
         let removals = self.update_catalog(|catalog| {
             let is_unchanged = catalog.eviction_candidate(&candidate.id, &users).as_ref() == Some(candidate);
             Ok(catalog.prune(&users, true, |id| is_unchanged && *id == candidate.id))

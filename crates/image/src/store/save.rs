@@ -39,6 +39,7 @@ impl Store {
             let layers = image.manifest.layers.iter().map(|layer| (layer.digest, layer.size));
             layers.chain([(manifest.digest, manifest.size), (image.manifest.config.digest, image.manifest.config.size)])
         });
+
         let blobs: BTreeMap<Digest, u64> = blobs.collect();
         // Lease the blobs so that they survive even if the images are removed meanwhile.
         let _lease = self.lease(blobs.keys().copied());
@@ -48,6 +49,7 @@ impl Store {
             };
             chosen.values().try_for_each(|saved| check_platform(&saved.image, &name(saved), wanted))?;
         }
+
         let mut tar = tar::Builder::new(writer);
         let index = chosen.values().flat_map(ImageToSave::index_entries);
         let docker = chosen.values().map(ImageToSave::docker_entry);
@@ -120,16 +122,19 @@ pub(crate) fn write_layout(
     for dir in ["blobs/", "blobs/sha256/"] {
         tar.append_data(&mut header(EntryType::Directory, 0o755, 0), dir, io::empty())?;
     }
+
     for (digest, size) in blobs {
         let mut content = content.open_verified(digest, *size)?;
         tar.append_data(&mut header(EntryType::Regular, 0o644, *size), path(digest), &mut content)?;
         // Read on to the end of the file, which triggers the digest check. The tar writer stops after the blob's size.
         io::copy(&mut content, &mut io::sink())?;
     }
+
     for (name, document) in documents.iter().chain([&("oci-layout", marker())]) {
         let bytes = to_json(name, document)?;
         tar.append_data(&mut header(EntryType::Regular, 0o644, bytes.len() as u64), name, &bytes[..])?;
     }
+
     tar.finish()?;
     tar.get_mut().flush()
 }

@@ -62,6 +62,7 @@ fn image_blobs(architecture: &str) -> (Vec<Vec<u8>>, Descriptor) {
         rootfs: RootFs { diff_ids: vec![Digest::sha256(&layer)], ..RootFs::default() },
         ..ImageConfig::default()
     };
+
     let layer = gzip(&layer);
     let config = serde_json::to_vec(&config).unwrap();
     let descriptor = |media: &str, bytes: &[u8]| Descriptor::new(media, Digest::sha256(bytes), bytes.len() as u64);
@@ -80,12 +81,14 @@ fn layout(name: &str, architectures: &[&str]) -> Vec<(String, Vec<u8>)> {
         blobs.extend(image);
         nested.push(descriptor);
     }
+
     let nested = serde_json::to_vec(&serde_json::json!({"schemaVersion": 2, "manifests": nested})).unwrap();
     let index = serde_json::json!({"schemaVersion": 2, "manifests": [{
         "mediaType": MEDIA_INDEX, "digest": Digest::sha256(&nested), "size": nested.len(),
         "annotations": {"io.containerd.image.name": name},
     }]});
     blobs.push(nested);
+
     let mut files: Vec<(String, Vec<u8>)> =
         blobs.into_iter().map(|blob| (format!("blobs/sha256/{}", Digest::sha256(&blob).hex()), blob)).collect();
     files.push(("index.json".to_owned(), serde_json::to_vec(&index).unwrap()));
@@ -150,12 +153,14 @@ fn load_selects_host_platform_from_oci_layout() {
     let archive = packed(&layout("docker.io/library/app:1", &["riscv64", &host_architecture]));
     let loaded = store.load(&gzip(&archive)[..], &host(), NOW).unwrap();
     assert_eq!(loaded[0].names, ["app:1"]);
+
     let image = store.get("app:1").unwrap();
     store.prepare(&image, &Unpacker::InProcess).unwrap();
     assert_eq!(store.merged_root(&image).read_file("hello", 99).unwrap(), host_architecture.as_bytes());
     let mut compressed = Vec::new();
     bzip2::read::BzEncoder::new(&archive[..], bzip2::Compression::fast()).read_to_end(&mut compressed).unwrap();
     assert_eq!(store.load(&compressed[..], &host(), NOW).unwrap(), loaded);
+
     // Only the blobs of the selected image are stored.
     assert_eq!(store.content.list().unwrap().len(), 3);
 }
@@ -175,6 +180,7 @@ fn load_enforces_oci_layout_requirements() {
         assert!(loaded.is_ok() || is_empty(&store), "a rejected archive must leave the store empty");
         loaded
     };
+
     let of_index = |with: &dyn Fn(&mut serde_json::Value)| change("index.json", with);
     assert!(of_index(&|_| {}).is_ok());
     let unknown = |index: &mut serde_json::Value| {
@@ -186,6 +192,7 @@ fn load_enforces_oci_layout_requirements() {
     assert!(of_index(&|index| index["manifests"][0]["size"] = 5.into()).is_err(), "a wrong size must be rejected");
     assert!(of_index(&|index| index["manifests"][0]["digest"] = Digest::sha256(b"x").to_string().into()).is_err());
     assert!(of_index(&|index| index["schemaVersion"] = 1.into()).is_err());
+
     let of_marker = |value: serde_json::Value| change("oci-layout", &move |marker| *marker = value.clone());
     assert!(of_marker(serde_json::json!({"imageLayoutVersion": "2.0.0"})).unwrap_err().contains("2.0.0"));
     assert!(of_marker(serde_json::json!({})).is_err());
@@ -211,6 +218,7 @@ fn loads_docker_archive_with_symlinked_layer() {
         rootfs: RootFs { diff_ids: vec![Digest::sha256(&layer); 2], ..RootFs::default() },
         ..ImageConfig::default()
     };
+
     let config = serde_json::to_vec(&config).unwrap();
     let config_name = format!("{}.json", Digest::sha256(&config).hex());
     let manifest = serde_json::json!([{"Config": config_name, "RepoTags": ["old:1", "old:2"], "Layers": ["a/layer.tar", "b/layer.tar"]}]);
@@ -219,12 +227,14 @@ fn loads_docker_archive_with_symlinked_layer() {
         ("manifest.json", &serde_json::to_vec(&manifest).unwrap()),
         ("a/layer.tar", &layer),
     ]));
+
     let end = builder.get_ref().len() - 1024;
     builder.get_mut().truncate(end);
     let mut link = tar::Header::new_gnu();
     link.set_entry_type(tar::EntryType::Symlink);
     link.set_size(0);
     builder.append_link(&mut link, "b/layer.tar", "../a/layer.tar").unwrap();
+
     let loaded = store.load(&builder.into_inner().unwrap()[..], &host(), NOW).unwrap();
     assert_eq!(
         loaded,
@@ -242,6 +252,7 @@ fn corrupt_archives_load_nothing() {
     for length in [0, 300, 700, archive.len() / 2] {
         assert!(store.load(&archive[..length], &host(), NOW).is_err(), "{length}");
     }
+
     for damaged in 0..4 {
         let mut files = whole.clone();
         files[damaged].1[5] ^= 1;
@@ -262,11 +273,13 @@ fn builtin_image_is_rebuilt_only_when_marker_changes() {
         |binary: &[u8], marker: &str| import_static_binary(&store, &name, binary, 6, RunConfig::default(), marker, NOW);
     let id = import(b"binary", "1").unwrap();
     assert_eq!(import(b"", "1").unwrap(), id);
+
     let (_other_dir, other) = open();
     let later = import_static_binary(&other, &name, &b"binary"[..], 6, RunConfig::default(), "1", NOW + 60);
     assert_eq!(later.unwrap(), id, "another node gets the same image");
     assert!(import(b"short", "2").is_err());
     assert_ne!(import(b"newbin", "2").unwrap(), id);
+
     let image = store.get("orca/demo").unwrap();
     store.prepare(&image, &Unpacker::InProcess).unwrap();
     let root = store.merged_root(&image);
@@ -308,11 +321,13 @@ fn save_and_load_preserve_all_tags() {
     store.import(&gzip(&tar)[..], &options("other", &[("a", "b")])).unwrap();
     store.tag("app:1", &"app:2".parse().unwrap(), NOW).unwrap();
     store.tag("app:1", &"localhost:5000/app:2".parse().unwrap(), NOW).unwrap();
+
     let save = |texts: &[&str]| {
         let mut archive = Vec::new();
         let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
         store.save(&texts, None, &mut archive).map(|_| archive)
     };
+
     let load = |archive: Vec<u8>| {
         let (dir, store) = open();
         let mut names: Vec<String> =
@@ -320,12 +335,14 @@ fn save_and_load_preserve_all_tags() {
         names.sort();
         (dir, store, names)
     };
+
     let (_other_dir, other, names) = load(save(&["app", "other"]).unwrap());
     assert_eq!(names, ["app:1", "app:2", "other:latest"]);
     assert_eq!(other.get("app:2").unwrap(), store.get("app:1").unwrap());
     assert_eq!(load(save(&[&id.to_string()]).unwrap()).2, Vec::<String>::new());
     assert_eq!(load(save(&["localhost:5000/app:2"]).unwrap()).2, ["localhost:5000/app:2"]);
     assert!(matches!(save(&["app:1", "nothing"]), Err(Error::NoSuchImage(_))));
+
     // Strip the OCI files, leaving only the legacy format that old readers see.
     let archive = save(&["app:2"]).unwrap();
     let mut old = tar::Builder::new(Vec::new());
@@ -337,6 +354,7 @@ fn save_and_load_preserve_all_tags() {
             old.append_data(&mut header, path, &mut entry).unwrap();
         }
     }
+
     let (_old_dir, old, names) = load(old.into_inner().unwrap());
     assert_eq!(names, ["app:2"]);
     assert_eq!(old.get("app:2").unwrap().id, id);
@@ -361,9 +379,11 @@ fn prune_reports_reclaimed_bytes() {
     for (name, tar) in [("a", &shared), ("b", &shared), ("c", &own)] {
         store.import(&tar[..], &options(name, &[("name", name)])).unwrap();
     }
+
     let rules =
         |all, filter: &str| PruneOptions { all, filters: vec![model::filter::PruneFilter::parse(filter).unwrap()] };
     assert_eq!(store.prune(&rules(true, "label=name=none"), ImageUsers::new).unwrap(), PruneReport::default());
+
     // A layer that another image shares is not reclaimed.
     assert_eq!(store.prune(&rules(true, "label=name=a"), ImageUsers::new).unwrap().reclaimed, 0);
     let pruned = store.prune(&rules(true, &format!("until={}", NOW + 1)), ImageUsers::new).unwrap();
@@ -421,20 +441,24 @@ fn slow_operations_do_not_hold_gc_lock() {
             self.1.read(buffer)
         }
     }
+
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     store.import(&tar[..], &options("app:1", &[])).unwrap();
     let image = store.get("app:1").unwrap();
     store.commit(&image, Source(&store, &tar), CommitOptions::default()).unwrap();
     store.add_layer(Source(&store, &tar)).unwrap();
+
     let mut unpacking = store.unpack_layers(&image, &Unpacker::InProcess);
     assert!(store.gc_lock.try_write().is_some());
     store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
     assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
+
     drop(unpacking);
     let lower = store.lower_dirs(&image);
     assert!(lower[0].join("hello").exists());
     assert!(store.list().unwrap().is_empty());
+
     store.collect_garbage(&BTreeSet::new()).unwrap();
     assert!(is_empty(&store));
 }
@@ -447,10 +471,12 @@ fn compression_is_idempotent_and_preserves_image_id() {
     let name = "app:1".parse().unwrap();
     let before = store.resolve_tag(&name).unwrap().digest;
     store.compress(&id).unwrap();
+
     let image = store.get("app:1").unwrap();
     let layer = &image.manifest.layers[0];
     assert_eq!((image.id, layer.media_type.as_str()), (id, MEDIA_LAYER_GZIP));
     assert!(layer.size < 5000);
+
     store.compress(&id).unwrap();
     assert_eq!(store.get("app:1").unwrap(), image);
     // Services still reference the old manifest, and nodes that lack the image request its original layer.
@@ -458,18 +484,22 @@ fn compression_is_idempotent_and_preserves_image_id() {
     assert_eq!(store.by_digest(&before).unwrap(), image);
     assert!(store.served_manifest(&before).is_some());
     assert!(store.served_blob(&Digest::sha256(&tar)).is_some());
+
     let after = Digest::sha256(&store.get_with_manifest("app:1").unwrap().2);
     assert_eq!((store.image_id_for(&before), store.image_id_for(&after)), (Some(id), Some(id)));
     // The tag resolves to the old digest until a registry has the image under a new digest.
     assert_eq!(store.resolve_tag(&name).unwrap().digest, before);
+
     store.record_repo_digest(&name, after, &id).unwrap();
     assert_eq!(store.resolve_tag(&name).unwrap().digest, after);
     store.prepare(&image, &Unpacker::InProcess).unwrap();
     assert_eq!(store.merged_root(&image).read_file("/hello", 1 << 20).unwrap().len(), 50_000);
+
     let (_other_dir, other) = open();
     other.import(&tar[..], &options("app:1", &[])).unwrap();
     other.compress(&id).unwrap();
     assert_eq!(other.get("app:1").unwrap().manifest, image.manifest);
+
     store.remove("app:1", false, ImageUsers::new).unwrap();
     assert!(is_empty(&store), "both the compressed and the uncompressed layer must be removed with the image");
 }
@@ -479,6 +509,7 @@ fn manifest_is_served_only_if_its_layers_are_stored() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", b"world")]);
     let id = store.import(&tar[..], &options("app:1", &[])).unwrap();
+
     // Simulate a pull that found the image already stored with a different compression.
     let (mut image, _, own) = store.get_with_manifest("app:1").unwrap();
     image.manifest.layers[0] = Descriptor::new(MEDIA_LAYER_GZIP, Digest::sha256(b"compressed"), 10);

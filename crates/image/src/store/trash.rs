@@ -30,6 +30,7 @@ impl Trash<'_> {
         if self.dir.as_ref().is_some_and(|dir| sys::fs::rename(path, dir.path().join(&name)).is_ok()) {
             return Ok(());
         }
+
         // Fall back to the staging directory, which is emptied on the next start. It already exists, so one more entry
         // fits even on a full disk.
         let aside = self.store.root.join("staging").join(name);

@@ -142,6 +142,7 @@ impl ServiceSpec {
         if self.rollback.is_some_and(|config| config.canary.is_some()) {
             return Err("a rollback cannot have a canary");
         }
+
         let Some(config) = self.canary() else { return Ok(()) };
         if let Some(reason) = self.canary_blocker() {
             Err(reason)

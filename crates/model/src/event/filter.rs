@@ -62,6 +62,7 @@ fn matches_filter(key: &str, value: &str, event: &NodeEvent) -> bool {
         // As in Docker, a name prefix also matches.
         event.kind == kind && (event.id.starts_with(value) || name.starts_with(value.trim_start_matches('/')))
     };
+
     match key {
         "type" => event.kind.as_str() == value,
         "scope" => value == event.kind.scope(),
@@ -111,6 +112,7 @@ mod tests {
             id: "abcdef".into(),
             attributes: attributes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
         };
+
         for good in [
             &[][..],
             &[("type", "container")],
@@ -123,6 +125,7 @@ mod tests {
         ] {
             assert!(filters(good).matches(&event), "{good:?}");
         }
+
         for bad in [
             &[("type", "image")][..],
             &[("event", "health")],

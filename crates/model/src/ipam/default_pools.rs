@@ -116,6 +116,7 @@ impl DefaultBridge {
         let v4 = self.address.map(|(_, subnet)| subnet).or_else(|| kept(true).filter(has_range)).or(self.range);
         let v4 = v4.map_or_else(|| space.choose(true), Ok)?;
         let v6 = self.subnet_v6.or_else(|| kept(false)).filter(|_| self.ipv6);
+
         // The gateway of a kept subnet stays where it was, instead of moving into the range.
         let gateway = self.address.map(|(gateway, _)| gateway).or_else(|| v4.nth(1));
         let request = IpamRequest {

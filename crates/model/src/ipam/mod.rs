@@ -134,11 +134,13 @@ pub fn pools(families: Families, request: &IpamRequest, space: &AddressSpace) ->
     if request.subnets.len() > MAX_SUBNETS {
         return Err(IpamError::TooManySubnets);
     }
+
     let is_other = |subnet: &&IpSubnet| !families.allows(subnet);
     if let Some(subnet) = request.subnets.iter().find(is_other) {
         let [family, hint] = if subnet.is_ipv4() { ["IPv4", "omit --ipv4=false"] } else { ["IPv6", "add --ipv6"] };
         return Err(IpamError::FamilyDisabled(*subnet, family, hint));
     }
+
     check_inside_subnets(request)?;
     let mut subnets = request.subnets.clone();
     for (is_ipv4, enabled) in [(true, families.ipv4), (false, families.ipv6)] {
@@ -146,6 +148,7 @@ pub fn pools(families: Families, request: &IpamRequest, space: &AddressSpace) ->
             subnets.push(space.choose(is_ipv4)?);
         }
     }
+
     subnets.sort_by_key(|subnet| !subnet.is_ipv4());
     let mut taken = space.taken.clone();
     let mut pools = Vec::new();
@@ -167,6 +170,7 @@ fn check_inside_subnets(request: &IpamRequest) -> Result<(), IpamError> {
     if let Some(gateway) = request.gateways.iter().find(|gateway| !inside(**gateway)) {
         return outside("gateway", gateway.to_string());
     }
+
     match request.auxiliary.iter().find(|(_, address)| !inside(**address)) {
         Some((name, address)) => outside("auxiliary address", format!("{name}={address}")),
         None => Ok(()),
@@ -194,10 +198,12 @@ fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError>
     if matches!(subnet.network(), IpAddr::V6(first) if first.is_unicast_link_local() || first.is_multicast()) {
         return Err(IpamError::LinkLocal(subnet));
     }
+
     check_routable(subnet)?;
     if subnet.size() < if subnet.is_ipv4() { 2 } else { 4 } {
         return Err(IpamError::TooSmall(subnet));
     }
+
     match taken.iter().find(|other| other.subnet.overlaps(&subnet)) {
         Some(UsedSubnet { owner, subnet: other }) => {
             Err(IpamError::Overlap { subnet, other: *other, by: owner.clone() })
@@ -220,12 +226,14 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
     if let Some(range) = range.filter(|range| range.prefix() < subnet.prefix()) {
         return Err(IpamError::Outside { what: "IP range", value: range.to_string() });
     }
+
     let auxiliary: BTreeMap<String, IpAddr> = request
         .auxiliary
         .iter()
         .filter(|(_, address)| subnet.contains(**address))
         .map(|(name, address)| (name.clone(), *address))
         .collect();
+
     // As in Docker, the default gateway is the first address that a container could otherwise get.
     let first_free = (0..2).filter_map(|offset| range.unwrap_or(subnet).nth(offset)).find(|at| subnet.is_usable(*at));
     let gateway = gateway.or(first_free).ok_or(IpamError::TooSmall(range.unwrap_or(subnet)))?;
@@ -235,6 +243,7 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
     if let Some((name, address)) = auxiliary.iter().find(|(_, address)| **address == gateway) {
         return Err(IpamError::Duplicate { what: "address", value: format!("{name}={address}"), subnet });
     }
+
     let pool = AddressRange { subnet, range, gateway, auxiliary };
     match pool.router().filter(|router| !subnet.is_usable(*router)) {
         Some(value) => Err(IpamError::Unusable { what: "default gateway".into(), value, subnet }),

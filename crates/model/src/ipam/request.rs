@@ -50,6 +50,7 @@ impl CreateNetwork {
         if link != NetworkDriver::Routed {
             return Err(invalid(format!("a {driver} network is local to one node: use the overlay driver").into()));
         }
+
         validate_ipam(families, &wanted).map_err(invalid)?;
         let IpamRequest { subnets, ranges, gateways, auxiliary, options: ipam_options } = wanted;
         let no_ipv4 = !families.ipv4;
@@ -66,6 +67,7 @@ fn validate_ipam(families: Families, wanted: &IpamRequest) -> Result<(), Cause> 
     if subnets.is_empty() && !(ranges.is_empty() && gateways.is_empty() && auxiliary.is_empty()) {
         return Err("an IP range, gateway or auxiliary address requires --subnet".into());
     }
+
     let given = Families {
         ipv4: families.ipv4 && subnets.iter().any(|subnet| subnet.is_ipv4()),
         ipv6: families.ipv6 && subnets.iter().any(|subnet| !subnet.is_ipv4()),
@@ -74,6 +76,7 @@ fn validate_ipam(families: Families, wanted: &IpamRequest) -> Result<(), Cause> 
     if subnets.is_empty() && families != Families::NONE {
         return Ok(());
     }
+
     wanted.check_single_subnets()?;
     subnets.iter().copied().try_for_each(check_leasable)?;
     pools(families, wanted, &AddressSpace::default())?;
@@ -133,6 +136,7 @@ mod tests {
             (spec(Families::V4, &[], |request| request.driver = "bridge".into()), "local to one node"),
             (spec(Families::V4, &[], option("com.docker.network.driver.mtu", "big")), "mtu=big"),
         ];
+
         for (outcome, expected) in cases {
             let outcome = outcome.unwrap_err().to_string();
             assert!(outcome.contains(expected), "{outcome}");

@@ -74,6 +74,7 @@ fn pools_match_requested_families() {
         let outcome = describe(pools(families, &request(subnets), &space));
         assert!(outcome.contains(expected), "{outcome}");
     }
+
     assert!(request(&["10.7.0.0/24", "fd00:7::/64"]).check_single_subnets().is_ok());
     assert!(request(&["fd00:7::/64", "fd00:8::/64"]).check_single_subnets().is_err());
 }

@@ -64,6 +64,7 @@ impl FluentdOptions {
             Err(_) => Err(reject("expected a duration such as 500ms")),
         };
         let delivery = &mut self.delivery;
+
         match option {
             "fluentd-address" => self.server = parse_server(value).map_err(|reason| reject(&reason))?,
             "fluentd-async" | "fluentd-async-connect" => delivery.is_async |= flag()?,

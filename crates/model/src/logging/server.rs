@@ -71,6 +71,7 @@ fn host_and_port(text: &str) -> Result<(String, Option<u16>), String> {
     if let Ok(address) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         return Ok((address.to_string(), None));
     }
+
     let (host, port) = text.split_once(':').unwrap_or((text, ""));
     let port = (!port.is_empty()).then(|| port.parse().map_err(|_| format!("invalid port {port:?}"))).transpose()?;
     // As in Go, an empty host is the local machine.

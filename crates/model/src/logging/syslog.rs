@@ -101,6 +101,7 @@ impl SyslogOptions {
         if !is_tls && let Some((option, _)) = given.into_iter().find(|(_, given)| *given) {
             return Some((option, "requires a syslog-address with tcp+tls://"));
         }
+
         match (cert, key) {
             (Some(_), None) => Some(("syslog-tls-cert", "requires syslog-tls-key")),
             (None, Some(_)) => Some(("syslog-tls-key", "requires syslog-tls-cert")),
@@ -119,6 +120,7 @@ fn parse_server(text: &str) -> Result<LogServer, String> {
             "expected udp://HOST:PORT, tcp://HOST:PORT, tcp+tls://HOST:PORT, unix:///PATH or unixgram:///PATH".into()
         );
     };
+
     let path = || if rest.starts_with('/') { Ok(rest.to_owned()) } else { Err("expected an absolute path".to_owned()) };
     let remote = |transport| LogServer::remote(transport, rest, Some(PORT));
     match scheme {

@@ -104,6 +104,7 @@ impl RouteSpec {
             let is_switch = name == field && matches!(key, "strip_path" | "allow_http" | "sticky_cookie");
             route.set(key, if is_switch { "true" } else { value })?;
         }
+
         if seen.contains(&"tls") && (seen.contains(&"certificate") || seen.contains(&"key")) {
             return Err(RouteError::new("tls", "tls cannot be combined with certificate and key: remove tls"));
         }

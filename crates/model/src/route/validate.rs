@@ -33,12 +33,14 @@ impl RouteSpec {
         self.check_tls()?;
         self.basic_auth.iter().try_for_each(|name| check_secret("basic_auth", name))?;
         require(self.allow.len() <= MAX_RANGES, "allow", format_args!("allow can have at most {MAX_RANGES} ranges"))?;
+
         let is_cookie = |name: &str| (1..=MAX_COOKIE_BYTES).contains(&name.len()) && consists_of(name, "-_.");
         require(
             self.sticky_cookie.as_deref().is_none_or(is_cookie),
             "sticky_cookie",
             format_args!("a cookie name must have 1 to {MAX_COOKIE_BYTES} of the characters a-z A-Z 0-9 _ . -"),
         )?;
+
         let connects = self.connect_timeout.is_none_or(|it| (Duration::from_millis(1)..=MAX_TIMEOUT).contains(&it));
         require(connects, "connect_timeout", "connect_timeout must be between 1ms and 24h")?;
         let responds = self.response_timeout.is_none_or(|it| it <= MAX_TIMEOUT);

@@ -89,6 +89,7 @@ pub fn decode(bytes: &[u8]) -> Result<Option<(Frame<'_>, usize)>, FrameError> {
     if length == 0 {
         return Err(FrameError::Empty);
     }
+
     let Some((&kind, payload)) = rest.split_first() else { return Ok(None) };
     let kind = match kind {
         0 => Kind::Control,

@@ -46,6 +46,7 @@ pub(super) async fn query_upstream(
         let id = (RandomState::new().hash_one(query) as u16).to_be_bytes();
         let mut altered = query.to_vec();
         altered.get_mut(..ID_LEN)?.copy_from_slice(&id);
+
         let exchange = async {
             let socket = opener.open((!from_host).then_some(netns), server, transport).await?;
             let server = with_zone(server, zone.as_deref(), &socket)?;
@@ -54,6 +55,7 @@ pub(super) async fn query_upstream(
                 Transport::Tcp => query_tcp(socket, server, &altered).await,
             }
         };
+
         let limit = if index + 1 == servers.len() { FINAL_TIMEOUT } else { FAILOVER_TIMEOUT };
         match timeout(limit, exchange).await {
             Ok(Ok(response)) if is_failure(&response) => last = Some(response),
@@ -83,6 +85,7 @@ async fn query_udp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> io::Res
     let socket = UdpSocket::from_std(socket.into())?;
     socket.connect(server).await?;
     socket.send(query).await?;
+
     // Allocate the maximum size, because the client may have advertised any UDP payload size.
     let mut response = Vec::with_capacity(u16::MAX.into());
     // Skip responses that do not match the query. The caller's timeout bounds this loop.
@@ -164,6 +167,7 @@ mod tests {
             Some(ResponseCode::Refused.low()),
             "the last response is returned if all servers fail"
         );
+
         let long = forward(&[server(ResponseCode::NoError, 9_000)]);
         assert_eq!(long.unwrap().len(), query.len() + 9_000);
     }

@@ -58,6 +58,7 @@ impl Sockets {
             tcp.set_nonblocking(true).map_err(failed)?;
             let port = |address: std::io::Result<SocketAddr>| address.map(|address| address.port()).map_err(failed);
             let ports = (port(udp.local_addr())?, port(tcp.local_addr())?);
+
             match nft::add_or_replace(&Ruleset::name_server(ports.0, ports.1)) {
                 Err(Error::KernelRejected { source, .. }) if source.kind() == std::io::ErrorKind::PermissionDenied => {
                     nft::add_or_replace(&Ruleset::translated_name_server(ports.0, ports.1))?;

@@ -35,6 +35,7 @@ pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Tran
         Err(Some(response)) => return Reply::Send(response),
         Err(None) => return Reply::Ignore,
     };
+
     let kind = match question.query.query_type {
         RecordType::A => QueryType::A,
         RecordType::AAAA => QueryType::Aaaa,
@@ -44,6 +45,7 @@ pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Tran
         RecordType::ANY => QueryType::Any,
         _ => QueryType::Other,
     };
+
     let (code, records) = match lookup(tables, client, &question.name(), kind, rotation) {
         LookupResult::Forward => return Reply::Forward,
         LookupResult::Refused => return Reply::Send(error_response(&question.header, ResponseCode::Refused)),
@@ -119,6 +121,7 @@ mod tests {
             assert!(response.metadata.recursion_available);
             assert_eq!(response.edns.is_some(), edns.is_some());
         }
+
         let unique: BTreeSet<_> =
             parsed_response(&a_query("web.", None), 20, Transport::Udp).answers.iter().map(|r| r.to_string()).collect();
         assert_eq!(unique.len(), 20);
@@ -131,6 +134,7 @@ mod tests {
         assert_eq!(response.queries[0].name().to_string(), "wEb.Net.", "the query name keeps its case");
         assert_eq!(response.answers[0].name.to_string(), "wEb.Net.");
         assert_eq!(response.answers[1].data.ip_addr(), Some([10, 1, 0, 1].into()));
+
         let response = resolve("1.0.1.10.in-addr.arpa.", RecordType::PTR);
         assert!(matches!(&response.answers[0].data, RData::PTR(name) if name.to_string() == "web-1.net."));
         let response = resolve("_http._tcp.web.", RecordType::SRV);

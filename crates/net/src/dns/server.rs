@@ -78,6 +78,7 @@ async fn serve_udp(container: Arc<ContainerDns>, socket: Arc<UdpSocket>) {
                 continue;
             }
         };
+
         let question = &buffer[..length];
         match container.decide(question, Transport::Udp) {
             Reply::Ignore => {}
@@ -93,6 +94,7 @@ async fn serve_udp(container: Arc<ContainerDns>, socket: Arc<UdpSocket>) {
                 });
             }
         }
+
         if running.len() > 4 * MAX_FORWARDED {
             running.join_next().await;
         }
@@ -105,6 +107,7 @@ async fn serve_tcp(container: Arc<ContainerDns>, listener: TcpListener) {
         while running.len() >= MAX_CONNECTIONS {
             running.join_next().await;
         }
+
         match listener.accept().await {
             Ok((stream, _)) => {
                 if let Some(permit) = container.connections.try_acquire() {
@@ -164,6 +167,7 @@ impl ContainerDns {
             self.in_flight.lock().remove(&key);
             response
         });
+
         let response = response.await.clone();
         let Some(mut response) = response else { return server_failure(question) };
         if let Some(response_id) = response.get_mut(..id.len()) {

@@ -32,15 +32,18 @@ impl HandshakeLimiter {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= WINDOW) {
             *self = Self { since: Some(now), ..Self::default() };
         }
+
         self.total += 1;
         if self.total <= UNDER_LOAD {
             return true;
         }
+
         let source = source.to_canonical();
         let Some(prefix) = IpSubnet::new(source, if source.is_ipv4() { 32 } else { 64 }) else { return false };
         if self.by_source.len() >= MAX_SOURCES && !self.by_source.contains_key(&prefix) {
             return false;
         }
+
         let count = self.by_source.entry(prefix).or_default();
         *count = count.saturating_add(1);
         *count <= PER_SOURCE

@@ -127,6 +127,7 @@ impl IngressForwarder {
         let mut forwarder = Self { shared, threads: Vec::new() };
         let work: [(&str, ThreadFn); 3] =
             [("mesh-across", forward_to_peers), ("mesh-in", forward_from_peers), ("mesh-clock", run_keepalives)];
+
         for (name, work) in work {
             let shared = Arc::clone(&forwarder.shared);
             let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
@@ -189,27 +190,32 @@ impl KernelTunnel {
         let before = is_known.then_some(&applied.0.peers[..]);
         let mut changes = diff_peers(before, &mesh.peers, &current.peers, now);
         *applied = (mesh.clone(), false);
+
         if (current.secret, current.port) != (Some(self.secret), mesh.port) {
             listen(&self.device, &self.secret, mesh.port)?;
             changes.drift.push("the key or port of the node's WireGuard interface was changed".into());
         }
+
         for step in &changes.steps {
             match step {
                 PeerUpdate::Remove(key) => self.device.remove_peer(*key)?,
                 PeerUpdate::Set { key, endpoint, prefixes } => self.device.set_peer(*key, *endpoint, prefixes)?,
             }
         }
+
         if let Some(forwarder) = &self.forwarder {
             if let Some(ingress) = &mesh.ingress {
                 // The address is lost whenever the interface is set down.
                 add_inner_address(&mesh.device, tunnel_address(ingress.node).into())?;
             }
+
             forwarder.update_routes(mesh);
             // Send keepalives now, so that stateful firewalls see traffic between this node and new peers before any
             // client packets arrive.
             if !is_known || !changes.steps.is_empty() {
                 forwarder.shared.send_keepalives();
             }
+
             let seen: HashMap<_, _> =
                 current.peers.iter().filter_map(|known| Some((known.key, known.endpoint?))).collect();
             for peer in mesh.peers.iter().filter(|peer| seen.get(&peer.key).is_some_and(|at| *at != peer.endpoint)) {
@@ -217,6 +223,7 @@ impl KernelTunnel {
                 forwarder.shared.socket.send(&Probe::Roamed.encode(), inner);
             }
         }
+
         applied.1 = true;
         Ok(changes.drift)
     }
@@ -261,16 +268,19 @@ impl KernelTunnel {
         if reset {
             shared.probed_mtus.lock().clear();
         }
+
         let (applied, _) = &*self.applied.lock();
         let longest = lengths.iter().copied().max().map_or(0, u32::from);
         // Raise the MTU temporarily. Otherwise larger probes would be fragmented and would always get through.
         let raised_mtu = longest > applied.mtu && self.device.set_mtu(longest).is_ok();
         let fits_mtu = |length: &&u16| raised_mtu || u32::from(**length) <= applied.mtu;
+
         for (zone, to) in &shared.routes().to {
             let probed = shared.probed_mtus.lock().get(zone).copied().unwrap_or_default();
             let longer = lengths.iter().filter(|length| **length > probed).filter(fits_mtu);
             longer.for_each(|length| shared.socket.send(&Probe::MtuRequest(*length).encode(), *to));
         }
+
         if raised_mtu && let Err(error) = self.device.set_mtu(applied.mtu) {
             tracing::warn!(%error, "failed to restore the MTU of the mesh interface; packets to other nodes may temporarily be too large");
         }
@@ -360,6 +370,7 @@ fn forward_from_peers(shared: &IngressState) -> io::Result<()> {
                     writer.push(&plain, start..plain.len(), *zone);
                 }
             }
+
             writer.deliver(&plain);
             plain.clear();
             if wait_for_stop(&shared.stop, Duration::ZERO) {

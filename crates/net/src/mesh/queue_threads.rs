@@ -67,6 +67,7 @@ impl QueueWorker<'_> {
             if !fds[1].revents().is_empty() {
                 self.receive(&mut incoming, &mut batch)?;
             }
+
             if sender_time_left.is_none() && !self.try_send_inline()? {
                 sender_deadline = Instant::now() + SENDER_PERIOD;
                 // The sender thread exits early only if the mesh has failed.
@@ -112,6 +113,7 @@ impl QueueWorker<'_> {
                 if (BUSY_PACKETS..Outbound::MAX_PACKETS).contains(&packets) && bytes < 2 * BUSY_BYTES {
                     std::thread::sleep(BATCH_DELAY);
                 }
+
                 let mut fds = [PollFd::new(&self.shared.stop, PollFlags::IN), PollFd::new(self.queue, PollFlags::IN)];
                 if !poll_unless_stopped(&mut fds, Some(left)) {
                     return Ok(());

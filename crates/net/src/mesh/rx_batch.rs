@@ -125,6 +125,7 @@ impl<'q> RxBatch<'q> {
                         peer.set_endpoint(from);
                     }
                 }
+
                 match datagrams.next_if(|next| is_same_session(datagram, next)) {
                     Some(next) => datagram = next,
                     None => break,
@@ -174,6 +175,7 @@ impl<'q> RxBatch<'q> {
         else {
             return false;
         };
+
         match tunn.decapsulate(Some(from.ip()), datagram, output) {
             TunnResult::WriteToTunnelV4(packet, _) | TunnResult::WriteToTunnelV6(packet, _) => {
                 let source = addresses(packet).map(|(source, _)| source);
@@ -181,6 +183,7 @@ impl<'q> RxBatch<'q> {
                 let ingress_addresses = peers.local_address.zip(peers.ingress_info(sender));
                 let encapsulated =
                     ingress_addresses.and_then(|(own, (zone, of))| Some((udp_payload(packet, of, own)?, zone)));
+
                 // Accept only packets whose source address belongs to the sending peer.
                 let is_allowed_source = || source.and_then(|source| peers.owners.get(source)) == Some(sender);
                 if let Some((range, zone)) = encapsulated {

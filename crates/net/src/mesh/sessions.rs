@@ -158,22 +158,26 @@ impl PeerTable {
                         probed_mtu: AtomicU16::new(0),
                         echoed: AtomicBool::new(false),
                     });
+
                     added.push(Arc::clone(&session));
                     session
                 }
             };
+
             next.ingress_info.push((peer.zone, tunnel_address(peer.node)));
             next.by_zone.insert(peer.zone, next.all.len());
             next.by_key.insert(*session.key.bytes(), next.all.len());
             next.by_index.insert(session.index, next.all.len());
             next.all.push(session);
         }
+
         let claims = mesh.peers.iter().enumerate().flat_map(|(at, peer)| peer.prefixes.iter().map(move |p| (*p, at)));
         let (owners, conflicts) = AllowedIps::new(claims);
         for (prefix, at) in conflicts {
             let node = mesh.peers.get(at).map(|peer| peer.node.to_string());
             tracing::warn!(%prefix, node, "ignoring an address prefix that already belongs to another node");
         }
+
         next.owners = owners;
         (next, added)
     }

@@ -79,9 +79,11 @@ impl Socket {
         if is_ipv6 {
             set_option(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 0).map_err(failed("configure a socket for"))?;
         }
+
         set_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1).map_err(failed("configure a socket for"))?;
         let any: IpAddr = if is_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
         let (address, length) = encode(SocketAddr::new(any, port), is_ipv6);
+
         // SAFETY: `address` is a live socket address of `length` bytes.
         if unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), length) } == -1 {
             let source = io::Error::last_os_error();
@@ -104,6 +106,7 @@ impl Socket {
                 let length = device.len() as libc::socklen_t;
                 libc::setsockopt(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_BINDTODEVICE, name, length)
             };
+
             let (address, length) = encode(address, true);
             // SAFETY: `address` is a live socket address of `length` bytes.
             if bound == -1 || unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), length) } == -1 {
@@ -111,6 +114,7 @@ impl Socket {
             }
             Ok(())
         };
+
         bind().map_err(failed("bind the VXLAN socket of"))?;
         Self { fd, is_ipv6: true }.configure()
     }
@@ -128,11 +132,13 @@ impl Socket {
         if self.is_ipv6 {
             let _ = set_option(&self.fd, libc::IPPROTO_IPV6, libc::IPV6_MTU_DISCOVER, libc::IPV6_PMTUDISC_DONT);
         }
+
         // Errors are ignored. Without the privilege to force the buffer sizes, the host's defaults apply. UDP GRO is
         // only an optimization.
         for name in [libc::SO_RCVBUFFORCE, libc::SO_SNDBUFFORCE] {
             let _ = set_option(&self.fd, libc::SOL_SOCKET, name, SOCKET_BUFFER_SIZE);
         }
+
         let _ = set_option(&self.fd, libc::SOL_UDP, UDP_GRO, 1);
         Ok(self)
     }
@@ -189,6 +195,7 @@ fn encode(address: SocketAddr, v6: bool) -> (libc::sockaddr_storage, libc::sockl
                 sin6_addr: libc::in6_addr { s6_addr: octets },
                 sin6_scope_id: if let SocketAddr::V6(v6) = address { v6.scope_id() } else { 0 },
             };
+
             // SAFETY: `sockaddr_storage` is large enough and aligned for every socket address type.
             unsafe { pointer.cast::<libc::sockaddr_in6>().write(value) };
             size_of::<libc::sockaddr_in6>()
@@ -312,6 +319,7 @@ impl Outgoing {
                 }
             }
         }
+
         self.messages.clear();
         self.used = 0;
         true
@@ -337,6 +345,7 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
             libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() }
         })
         .collect();
+
     let mut controls: Vec<ControlBuffer> = vec![[0; 4]; messages.len()];
     let mut headers = Vec::with_capacity(messages.len());
     for (index, message) in messages.iter().enumerate() {
@@ -346,6 +355,7 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
         header.msg_hdr.msg_namelen = addresses[index].1;
         header.msg_hdr.msg_iov = &raw mut parts[index];
         header.msg_hdr.msg_iovlen = 1;
+
         if message.count > 1 {
             header.msg_hdr.msg_control = controls[index].as_mut_ptr().cast();
             // SAFETY: the control buffer has space for one control message with a `u16` as data, and the lengths
@@ -361,6 +371,7 @@ fn send_some(socket: &Socket, buffer: &[u8], messages: &[Message]) -> io::Result
         }
         headers.push(header);
     }
+
     // SAFETY: `headers` points into `addresses`, `parts` and `controls`, which outlive the call.
     let sent = unsafe { libc::sendmmsg(socket.fd.as_raw_fd(), headers.as_mut_ptr(), headers.len() as u32, 0) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
@@ -387,6 +398,7 @@ impl Incoming {
         // SAFETY: `sockaddr_storage` is plain data, for which all zeros are valid.
         let mut addresses: [libc::sockaddr_storage; RECV_BATCH] = unsafe { std::mem::zeroed() };
         let mut controls: [ControlBuffer; RECV_BATCH] = [[0; 4]; RECV_BATCH];
+
         // SAFETY: `iovec` is plain data, for which all zeros are valid.
         let mut parts: [libc::iovec; RECV_BATCH] = unsafe { std::mem::zeroed() };
         // SAFETY: `mmsghdr` is plain data, for which all zeros are valid.
@@ -401,6 +413,7 @@ impl Incoming {
             header.msg_control = controls[index].as_mut_ptr().cast();
             header.msg_controllen = size_of::<ControlBuffer>() as _;
         }
+
         // SAFETY: `headers` points to buffers, addresses and control buffers that outlive the call.
         let count = unsafe {
             libc::recvmmsg(
@@ -411,6 +424,7 @@ impl Incoming {
                 std::ptr::null_mut(),
             )
         };
+
         let Ok(count) = usize::try_from(count) else {
             let error = io::Error::last_os_error();
             return match error.raw_os_error() {
@@ -421,6 +435,7 @@ impl Incoming {
                 _ => Err(error),
             };
         };
+
         for (header, address) in headers.iter().zip(&addresses).take(count) {
             let length = header.msg_len as usize;
             let segment = gro_segment_size(&header.msg_hdr).filter(|segment| *segment > 0).unwrap_or(length.max(1));

@@ -179,6 +179,7 @@ impl UserspaceTunnel {
         {
             return Err(Error::Malformed { what: "the file descriptors of the previous netd" });
         }
+
         let mut descriptors = descriptors.into_iter();
         let queues = descriptors.by_ref().take(handover.queues).map(Queue::adopt).collect::<Result<_, _>>()?;
         let sockets = descriptors.by_ref().take(handover.sockets).map(Socket::adopt).collect::<Result<_, _>>()?;
@@ -216,15 +217,18 @@ impl UserspaceTunnel {
             stop: stop.map_err(|error| failed("create the stop event for")(error.into()))?,
             broken: AtomicBool::new(false),
         });
+
         let device = mesh.device.clone();
         let port = mesh.port;
         let mut tunnel = Self { shared, threads: Vec::new(), device, ingress: ingress_device(mesh), port };
         for number in 0..tunnel.shared.queues.len() {
             tunnel.spawn("mesh", number, queue_threads::run_queue)?;
         }
+
         for number in 0..tunnel.shared.ingress.len() {
             tunnel.spawn("mesh-across", number, workers::forward_ingress)?;
         }
+
         tunnel.spawn("mesh-clock", 0, |shared, _| workers::run_timers(shared))?;
         tunnel.update_peers(mesh, roamed);
         Ok(tunnel)

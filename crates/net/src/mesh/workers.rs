@@ -136,6 +136,7 @@ pub(super) fn encrypt_packet(shared: &TunnelState, buffer: &mut [u8], length: us
     let Some(peer) = owner.and_then(|at| peers.all.get(at)) else { return };
     let to = peer.endpoint();
     let mut tunn = peer.tunn();
+
     // Malformed packets are dropped.
     let _ = split(buffer, length, shared.mtu(), |packet| {
         let Some(output) = outgoing.reserve((packet.len() + OVERHEAD).max(HANDSHAKE_LEN)) else { return };
@@ -222,6 +223,7 @@ pub(super) fn run_timers(shared: &TunnelState) {
                 }
             }
         }
+
         if last_keepalive.elapsed() >= KEEPALIVE_INTERVAL {
             last_keepalive = Instant::now();
             send_keepalives(shared);

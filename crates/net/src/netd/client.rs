@@ -57,6 +57,7 @@ impl Client {
             }
             Err(error) => return Err(error),
         };
+
         command.arg("--takeover");
         match Self::spawn(run_dir, command, Some(before.pid)).await {
             Ok(successor) => Ok(successor),
@@ -73,6 +74,7 @@ impl Client {
         let mut child =
             command.spawn().map_err(|source| Error::NetdUnreachable { step: "start", path: path.clone(), source })?;
         let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+
         loop {
             let last = match Self::connect(run_dir).await {
                 Ok(client) if Some(client.pid) != before => return Ok(client),
@@ -82,10 +84,12 @@ impl Client {
                 }
                 Err(error) => error,
             };
+
             if let Ok(Some(status)) = child.try_wait() {
                 let source = io::Error::other(format!("the process exited immediately with {status}"));
                 return Err(Error::NetdUnreachable { step: "start", path, source });
             }
+
             if tokio::time::Instant::now() >= deadline {
                 return Err(last);
             }

@@ -38,6 +38,7 @@ pub(super) async fn receive(stream: &UnixStream, handover: &Handover) -> Result<
         HandoverItem::Port { descriptors, .. } => *descriptors,
         HandoverItem::Mesh { queues, sockets, ingress, .. } => queues.saturating_add(*sockets).saturating_add(*ingress),
     });
+
     let count = count.fold(0, usize::saturating_add);
     let mut received: Vec<OwnedFd> = Vec::new();
     while received.len() < count {

@@ -74,6 +74,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(125);
         }
     };
+
     // Start a new session, so that signals to the daemon's terminal or process group do not reach netd. This fails
     // harmlessly for a session leader.
     let _ = nix::unistd::setsid();
@@ -86,6 +87,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         Err(source) => Err(Error::Socket { step: "start the async runtime", source }),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -128,6 +130,7 @@ async fn run(run_dir: &Path, takeover: bool) -> Result<(), Error> {
         }
         Err(_) => {}
     }
+
     let listener = listen(&path)?;
     if let Some(mut stream) = predecessor.take() {
         // This process now has all descriptors and owns the socket path, so the previous netd can stop.
@@ -186,6 +189,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
         predecessor: Mutex::new(predecessor),
         successor: Mutex::default(),
     });
+
     let mut tasks = JoinSet::new();
     let names = Rc::clone(&netd);
     tasks.spawn_local(async move { names.repair_dns_redirects().await });
@@ -212,6 +216,7 @@ async fn serve(listener: UnixListener, state: State, predecessor: Option<UnixStr
             }
         }
     }
+
     // Disconnect all clients, so that the daemon reconnects to the successor.
     drop((listener, tasks));
     tokio::select! {
@@ -243,10 +248,12 @@ impl Netd {
                 reason: "protocol error: the first message on a connection must be a Hello request".into(),
             });
         };
+
         protocol::write(&mut stream, &Reply::Hello { version: VERSION, pid: std::process::id() }).await?;
         if version != VERSION {
             return Err(Error::NetdVersion { theirs: version, ours: VERSION });
         }
+
         while let Some(request) = protocol::read(&mut stream).await? {
             match request {
                 Request::Hello { .. } => {
@@ -320,6 +327,7 @@ impl Netd {
         let max_packet_bytes = u16::try_from(max_packet_bytes).unwrap_or(u16::MAX).max(smallest);
         let between = FALLBACK_MTUS.into_iter().filter(|length| (smallest + 1..max_packet_bytes).contains(length));
         let all: Vec<u16> = [max_packet_bytes].into_iter().chain(between).chain([smallest]).collect();
+
         // Most paths support the largest size.
         let first = [max_packet_bytes, smallest];
         let probed = async || self.state.lock().await.mesh().map(MeshBackend::probed_mtus).unwrap_or_default();
@@ -336,6 +344,7 @@ impl Netd {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
+
         let probed = probed().await;
         let acknowledged = probed.iter().copied().filter(|length| *length > 0);
         PathMtu {
@@ -353,6 +362,7 @@ impl Netd {
         fd_handover::send(&stream, &descriptors).await?;
         let confirmed = protocol::read::<Request>(&mut stream);
         let confirmed = tokio::time::timeout(Duration::from_secs(10), confirmed).await;
+
         if matches!(confirmed, Ok(Ok(Some(Request::TakeOver)))) {
             let limit = state.finish_handover();
             let notified = protocol::write(&mut stream, &Reply::Done).await;
@@ -376,6 +386,7 @@ impl Netd {
             // The successor was killed and will be replaced, so keep draining.
             std::future::pending().await
         };
+
         tokio::select! {
             () = limit.drained() => {}
             () = notified => {}

@@ -163,6 +163,7 @@ mod tests {
         assert_eq!(fs::metadata(&path).map(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o777).unwrap(), 0o600);
         assert_eq!(reopen().restore(node, false).unwrap(), (Some([3; 32]), roamed));
         assert_ne!(reopen().restore(Some(NodeId::from_random(2)), true).unwrap().0, Some([3; 32]));
+
         let mut ahead = reopen();
         ahead.record.as_mut().unwrap().clock += 30;
         assert_eq!(
@@ -175,6 +176,7 @@ mod tests {
             Some([3; 32]),
             "a stopped mesh gets a new key when the clock is set back by 30 s"
         );
+
         reopen().clear();
         assert_eq!(reopen().restore(node, false).unwrap().0, None);
     }

@@ -56,6 +56,7 @@ fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error>
         Err(Errno::EADDRINUSE) if protocol == Protocol::Tcp => try_bind(protocol, address, port, true),
         other => other,
     };
+
     bound.map_err(|errno| match errno {
         Errno::EADDRINUSE => Error::PortInUse { port, protocol, address, owner: String::new() },
         Errno::EMFILE => Error::TooManyPorts { port, protocol, limit: nofile_limit() },
@@ -101,11 +102,13 @@ fn try_bind(protocol: Protocol, address: IpAddr, port: u16, reuse: bool) -> Resu
         Protocol::Udp => (SockType::Datagram, None),
         Protocol::Sctp => (SockType::Stream, Some(SockProtocol::Sctp)),
     };
+
     let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let fd = socket(family, kind, SockFlag::SOCK_CLOEXEC, number)?;
     if address.is_ipv6() {
         setsockopt(&fd, sockopt::Ipv6V6Only, &true)?;
     }
+
     setsockopt(&fd, sockopt::ReuseAddr, &reuse)?;
     bind(fd.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(address, port)))?;
     Ok(fd)
@@ -118,6 +121,7 @@ fn owner(protocol: Protocol, port: u16) -> String {
         .filter_map(|family| fs::read_to_string(format!("/proc/self/net/{protocol}{family}")).ok())
         .flat_map(|table| inodes(&table, port))
         .collect();
+
     let wanted: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
     let Ok(processes) = fs::read_dir("/proc") else { return String::new() };
     for process in processes.flatten().take(100_000) {
@@ -178,11 +182,13 @@ mod tests {
             let (port, sockets) =
                 tried.filter_map(|port| Some((port, reserve(reservation(protocol, port)).ok()?))).next().unwrap();
             assert!(matches!(reserve(reservation(protocol, port)), Err(Error::PortInUse { .. })), "{protocol}");
+
             if protocol == Protocol::Tcp {
                 assert!(std::net::TcpListener::bind(("127.0.0.1", port)).is_err());
                 let refused = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap_err();
                 assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
             }
+
             drop(sockets);
             let again = || {
                 std::thread::sleep(std::time::Duration::from_millis(20));

@@ -87,6 +87,7 @@ impl Tables {
             Protocol::Udp => port.host_ip.is_none() && !port.backends.is_empty(),
             Protocol::Sctp => port.host_ip.is_none() && !port.backends_of(Family::V6).is_empty(),
         };
+
         ports.extend(plan.ports.iter().filter(needs_ipv6_socket).map(Reservation::on_ipv6));
         let mesh = plan.mesh.as_ref().map(|plan| plan.mesh.clone());
         let proxied = |protocol| {
@@ -127,6 +128,7 @@ fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
     } else {
         v6
     };
+
     let is_proxied = port.serves_family(Family::V6) && !backends.is_empty();
     is_proxied.then(|| ProxiedPort { reservation: Reservation::on_ipv6(port), backends })
 }
@@ -315,6 +317,7 @@ pub(crate) async fn read<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unp
     if length > MAX_FRAME {
         return Err(too_long(length));
     }
+
     // Grow the buffer as data arrives, so that a length prefix alone cannot allocate 64 MiB.
     let mut body = Vec::new();
     let read = stream.take(length as u64).read_to_end(&mut body).await;
@@ -353,6 +356,7 @@ mod tests {
             servers: vec!["9.9.9.9:53".parse().unwrap()],
             ..Default::default()
         };
+
         let reservation = Reservation { protocol: Protocol::Tcp, port: 8080, host_ip: None };
         let dns = resolve::Tables {
             zones: [(network, zone)].into(),
@@ -369,6 +373,7 @@ mod tests {
             HandoverItem::Container { container, namespace: (4, 7) },
             HandoverItem::Port { reservation, descriptors: 1 },
         ];
+
         vec![
             Reply::Hello { version: 1, pid: 7 },
             Reply::Report(Report {
@@ -387,6 +392,7 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(&path, serde_json::to_string_pretty(messages).unwrap() + "\n").unwrap();
         }
+
         let text = std::fs::read_to_string(&path).unwrap();
         assert_eq!(
             serde_json::from_str::<Vec<T>>(&text).unwrap(),

@@ -105,6 +105,7 @@ impl State {
         let mut report = Report::default();
         let tables = Arc::clone(&self.tables);
         self.dns.set_servers(host_servers());
+
         // Skip unchanged containers, so that adding one container does not check the namespaces of all others. Both
         // maps are sorted, and every server has an entry in the DNS tables.
         let mut servers = self.servers.iter().peekable();
@@ -113,11 +114,13 @@ impl State {
             server.is_none_or(|(_, server)| server.task.is_finished()) || changed.contains(container)
         };
         let due: Vec<_> = tables.dns.clients.iter().filter(is_due).collect();
+
         for (&container, client) in due {
             if let Err(error) = self.ensure_server(container, &client.netns) {
                 report.containers.push(ContainerFailure { container, message: error.to_string() });
             }
         }
+
         let to_reserve = added.filter(|_| !self.has_failed_ports).unwrap_or(&tables);
         let desired: BTreeSet<Reservation> = to_reserve.ports.iter().copied().collect();
         self.bind_ports(&desired, &mut report);
@@ -128,6 +131,7 @@ impl State {
                 report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
             }
         }
+
         self.has_failed_ports = !report.ports.is_empty();
         (report.mesh, report.repairs) = self.reconcile_mesh(tables.mesh.as_ref());
         report.names = std::mem::take(&mut self.dns_repairs);
@@ -148,6 +152,7 @@ impl State {
             if self.ports.contains_key(&reservation) {
                 continue;
             }
+
             match ports::reserve(reservation) {
                 Ok(held) => {
                     self.ports.insert(reservation, held.into_iter().map(Arc::new).collect());
@@ -197,11 +202,13 @@ impl State {
         if self.adopted.is_some() {
             return (None, Vec::new());
         }
+
         let Some(desired) = desired else {
             self.mesh = None;
             self.persisted.clear();
             return (None, Vec::new());
         };
+
         match self.ensure_mesh(desired) {
             Ok((key, repairs)) => (Some(MeshReport::Up(key)), repairs),
             Err(error) => (Some(MeshReport::Down(error.to_string())), Vec::new()),
@@ -212,6 +219,7 @@ impl State {
         let is_running = self.mesh.as_ref().is_some_and(|backend| backend.can_serve(desired));
         let (secret, roamed) = self.persisted.restore(local_node_id(desired), is_running)?;
         let is_reusable = |backend: &MeshBackend| is_running && secret.is_none_or(|secret| secret == backend.secret());
+
         // Drop a backend that cannot be reused before opening a new one, because it may hold the UDP port.
         let (backend, repairs) = match self.mesh.take().filter(is_reusable) {
             Some(backend) => {
@@ -220,6 +228,7 @@ impl State {
             }
             None => (MeshBackend::open(desired, secret, &roamed)?, Ok(Vec::new())),
         };
+
         let key = backend.key();
         self.mesh = Some(backend);
         self.save_mesh(desired);
@@ -306,6 +315,7 @@ impl State {
                 tracing::warn!(%container, %error, "DNS server of a container failed");
             }
         });
+
         self.servers.insert(container, DnsServer { namespace, sockets: held, task });
         Ok(())
     }
@@ -320,10 +330,12 @@ impl State {
             held.push(protocol::HandoverItem::Container { container, namespace: server.namespace });
             descriptors.extend(server.sockets.iter().map(AsFd::as_fd));
         }
+
         for (&reservation, sockets) in &self.ports {
             held.push(protocol::HandoverItem::Port { reservation, descriptors: sockets.len() });
             descriptors.extend(sockets.iter().map(AsFd::as_fd));
         }
+
         if let Some((mesh_state, more)) = self.mesh.as_ref().map(MeshBackend::handover) {
             let MeshHandover { secret, queues, sockets, ingress } = mesh_state;
             held.push(protocol::HandoverItem::Mesh { secret: protocol::Secret(secret), queues, sockets, ingress });
@@ -359,6 +371,7 @@ impl State {
                 }
             }
         }
+
         let report = state.set_tables(handover.tables);
         if report != Report::default() {
             tracing::warn!(?report, "failed to restore some state of the previous netd");
@@ -389,6 +402,7 @@ mod tests {
             resolve::Tables { clients: [(ContainerId::from_random([1; 32]), client)].into(), ..Default::default() };
         let tables = Tables { dns: names, ..Tables::default() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+
         runtime.block_on(async {
             let mut state = State::default();
             assert_eq!(state.set_tables(tables.clone()), Report::default());

@@ -95,6 +95,7 @@ impl PortLimit {
         {
             return Some(([port_free, free], source));
         }
+
         if self.last_warning.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             self.last_warning = Some(Instant::now());
             tracing::warn!(
@@ -176,6 +177,7 @@ impl Proxy {
             datagrams.set_nonblocking(true).map_err(failed("configure the socket of a published port"))?;
             let datagrams =
                 tokio::net::UdpSocket::from_std(datagrams).map_err(failed("receive on a published port"))?;
+
             tokio::spawn(udp_proxy::serve(
                 reservation.port,
                 datagrams,
@@ -207,6 +209,7 @@ async fn accept(reservation: Reservation, listener: tokio::net::TcpListener, bac
                 continue;
             }
         };
+
         let (Some(backend), Some(permits)) = (backends.get(round), limit.try_acquire(from.ip())) else {
             reset(client);
             continue;
@@ -264,6 +267,7 @@ mod tests {
         let held: Vec<_> = std::iter::from_fn(|| full.try_acquire(local)).collect();
         assert_eq!((held.len(), full.last_warning.is_some()), (4, true));
         assert!(other.try_acquire(local).is_some());
+
         drop(held);
         assert!(full.try_acquire(local).is_some());
         let mut ports = [0, 1, 2, 3, 4].map(|port| node_limit.for_port(port));

@@ -60,6 +60,7 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
                 continue;
             }
         };
+
         let Ok(bytes) = Arc::clone(&memory).try_acquire_many_owned(datagram.len() as u32) else { continue };
         let datagram = (datagram, bytes);
         let sent = match flows.get(&flow) {
@@ -68,12 +69,14 @@ pub(super) async fn serve(port: u16, socket: UdpSocket, backends: Backends, mut 
         };
         let Err(TrySendError::Closed(datagram)) = sent else { continue };
         while tasks.try_join_next().is_some() {}
+
         let (Some(backend), Some(permit)) = (backends.get(next_backend), limit.try_acquire((*flow.client.ip()).into()))
         else {
             continue;
         };
         flows.retain(|_, known| !known.is_closed());
         next_backend = next_backend.wrapping_add(1);
+
         let (sender, datagrams) = mpsc::channel(QUEUE_LEN);
         let _ = sender.try_send(datagram);
         flows.insert(flow, sender);

@@ -39,17 +39,20 @@ pub fn attach(key: &NodeKey, network: &NetworkPlan, attachment: &AttachmentPlan)
     if let Some(parent) = network.link.parent() {
         return attach_on_parent(key, parent, network, attachment);
     }
+
     let device = &key.device(attachment.container, attachment.network);
     let namespace = netns::open(&attachment.netns)?;
     // One socket inside the namespace is enough for all following requests.
     let inside = netns::within_file(&attachment.netns, &namespace, Netlink::route)?;
     let outside = Netlink::route()?;
+
     if let Some(existing) = rtnetlink::find(&outside, device)? {
         if is_pair(&existing, rtnetlink::find(&inside, &attachment.interface)?) {
             return set_up(key, &outside, &inside, &existing, network, attachment);
         }
         super::remove_device(device)?;
     }
+
     let host_side = create(&outside, &namespace, device, network, attachment)?;
     let result = set_up(key, &outside, &inside, &host_side, network, attachment);
     result.inspect_err(|_| {
@@ -114,6 +117,7 @@ fn set_up(
         set_up_routed(outside, &device, host_side, network, attachment)?;
         configure_inside()?;
     }
+
     rtnetlink::set_alias(&mut last, host_side.index, &settings);
     outside.execute(&last, &[])?;
     if network.is_bridge() {
@@ -142,12 +146,14 @@ fn set_up_routed(
     let has_ipv6 = attachment.address(Family::V6).is_some();
     // Never accept router advertisements from a container.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
+
     // If the container has no IPv6 address, disable IPv6 on the host side too.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     rtnetlink::configure(&mut batch, host_side.index, &host_side_conf());
     if has_ipv6 {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, host_side.index);
     }
+
     rtnetlink::set_up(&mut batch, host_side.index);
     outside.execute(&batch, &[])?;
     outside.execute(&host_routes(host_side.index, network, attachment)?, &[libc::EEXIST])
@@ -161,10 +167,12 @@ pub(super) fn set_up_inside(inside: &Netlink, network: &NetworkPlan, attachment:
     if attachment.addresses.iter().chain(&attachment.link_local).any(is_v6) {
         netns::within(&attachment.netns, || enable_ipv6(&attachment.interface))?;
     }
+
     inside.execute(&container_side(interface.index, network, attachment)?, &[libc::EEXIST])?;
     if attachment.sysctls.is_empty() {
         return Ok(());
     }
+
     // Apply the user's sysctls last, so that they override the settings above.
     let parameter = |(key, value): (&String, &String)| {
         super::sysctl(&model::endpoint_sysctl_path(key, &attachment.interface), value)
@@ -187,6 +195,7 @@ fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -
                 &rtnetlink::Address { index, address, prefix, scope, mark: None, no_prefix_route: false },
             );
         }
+
         let source = network.subnet(family).map(|side| side.gateway);
         route::add_route(&mut batch, &Route { source, ..Route::to(rtnetlink::host_subnet(address)?, index) });
     }
@@ -204,6 +213,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
             &rtnetlink::Address { index, address, prefix, scope: 0, mark: None, no_prefix_route: is_routed },
         );
     }
+
     for &address in &attachment.link_local {
         let prefix = if address.is_ipv6() { LINK_LOCAL_PREFIX } else { LINK_LOCAL_PREFIX_V4 };
         let scope = rtnetlink::SCOPE_LINK;
@@ -215,10 +225,12 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
             &rtnetlink::Address { index, address, prefix, scope, mark, no_prefix_route },
         );
     }
+
     if network.is_bridge() {
         // Neighbours may have cached the MAC address of an earlier container with the same IP address.
         rtnetlink::configure(&mut batch, index, &[(ARP_NOTIFY, 1)]);
     }
+
     rtnetlink::set_up(&mut batch, index);
     for &address in &attachment.addresses {
         let family = Family::of(address);
@@ -230,14 +242,17 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
             let metric = if is_default_route { 0 } else { 100 + index };
             route::add_route(&mut batch, &Route { metric, ..Route::to(rtnetlink::host_subnet(next_hop)?, index) });
         }
+
         let source = Some(address);
         if is_routed {
             let via = Some(next_hop);
             route::add_route(&mut batch, &Route { via, source, ..Route::to(side.subnet, index) });
         }
+
         if network.internal {
             continue;
         }
+
         let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
         let via = Some(next_hop).filter(|_| !network.link.is_ipvlan_l3());
         if network.is_bridge() {
@@ -247,6 +262,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
             }
             continue;
         }
+
         // If another interface has the default route, use policy routing so that packets with this source address still
         // leave through this interface.
         let table = (!is_default_route).then_some(ROUTE_TABLE_BASE + index);

@@ -57,6 +57,7 @@ fn create_bridge(key: &NodeKey, socket: &Netlink, network: &NetworkPlan) -> Resu
     let mut batch = Batch::default();
     rtnetlink::set_alias(&mut batch, index, &key.bridge_alias());
     network.custom_bridge_name().into_iter().for_each(|custom| rtnetlink::rename(&mut batch, index, custom));
+
     socket.execute(&batch, &[]).map(|()| index).inspect_err(|_| {
         // Report the original error.
         let _ = remove_device(&name);
@@ -69,20 +70,24 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
     let existing = find_bridge(key, &socket, network)?;
     let index = existing.map_or_else(|| create_bridge(key, &socket, network), Ok)?;
     let has_ipv6 = network.subnet(Family::V6).is_some_and(SubnetPlan::has_host_address);
+
     // Never accept router advertisements from a container.
     for parameter in ["accept_ra", "accept_dad"] {
         sysctl_if_present(&format!("net/ipv6/conf/{device}/{parameter}"), "0")?;
     }
+
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     let mut batch = Batch::default();
     rtnetlink::set_mtu(&mut batch, index, network.mtu.unwrap_or(DEFAULT_MTU));
     rtnetlink::configure(&mut batch, index, &super::attach::host_side_conf());
     rtnetlink::set_up(&mut batch, index);
     socket.execute(&batch, &[])?;
+
     let mut batch = Batch::default();
     if existing.is_some() {
         remove_stale_addresses(&mut batch, &socket, index, network)?;
     }
+
     for side in network.subnets.iter().filter(|side| side.has_host_address()) {
         let address = side.gateway;
         let prefix = side.subnet.prefix();
@@ -120,12 +125,14 @@ pub fn ensure_parent(key: &NodeKey, parent: &str) -> Result<bool, Error> {
     if rtnetlink::find(&socket, parent)?.is_some() {
         return Ok(false);
     }
+
     let absent = || Error::NoDevice { name: parent.into() };
     let (base, id) = parse_vlan_name(parent).ok_or_else(absent)?;
     let base = rtnetlink::find(&socket, base)?.ok_or_else(absent)?;
     let mut batch = Batch::default();
     rtnetlink::create_vlan(&mut batch, parent, base.index, id);
     socket.execute(&batch, &[])?;
+
     let created = rtnetlink::find(&socket, parent)?.ok_or_else(absent)?;
     let mut batch = Batch::default();
     rtnetlink::set_alias(&mut batch, created.index, &key.alias());
@@ -155,10 +162,12 @@ pub(super) fn attach_on_parent(
     let parent_device = rtnetlink::find(&outside, parent)?.ok_or_else(|| Error::NoDevice { name: parent.into() })?;
     let found = rtnetlink::find(&inside, &attachment.interface)?;
     let is_ours = found.as_ref().is_some_and(|device| device.peer == Some(parent_device.index));
+
     if !is_ours {
         if found.is_some() {
             remove_inside(&inside, &attachment.interface)?;
         }
+
         let peer = rtnetlink::Peer { name: &attachment.interface, netns: namespace.as_fd(), mac: attachment.mac };
         let mut batch = Batch::default();
         match &network.link {
@@ -172,6 +181,7 @@ pub(super) fn attach_on_parent(
         }
         outside.execute(&batch, &[])?;
     }
+
     let result = mark(key, &inside, &attachment.interface)
         .and_then(|()| super::attach::set_up_inside(&inside, network, attachment));
     result.inspect_err(|_| {

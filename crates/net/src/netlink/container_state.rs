@@ -33,17 +33,20 @@ pub fn read_netns_state() -> Result<NetnsState, Error> {
             state.devices.insert(device.name, BTreeSet::new());
         }
     })?;
+
     addresses(&socket, |found| {
         if let Some(addresses) = names.get(&found.index).and_then(|name| state.devices.get_mut(name)) {
             addresses.insert(found.address);
         }
     })?;
+
     routes(&socket, |payload| {
         const UNICAST: u8 = 1;
         let header = payload.get(..ROUTE_HEADER_LEN);
         let header = header.filter(|header| (header[1], header[4], header[7]) == (0, TABLE_MAIN, UNICAST));
         state.default_routes.extend(header.and_then(family_of));
     })?;
+
     for (file, protocol) in
         [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
     {

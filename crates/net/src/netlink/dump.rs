@@ -46,6 +46,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
             observed.aliased.insert(device.name);
         }
     })?;
+
     let bridge = |(port, master): (String, u32)| Some((port, own_devices.get(&master)?.clone()));
     observed.bridge_ports = masters.into_iter().filter_map(bridge).collect();
     let label = key.address_label();
@@ -54,6 +55,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
         Family::V4 => found.label == label,
         Family::V6 => found.metric == Some(metric),
     };
+
     addresses(&socket, |found| {
         if found.index == LOOPBACK && is_ours(&found) {
             observed.loopback.insert(found.address);
@@ -61,6 +63,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
             observed.address_devices.insert(found.address, device.clone());
         }
     })?;
+
     let rules = mark_rules(&socket, key)?;
     let mesh = key.mesh_device();
     routes(&socket, |payload| {
@@ -72,6 +75,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
         observed.mark_routes.extend(
             zone_route.filter(|zone_route| own_devices.contains_key(&route.device) && rules.contains(zone_route)),
         );
+
         // Routes have no per-node marker. A route belongs to this node if its source address does.
         let Some((to, source)) = route.destination.zip(route.source) else { return };
         match own_devices.get(&route.device) {
@@ -87,6 +91,7 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
             _ => {}
         }
     })?;
+
     observed.mark_rules = rules.into_iter().map(|(_, zone)| zone).collect();
     Ok(observed)
 }
@@ -114,6 +119,7 @@ fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Connt
                 found.extend(zone.map(|zone| (family, zone)));
             },
         );
+
         match listed {
             // The kernel does not support IPv6.
             Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::EAFNOSUPPORT) => {}
@@ -141,6 +147,7 @@ pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
             others.insert(device.index, device);
         }
     })?;
+
     let mut found = Vec::new();
     let mut hops = Vec::new();
     routes(&socket, |payload| {
@@ -152,6 +159,7 @@ pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
         );
         hops.extend(route.via.map(|hop| (hop, route.device)));
     })?;
+
     // Skip loopback addresses, which any program may choose freely.
     addresses(&socket, |at| hops.extend((at.index != LOOPBACK).then_some((at.address, at.index))))?;
     let hops = hops.into_iter().filter(|(address, _)| !is_link_local(*address));
@@ -217,6 +225,7 @@ pub fn mtu_for_address(address: IpAddr) -> Result<Option<u32>, Error> {
     addresses(&socket, |found| index = index.or((found.address == address).then_some(found.index)))?;
     let Some(index) = index else { return Ok(None) };
     let mut mtu = None;
+
     // Query only this interface, because a node has two interfaces for each container.
     socket.query(
         "an interface",
@@ -372,14 +381,17 @@ impl ForeignRoute {
         // A multipath route lists its next hops in `RTA_MULTIPATH`. Use the first one.
         let hops = attribute(attributes, 9);
         let device = attribute(attributes, 4).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
+
         if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (KERNEL_PROTOCOL, LOOPBACK)
         {
             return None;
         }
+
         let destination = attribute(attributes, 1).and_then(ip).unwrap_or(family_of(header)?.unspecified());
         if matches!(destination, IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast()) {
             return None;
         }
+
         Some(Self {
             destination: IpSubnet::new(destination, header[1])?,
             via: attribute(attributes, 5).or_else(|| attribute(hops?.get(8..)?, 5)).and_then(ip),

@@ -22,6 +22,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     if rtnetlink::find(&socket, device)?.is_none() {
         tun::create(device, tun::Kind::Tap)?;
     }
+
     let found = rtnetlink::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })?;
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
     let has_ipv6 = super::has_ipv6();
@@ -29,6 +30,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
         // Enable IPv6 even if it is disabled by default for new interfaces.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "0")?;
     }
+
     let mut batch = Batch::default();
     rtnetlink::set_mtu(&mut batch, found.index, mtu);
     rtnetlink::set_mac_address(&mut batch, found.index, LOCAL_MAC);
@@ -36,6 +38,7 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     if has_ipv6 {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, found.index);
     }
+
     rtnetlink::set_up(&mut batch, found.index);
     socket.execute(&batch, &[])?;
     rtnetlink::add_placeholder_address(&socket, found.index)?;

@@ -20,18 +20,21 @@ pub fn ensure_mesh(device: &str, mtu: u32) -> Result<(), Error> {
     if rtnetlink::find(&socket, device)?.is_none() && !try_create_wireguard(&socket, device) {
         tun::create(device, tun::Kind::Tun)?;
     }
+
     let found = rtnetlink::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.into() })?;
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
     if super::has_ipv6() {
         // Enable IPv6 even if it is disabled by default for new interfaces.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "0")?;
     }
+
     let mut batch = Batch::default();
     rtnetlink::set_mtu(&mut batch, found.index, mtu);
     rtnetlink::configure(&mut batch, found.index, &HOST_SIDE_CONF[..2]);
     if super::has_ipv6() {
         rtnetlink::disable_ipv6_addr_gen(&mut batch, found.index);
     }
+
     rtnetlink::set_up(&mut batch, found.index);
     socket.execute(&batch, &[])
 }

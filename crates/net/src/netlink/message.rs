@@ -102,6 +102,7 @@ impl Batch {
         buffer.extend([0; 4]);
         self.content.raw(header);
         content(&mut self.content);
+
         let length = (self.content.0.len() - start) as u32;
         self.content.0[start..start + 4].copy_from_slice(&length.to_ne_bytes());
     }
@@ -191,6 +192,7 @@ mod tests {
             a.nest(18, |a| a.number(1, 7));
         });
         batch.message("two", 17, 0, &[], |_| {});
+
         let read: Vec<_> = messages(batch.as_bytes()).collect();
         assert_eq!(read.iter().map(|m| (m.kind, m.flags, m.sequence)).collect::<Vec<_>>(), [(16, 5, 1), (17, 1, 2)]);
         let body = &read[0].payload[16..];

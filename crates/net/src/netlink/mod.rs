@@ -130,6 +130,7 @@ fn enable_ipv6_forwarding() -> Result<(), Error> {
     if std::fs::read_to_string(root.join(FORWARDING6)).is_ok_and(|current| current.trim() == "1") {
         return Ok(());
     }
+
     for entry in std::fs::read_dir(root.join("net/ipv6/conf")).into_iter().flatten().flatten() {
         let device = entry.file_name().to_string_lossy().into_owned();
         let name = format!("net/ipv6/conf/{device}/accept_ra");

@@ -39,6 +39,7 @@ pub fn create(path: &Path) -> Result<(), Error> {
         mount(Some("/proc/thread-self/ns/net"), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)
             .map_err(|errno| failed("bind-mount", path, errno))
     });
+
     result.inspect_err(|_| {
         let _ = std::fs::remove_file(path);
     })
@@ -88,6 +89,7 @@ pub(super) fn prepare() -> Result<(), Error> {
     let mut batch = Batch::default();
     rtnetlink::set_up(&mut batch, rtnetlink::LOOPBACK);
     Netlink::route()?.execute(&batch, &[])?;
+
     // Use a private procfs. In the host's /proc, the dentries of every namespace would stay cached and slow down all
     // later lookups.
     let procfs = detached_procfs();
@@ -96,10 +98,12 @@ pub(super) fn prepare() -> Result<(), Error> {
         let file = rustix::fs::openat(procfs.as_ref()?, format!("sys/{name}"), flags, Mode::empty()).ok()?;
         rustix::io::write(file, value.as_bytes()).ok()
     };
+
     let disable_ipv6 = "net/ipv6/conf/default/disable_ipv6";
     if try_write(disable_ipv6, "1").is_none() {
         sysctl_if_present(disable_ipv6, "1")?;
     }
+
     let parameters = [
         // The host forwards between addresses on the same interface, so its ICMP redirects must be ignored.
         ("net/ipv4/conf/all/accept_redirects", "0"),
@@ -107,6 +111,7 @@ pub(super) fn prepare() -> Result<(), Error> {
         ("net/ipv4/ip_unprivileged_port_start", "0"),
         ("net/ipv4/ping_group_range", "0 2147483647"),
     ];
+
     let mut remaining = parameters.into_iter().filter(|(name, value)| try_write(name, value).is_none());
     remaining.try_for_each(|(name, value)| sysctl(name, value))
 }

@@ -31,6 +31,7 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         );
         socket.execute(&batch, &[])?;
     }
+
     let has_ipv6 = super::has_ipv6();
     for device in [&near, &far] {
         let found = rtnetlink::find(&socket, device)?.ok_or_else(|| Error::NoDevice { name: device.clone() })?;
@@ -43,6 +44,7 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         rtnetlink::set_up(&mut batch, found.index);
         socket.execute(&batch, &[])?;
     }
+
     // Switch `lo` to loose reverse-path filtering. A re-injected packet that the host reroutes arrives on `lo` with the
     // client's source address, and strict filtering would drop it.
     let mode = |device| std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{device}/rp_filter"));
@@ -52,6 +54,7 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
     if let Some(far) = rtnetlink::find(&socket, &far)? {
         rtnetlink::add_placeholder_address(&socket, far.index)?;
     }
+
     let near = rtnetlink::find(&socket, &near)?.ok_or(Error::NoDevice { name: near })?;
     for family in Family::ALL.into_iter().filter(|family| has_ipv6 || *family == Family::V4) {
         let [to, next_hop] = family.reinject_addresses();

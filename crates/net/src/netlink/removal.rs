@@ -32,6 +32,7 @@ fn remove_as_group(names: &[&str]) -> Result<(), Error> {
     let mut join = Batch::default();
     names.iter().for_each(|name| rtnetlink::set_group(&mut join, name, group));
     socket.execute(&join, &[libc::ENODEV])?;
+
     let (sender, result) = mpsc::channel();
     // The thread inherits this thread's network namespace. If it cannot be started, the channel closes.
     let _ = std::thread::Builder::new().name("remove-links".into()).spawn(move || drop(sender.send(remove(group))));

@@ -54,9 +54,11 @@ pub(super) fn add_host_route(socket: &Netlink, route: &Route) -> Result<(), Erro
         Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::EEXIST) => {}
         result => return result,
     }
+
     if let Some(device) = super::dump::foreign_route_device(socket, route.destination)? {
         return Err(Error::RouteConflict { subnet: route.destination, device });
     }
+
     let mut batch = Batch::default();
     add_route(&mut batch, route);
     socket.execute(&batch, &[])
@@ -73,10 +75,12 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
     const RTN_UNICAST: u8 = 1;
     const RTN_LOCAL: u8 = 2;
     const RTN_UNREACHABLE: u8 = 7;
+
     let family = Family::of(route.destination.network());
     let scope = if route.via.is_some() { 0 } else { SCOPE_LINK };
     // An IPv6 next hop is link-local, so it is always on-link.
     let onlink = if route.via.is_some() && family == Family::V4 && !route.is_plain { RTNH_F_ONLINK } else { 0 };
+
     // IPv6 routes packets to the loopback interface only if they are for a local address.
     let route_type =
         match (family == Family::V6 && route.device == LOOPBACK, route.destination.prefix() == family.width()) {
@@ -84,6 +88,7 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
             (true, true) => RTN_LOCAL,
             (true, false) => RTN_UNREACHABLE,
         };
+
     let mut header = [0; ROUTE_HEADER_LEN];
     header[..8].copy_from_slice(&[
         family_number(family),
@@ -95,6 +100,7 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
         scope,
         route_type,
     ]);
+
     header[8..].copy_from_slice(&onlink.to_ne_bytes());
     batch.message(label, kind, flags | NLM_F_ACK, &header, |a| {
         a.bytes(1, &octets(route.destination.network())); // RTA_DST

@@ -151,6 +151,7 @@ pub(super) fn create_macvlan(batch: &mut Batch, peer: &Peer<'_>, parent: u32, mo
         MacvlanMode::Bridge => 4,
         MacvlanMode::Passthru => 8,
     };
+
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create macvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
@@ -198,12 +199,14 @@ fn ipvlan(
         IpvlanMode::L3 => 1,
         IpvlanMode::L3s => 2,
     };
+
     // IPVLAN_F_PRIVATE, IPVLAN_F_VEPA.
     let flag: u16 = match flag {
         IpvlanFlag::Bridge => 0,
         IpvlanFlag::Private => 1,
         IpvlanFlag::Vepa => 2,
     };
+
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create ipvlan interface {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
@@ -307,6 +310,7 @@ pub(super) fn add_source_rule(batch: &mut Batch, source: IpAddr, table: u32) {
         a.number(FRA_TABLE, TABLE_MAIN.into());
         a.number(14, 0); // FRA_SUPPRESS_PREFIXLEN
     });
+
     header[2] = family.width();
     batch.message(format!("add the routing rule for source {source}"), NEWRULE, flags, &header, |a| {
         a.number(FRA_PRIORITY, PRIORITY + 1);
@@ -422,6 +426,7 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
             found = read_u32(payload, 4).map(|index| Link { index, peer, alias });
         },
     );
+
     match result {
         Err(Error::KernelRejected { source, .. }) if source.raw_os_error() == Some(libc::ENODEV) => Ok(None),
         other => other.map(|()| found),
@@ -452,6 +457,7 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     let family = Family::of(address.address);
     let label = format!("add address {}/{}", address.address, address.prefix);
     let header = address_header(family, address.index, address.prefix, address.scope);
+
     // Orca allocates each address only once, so skip duplicate address detection and its delay.
     let own = if family == Family::V6 { IFA_F_NODAD } else { 0 };
     let flags = own | if address.no_prefix_route { IFA_F_NOPREFIXROUTE } else { 0 };
@@ -464,11 +470,13 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
         {
             a.be32(4, u32::from(own) | u32::MAX >> address.prefix); // IFA_BROADCAST
         }
+
         match (&address.mark, family) {
             (Some(mark), Family::V4) => a.text(3, mark.label),    // IFA_LABEL
             (Some(mark), Family::V6) => a.number(9, mark.metric), // IFA_RT_PRIORITY
             (None, _) => {}
         }
+
         if flags != 0 {
             a.number(8, flags); // IFA_FLAGS
         }
@@ -513,6 +521,7 @@ mod tests {
             expected.extend(kind.to_ne_bytes());
             expected.extend(content);
         };
+
         const NESTED: u16 = 0x8000;
         attribute(8, 3, b"try\0");
         attribute(8, 5, &7_u32.to_ne_bytes());
@@ -521,6 +530,7 @@ mod tests {
         attribute(20, 2, &[]);
         attribute(6, 1, &[2, 0, 0, 0]);
         attribute(6, 2, &[2, 0, 0, 0]);
+
         let content: Vec<u8> = message.get(16 + LINK_HEADER_LEN..).unwrap().to_vec();
         // The nested flag on an attribute is optional, so ignore it.
         let mut unmarked = content.clone();
@@ -528,6 +538,7 @@ mod tests {
             let kind = u16::from_ne_bytes([content[at + 2], content[at + 3]]) & !NESTED;
             unmarked[at + 2..at + 4].copy_from_slice(&kind.to_ne_bytes());
         }
+
         assert_eq!(unmarked, expected);
         assert_eq!(message.get(4..6), Some(&NEWLINK.to_ne_bytes()[..]));
     }

@@ -73,6 +73,7 @@ impl Connections {
             Protocol::Udp => (libc::IPPROTO_UDP, UNCONNECTED),
             Protocol::Sctp => (libc::IPPROTO_SCTP, LISTEN),
         };
+
         let mut ports = BTreeSet::new();
         for family in [libc::AF_INET, libc::AF_INET6] {
             let each = |message: &[u8]| {
@@ -101,6 +102,7 @@ impl Connections {
             };
             self.socket.query("connections", SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request, |_| {}, each)?;
         }
+
         // A process that has exited no longer listens, but its closing connections must still be reported.
         let is_inbound = |(port, found): &(u16, Connection)| !found.open || listening_ports.contains(port);
         Ok(found.into_iter().filter(is_inbound).map(|(_, connection)| connection).collect())
@@ -139,10 +141,12 @@ impl Socket {
         if state == LISTEN {
             return Some(Self::Listening { port });
         }
+
         let peer = read_address(message, 24)?;
         if IDLE.contains(&state) || peer.is_loopback() {
             return None;
         }
+
         let has_queued_data = |at| read_u32(message, at).is_some_and(|bytes| bytes > 0);
         let cookie = u64::from(read_u32(message, 44)?) | u64::from(read_u32(message, 48)?) << 32;
         let info = attribute(message.get(MESSAGE_LEN..)?, INFO)?;

@@ -100,6 +100,7 @@ impl Netlink {
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups)).map_err(failed("bind a netlink socket"))?;
         setsockopt(&fd, sockopt::ReceiveTimeout, &TimeVal::seconds(5))
             .map_err(failed("set the timeout of a netlink socket"))?;
+
         // `NETLINK_CAP_ACK` (10) omits the request from error responses, and `NETLINK_EXT_ACK` (11) adds an
         // explanation. Both affect only error messages, so it does not matter if the kernel lacks them.
         for option in [10, 11] {
@@ -144,6 +145,7 @@ impl Netlink {
         if batch.len() == 0 {
             return Ok(errors);
         }
+
         self.send(batch.as_bytes())?;
         let mut buffer = vec![0; RECEIVE_LEN];
         let mut acknowledged = 0;
@@ -215,6 +217,7 @@ impl Netlink {
             if length < HEADER_LEN {
                 return Err(Error::Malformed { what });
             }
+
             for message in messages(&buffer[..length]) {
                 match message.kind {
                     NLMSG_DONE => return Ok(()),
@@ -225,6 +228,7 @@ impl Netlink {
                     _ => each(message.payload),
                 }
             }
+
             if flags & NLM_F_DUMP != NLM_F_DUMP {
                 return Ok(());
             }
@@ -238,6 +242,7 @@ fn parse_error(payload: &[u8], flags: u16, label: &str) -> Option<NetlinkError> 
     if errno == 0 {
         return None;
     }
+
     // The errno is followed by the header of the rejected message, and by its payload unless the response is capped.
     let echoed = if flags & NLM_F_CAPPED != 0 { HEADER_LEN } else { read_u32(payload, 4)? as usize };
     let ext_ack = if flags & NLM_F_ACK_TLVS != 0 {
@@ -245,6 +250,7 @@ fn parse_error(payload: &[u8], flags: u16, label: &str) -> Option<NetlinkError> 
     } else {
         &[]
     };
+
     let text = attributes(ext_ack).find(|(kind, _)| *kind == NLMSGERR_ATTR_MSG).map(|(_, v)| read_text(v));
     let detail = text.map(|text| format!(" ({text})")).unwrap_or_default();
     Some(NetlinkError { label: label.into(), errno, detail })

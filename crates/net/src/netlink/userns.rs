@@ -35,12 +35,14 @@ pub fn create(netns: &Path, userns: &Path, owner: Owner<'_>) -> Result<(), Error
         let _ = netns::remove(netns);
     };
     netns::create_mount_point(userns).inspect_err(undo)?;
+
     let result = (|| {
         let child = Child::spawn(owner, true).map_err(|source| failed("create", netns, source))?;
         child.bind("net", netns)?;
         child.bind("user", userns)?;
         netns::within(netns, netns::prepare)
     })();
+
     result
         .inspect_err(|_| {
             let _ = netns::remove(userns);
@@ -67,6 +69,7 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
         propagation: 0,
         userns_fd: u64::try_from(namespace.as_raw_fd()).unwrap_or(u64::MAX),
     };
+
     let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC;
     // SAFETY: both strings are NUL-terminated, `size` is the size of `attr`, and the new descriptor has no other owner.
     unsafe {
@@ -114,6 +117,7 @@ impl Child {
             exit_rx: exit_rx.as_raw_fd(),
             status_tx: status_tx.as_raw_fd(),
         };
+
         // SAFETY: this is a raw fork that bypasses the C library's fork handlers, whose locks other threads may hold.
         // The child only makes system calls on the descriptors that it was given, and exits with _exit(2).
         let pid = unsafe { libc::syscall(libc::SYS_clone, libc::SIGCHLD, 0, 0, 0, 0) };
@@ -123,6 +127,7 @@ impl Child {
         if pid < 0 {
             return Err(io::Error::last_os_error());
         }
+
         let child = Self { pid: libc::pid_t::try_from(pid).unwrap_or(0), exit_tx: Some(exit_tx) };
         drop((exit_rx, status_tx));
         let mut errno = [0; 4];
@@ -131,6 +136,7 @@ impl Child {
             0 => {}
             errno => return Err(io::Error::from_raw_os_error(errno)),
         }
+
         if let Owner::New(map) = owner {
             child.write_map("uid_map", &map.uids)?;
             child.write_map("gid_map", &map.gids)?;
@@ -191,6 +197,7 @@ impl ChildArgs {
                     failed => failed,
                 },
             };
+
             let errno = if entered == 0 { 0 } else { *libc::__errno_location() };
             let errno = errno.to_ne_bytes();
             libc::write(self.status_tx, errno.as_ptr().cast(), errno.len());
@@ -215,18 +222,22 @@ mod tests {
         let map = IdMap { uids: range(100_000), gids: range(200_000) };
         create(&path("net"), &path("user"), Owner::New(&map)).unwrap();
         create(&path("net2"), &path("user2"), Owner::Existing(&path("user"))).unwrap();
+
         let inode = |name: &str| std::fs::metadata(path(name)).unwrap().ino();
         assert_eq!(inode("user"), inode("user2"));
         assert_ne!(inode("net"), inode("net2"));
         assert_ne!(inode("user"), std::fs::metadata("/proc/self/ns/user").unwrap().ino());
+
         let owner = nsfs_owner(&path("net"));
         assert_eq!(owner, inode("user"), "the user namespace owns the network namespace");
         assert!(create(&path("net"), &path("user3"), Owner::New(&map)).is_err(), "an existing path is rejected");
         assert!(!path("user3").exists());
+
         let bad = IdMap { uids: range(u32::MAX), gids: range(0) };
         assert!(create(&path("net4"), &path("user4"), Owner::New(&bad)).is_err());
         assert!(!path("net4").exists(), "a failed create leaves no files behind");
         assert!(!path("user4").exists(), "a failed create leaves no files behind");
+
         for name in ["net", "user", "net2", "user2"] {
             remove(&path(name)).unwrap();
         }

@@ -98,6 +98,7 @@ fn read_peer(peer: &[u8]) -> Option<KernelPeer> {
         // A `struct __kernel_timespec`.
         Some(Duration::new(number(time, 0)?, u32::try_from(number(time, 8)?).ok()?))
     });
+
     Some(KernelPeer {
         key: MeshKey::new(attribute(peer, PEER_KEY).and_then(key)?),
         endpoint: attribute(peer, PEER_ENDPOINT).and_then(read_address),
@@ -142,6 +143,7 @@ impl Device {
                 family = payload.get(HEADER_LEN..).and_then(|payload| read_u16(attribute(payload, 1)?, 0));
             },
         );
+
         let absent = |error: Error| match error {
             Error::KernelRejected { source, .. }
                 if matches!(source.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::EOPNOTSUPP)) =>
@@ -153,6 +155,7 @@ impl Device {
         if let Err(error) = result {
             return absent(error);
         }
+
         let Some(family) = family else { return Ok(None) };
         let device = Self { socket, family, name: name.into(), index: 0 };
         match device.read_config() {
@@ -184,6 +187,7 @@ impl Device {
             config.port = attribute(payload, LISTEN_PORT).and_then(|port| read_u16(port, 0)).unwrap_or(config.port);
             config.index =
                 attribute(payload, DEVICE_INDEX).and_then(|index| read_u32(index, 0)).unwrap_or(config.index);
+
             let peers = attribute(payload, PEERS).into_iter().flat_map(attributes);
             for peer in peers.filter_map(|(_, peer)| read_peer(peer)) {
                 match config.peers.last_mut().filter(|last| last.key == peer.key) {
@@ -241,6 +245,7 @@ impl Device {
             endpoint.iter().for_each(|endpoint| a.bytes(PEER_ENDPOINT, &socket_address(*endpoint)));
             a.nest(PEER_PREFIXES, |a| first.iter().for_each(|one| write_prefix(a, *one)));
         });
+
         for part in more.chunks(PREFIXES_PER_MESSAGE) {
             self.peer(&mut batch, "set", key, 0, |a| {
                 a.nest(PEER_PREFIXES, |a| part.iter().for_each(|one| write_prefix(a, *one)));

@@ -46,6 +46,7 @@ impl Network {
         if !differences.is_empty() {
             self.invalidate_damaged(&found);
         }
+
         let mut firewall_report = Report::default();
         let known = self.loaded.lock().as_ref().map(|loaded| loaded.generation);
         // Changes by iptables-legacy are not signalled, so its tables are always checked.
@@ -57,6 +58,7 @@ impl Network {
             }
             differences.extend(altered);
         }
+
         *self.observed.lock() = Some(found);
         let mut report = self.apply(plan)?;
         report.forward_policy = firewall_report.forward_policy.or(report.forward_policy);
@@ -70,6 +72,7 @@ impl Network {
         let plan = &*self.effective_plan(plan);
         let expected = self.observed.lock().clone();
         let Some(expected) = expected else { return Vec::new() };
+
         // Skip restarted containers, whose new interfaces have not been created yet.
         let is_set_up = |attachment: &&AttachmentPlan| {
             self.attached.lock().get(&plan.device(attachment)).is_some_and(|(configured, _)| configured == *attachment)
@@ -80,12 +83,14 @@ impl Network {
         if !netlink::has_ipv6() {
             expected.mark_routes.retain(|(family, _)| *family == Family::V4);
         }
+
         let mut all = drift(&self.node_key, &expected, found);
         let forwarded = Family::ALL.into_iter().filter(|family| *family == Family::V4 || uses_ipv6(plan));
         all.extend(forwarded.filter_map(netlink::disabled_forwarding_sysctl).map(|parameter| Drift {
             kind: DriftKind::Sysctl,
             message: format!("{} is 0, so no packets are forwarded to or from containers", parameter.replace('/', ".")),
         }));
+
         for attachment in &desired.attachments {
             let network =
                 desired.network(attachment.network).filter(|network| !has_container_interface(attachment, network));
@@ -111,17 +116,20 @@ impl Network {
         if loaded.generation == Some(generation) {
             return Ok(Vec::new());
         }
+
         let mut all = Vec::new();
         for ruleset in loaded.rulesets() {
             let chains = loaded.chains.get(&ruleset.table_family).cloned().unwrap_or_default();
             let desired = nft::TableDump::expected(ruleset, chains);
             all.extend(desired.differences(&nft::TableDump::read(ruleset)?, ruleset));
         }
+
         if nft::generation()? != generation {
             // The tables changed while being read, so the result may be inconsistent. The next drift check reads them
             // again.
             return Ok(Vec::new());
         }
+
         let knows_firewall = self.firewall_generation.load(Ordering::Relaxed) == generation;
         loaded.generation = (all.is_empty() && knows_firewall).then_some(generation);
         Ok(all.into_iter().map(|message| Drift { kind: DriftKind::Filter, message }).collect())
@@ -139,6 +147,7 @@ impl Network {
                 has_container_interface(attachment, network)
             }
         };
+
         self.attached.lock().retain(|device, (attachment, network)| {
             !found.down.contains(device) && is_intact(device, attachment, network)
         });

@@ -37,9 +37,11 @@ impl LoadedRules {
         {
             return None;
         }
+
         if part.ports.iter().any(|port| !self.can_add_ports || self.guards.publishes(port.protocol, port.published)) {
             return None;
         }
+
         let changes: Vec<_> =
             self.rulesets().zip(tables).map(|(all, more)| all.missing_elements(more)).collect::<Option<_>>()?;
         self.tables.values_mut().zip(&changes).for_each(|(table, changes)| table.add(changes));
@@ -58,6 +60,7 @@ impl LoadedRules {
             new.publishes(flow.protocol, flow.port)
                 && local().is_ok_and(|local| self.guards.is_stale(flow, local, &BTreeSet::new()))
         };
+
         for family in Family::ALL {
             if self.tables.contains_key(&TableFamily::Host(family))
                 && part.ports.iter().any(|port| port.serves_family(family))
@@ -90,11 +93,13 @@ impl Network {
         if uses_ipv6(part) {
             netlink::enable_forwarding(Family::V6)?;
         }
+
         let is_taken = |on: &AttachmentPlan| self.attached.lock().contains_key(&part.device(on));
         // Load the rules first. An interface must never be up before the rules that restrict it.
         if part.attachments.iter().any(is_taken) || !self.load_incremental(part)? {
             return Ok(false);
         }
+
         let mut slot = self.observed.lock();
         // After a failure, read the kernel state again before the next change.
         let Some(mut observed) = slot.take() else { return Ok(false) };
@@ -102,6 +107,7 @@ impl Network {
             let Some(network) = part.network(attachment.network) else { continue };
             self.ensure_attachment(network, attachment, false)?;
         }
+
         observed.add(part);
         *slot = Some(observed);
         Ok(true)
@@ -115,12 +121,14 @@ impl Network {
         if Family::ALL.into_iter().any(lacks) {
             return Ok(false);
         }
+
         let tables = loaded.tables_for(part);
         let Some(changes) = loaded.add(part, &tables) else { return Ok(false) };
         // Mark the cached rules as stale until the kernel has accepted the change.
         loaded.current = false;
         let commits = nft::commits();
         nft::update_elements(tables.iter().zip(changes))?;
+
         // If another process has committed a transaction since, it may have changed these tables.
         let ours = loaded.generation.map(|known| known.wrapping_add(nft::commits().wrapping_sub(commits)));
         loaded.generation = ours.filter(|ours| nft::generation().ok() == Some(*ours));
@@ -150,6 +158,7 @@ mod tests {
                 TableFamily::Bridge(family) => (kind, Ruleset::for_bridge_ports(family, before, plan)),
             }
         };
+
         let tables = TableFamily::ALL.map(table).into();
         let guards = FlowGuards::from_plan(plan);
         LoadedRules {

@@ -63,6 +63,7 @@ pub fn delete_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Re
             stale.push(Entry { original: original.to_vec(), id: copy(ID), zone: copy(ZONE) });
         },
     )?;
+
     let mut batch = Batch::default();
     for entry in &stale {
         batch.message("delete a conntrack entry", DELETE, NLM_F_ACK, &header, |a| {
@@ -75,6 +76,7 @@ pub fn delete_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Re
             }
         });
     }
+
     // An entry may expire between listing and deletion.
     socket.execute(&batch, &[libc::ENOENT])?;
     tcp_reset::send(&established);
@@ -103,12 +105,14 @@ fn parse_flow(attributes: &[u8]) -> Option<Flow> {
         libc::IPPROTO_SCTP => Protocol::Sctp,
         _ => return None,
     };
+
     let stage = match protocol {
         _ if !seen_reply => FlowState::Unreplied,
         Protocol::Udp => FlowState::Established,
         Protocol::Tcp => tcp_stage(state(TCP)?)?,
         Protocol::Sctp => sctp_stage(state(SCTP)?)?,
     };
+
     Some(Flow {
         protocol,
         destination: address(original, 2)?,

@@ -57,6 +57,7 @@ impl TableDump {
         if found.chains.is_empty() && !self.chains.is_empty() {
             return vec![format!("{table} is missing")];
         }
+
         let mut all = Vec::new();
         for (name, digest) in &self.chains {
             match found.chains.get(name) {
@@ -65,6 +66,7 @@ impl TableDump {
                 Some(_) => {}
             }
         }
+
         for (name, elements) in &self.sets {
             let Some(found) = found.sets.get(name) else {
                 all.push(format!("set {name} of {table} is missing"));
@@ -120,6 +122,7 @@ pub(crate) fn chains(table_family: TableFamily, table: &str) -> Result<ChainDige
         let text = |kind| attribute(body, kind).map(read_text);
         (text(1)? == table).then_some((text(name)?, body.to_vec()))
     };
+
     socket.query(
         "chains",
         GETCHAIN,
@@ -133,6 +136,7 @@ pub(crate) fn chains(table_family: TableFamily, table: &str) -> Result<ChainDige
             found.insert(name, parts.concat());
         },
     )?;
+
     let request = |a: &mut Attributes| a.text(1, table);
     let rules = socket.query("rules", GETRULE, NLM_F_DUMP, &header, request, |payload| {
         let Some((chain, body)) = of_table(payload, 2) else { return };
@@ -141,6 +145,7 @@ pub(crate) fn chains(table_family: TableFamily, table: &str) -> Result<ChainDige
             chain.extend(fixed.flat_map(|(_, expression)| expression));
         }
     });
+
     none_if_absent(rules)?;
     Ok(found.into_iter().map(|(name, content)| (name, stable_hash(&[&content]))).collect())
 }

@@ -63,6 +63,7 @@ pub(super) fn update_in_place(batch: &mut Batch, ruleset: &Ruleset, existing: &O
             a.text(2, set);
         });
     }
+
     retained.iter().for_each(|change| remove_elements(batch, &header, table, change));
     for chain in existing.chains.iter().filter(|name| ruleset.chains.iter().all(|chain| chain.name != **name)) {
         batch.message(format!("delete chain {chain}"), DELCHAIN, 0, &header, |a| {
@@ -86,11 +87,13 @@ fn add_contents(batch: &mut Batch, ruleset: &Ruleset, retained: &[SetDelta<'_>])
     let family = ruleset.table_family.family();
     let table = ruleset.table.as_str();
     let header = nfgenmsg(nfproto(ruleset.table_family), 0);
+
     // Verdict maps refer to chains and rules refer to sets, so add chains first, then sets, then rules.
     let comment = |name: &String, kind| ruleset.comments.get(name).map(|text| user_data(kind, text));
     for chain in &ruleset.chains {
         add_chain(batch, &header, table, chain, comment(&chain.name, CHAIN_COMMENT));
     }
+
     for (set, id) in ruleset.sets.iter().zip(1u32..) {
         if let Some(change) = retained.iter().find(|change| change.set == set.name) {
             add_elements(batch, &header, table, &set.name, &change.added);
@@ -100,6 +103,7 @@ fn add_contents(batch: &mut Batch, ruleset: &Ruleset, retained: &[SetDelta<'_>])
         let elements: Vec<&Element> = set.elements.iter().collect();
         add_elements(batch, &header, table, &set.name, &elements);
     }
+
     for chain in &ruleset.chains {
         for (index, rule) in chain.rules.iter().enumerate() {
             let label = format!("add rule {} of chain {}", index + 1, chain.name);
@@ -134,6 +138,7 @@ fn add_chain(batch: &mut Batch, header: &[u8], table: &str, chain: &Chain, comme
             a.be32(5, 1); // policy: NF_ACCEPT
             a.text(7, kind);
         }
+
         if let Some(comment) = comment {
             a.bytes(12, &comment);
         }
@@ -178,19 +183,23 @@ fn add_set(
         // Each field of a concatenation is aligned to 4 bytes.
         all => all.iter().map(|part| width(family, *part).next_multiple_of(4)).sum(),
     };
+
     batch.message(format!("add set {}", set.name), NEWSET, NLM_F_CREATE, header, |a| {
         a.text(1, table);
         a.text(2, &set.name);
         a.be32(3, if interval { SET_INTERVAL } else { 0 } | if is_map { SET_MAP } else { 0 });
         a.be32(4, type_number(family, &set.key));
         a.be32(5, length(&set.key));
+
         if is_map {
             a.be32(6, type_number(family, &set.value));
             a.be32(7, length(&set.value));
         }
+
         if !interval {
             a.nest(9, |a| a.be32(1, set.capacity));
         }
+
         a.be32(10, id);
         // `nft` assumes network byte order for a key with one part, and would list interface names as empty strings.
         let byte_order =
@@ -269,6 +278,7 @@ pub(super) fn add_element(a: &mut Attributes, element: &Element) {
     if let [Datum::Prefix(subnet)] = element.key.as_slice() {
         return add_prefix(a, *subnet);
     }
+
     a.nest(1, |a| {
         add_key(a, element);
         match element.value.as_slice() {
@@ -294,6 +304,7 @@ fn add_prefix(a: &mut Attributes, subnet: IpSubnet) {
         }
         IpAddr::V6(first) => u128::from(first).checked_add(subnet.size()).map(|n| n.to_be_bytes().to_vec()),
     };
+
     if let Some(end) = end {
         a.nest(1, |a| {
             a.be32(3, ELEMENT_INTERVAL_END);
@@ -327,6 +338,7 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
             // Verdicts and prefixes never occur in a concatenation (see `Ruleset::new`).
             Datum::Prefix(_) | Datum::Jump(_) => {}
         }
+
         if concatenated {
             bytes.resize(bytes.len().next_multiple_of(4), 0);
         }

@@ -299,6 +299,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
                 });
             }
         }
+
         register += match field {
             Field::IifName | Field::OifName => 4,
             Field::Source | Field::Destination | Field::OriginalDestination => u32::from(family.width()) / 32,

@@ -113,6 +113,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
     let own_table = &key.table();
     let devices = &key.device_prefix();
     let mark = rule_comment(devices);
+
     // The terminating NUL turns a prefix into an exact name.
     let named = named_bridges.iter().map(|name| (format!("{name}\0"), format!("{mark} {name}")));
     let patterns = [(devices.clone(), mark.clone())].into_iter().chain(named);
@@ -126,6 +127,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
             policy.default_deny_input.insert(format!("{} {}", chain.table, chain.name));
         }
     }
+
     for table in LegacyTable::all() {
         policy.filters_input = true;
         policy.blocking.extend(table.blocking_chain(devices).map(|chain| format!("{} {chain}", table.program)));
@@ -133,6 +135,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
             policy.default_deny_input.insert(format!("{} INPUT", table.program));
         }
     }
+
     for chain in chains(FORWARD, own_table)? {
         let rules = rules_following_jumps(&chain, devices, MAX_JUMP_DEPTH)?;
         let label = format!("{} {}", chain.table, chain.name);
@@ -148,12 +151,14 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
             None if chain.drops => rules.len(),
             None => continue,
         };
+
         let (before, after) = rules.split_at(end);
         let ours = || rules.iter().filter(|rule| rule.is_marked(&mark));
         let last = before.iter().rev().take(wanted.len()).map(|rule| &rule.comment);
         if ours().count() == wanted.len() && last.eq(wanted.iter().rev().map(|(_, (_, comment))| comment)) {
             continue;
         }
+
         ours().for_each(|rule| delete(&mut batch, &chain, rule));
         let flags = if after.is_empty() { NLM_F_APPEND } else { 0 };
         for (direction, (pattern, comment)) in &wanted {
@@ -161,6 +166,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
         }
         policy.opened.insert(label);
     }
+
     for chain in chains(OUTPUT, own_table)? {
         let rules = rules_following_jumps(&chain, devices, MAX_JUMP_DEPTH)?;
         let denies = chain.drops || rules.iter().any(|rule| rule.rejects_all);
@@ -168,6 +174,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
             add(&mut batch, &chain, (0, None), (Direction::To, &key.reinject_tx_device()), &mark);
         }
     }
+
     // The batch always contains the begin message.
     if batch.len() > 1 {
         commit(batch)?;
@@ -192,11 +199,13 @@ fn insert_position(chain: &HostChain, all: &[HostRule], last: usize, mark: &str)
     if all.get(last).is_some_and(jumps_to(|name| UFW_REJECT_CHAINS.contains(&name))) {
         return Ok(InsertPosition::Before(last));
     }
+
     let zones = all.iter().position(jumps_to(|name| name.ends_with(ZONES_SUFFIX)));
     let decides = all.get(zones.map_or(0..=last, |index| index..=index)).unwrap_or_default();
     if decides.iter().any(|rule| rule.mentions_our_devices && !rule.is_marked(mark)) {
         return Ok(InsertPosition::NotNeeded);
     }
+
     // The reject rule may have been appended after this node's accept rules, which then keep their position.
     let own = decides.iter().rposition(|rule| rule.is_marked(mark));
     Ok(match (zones, own) {
@@ -283,6 +292,7 @@ fn parse_rule(chain: &HostChain, devices: &str, body: &[u8]) -> Option<HostRule>
     if !is(1, &chain.table) || !is(2, &chain.name) {
         return None;
     }
+
     let expressions: Vec<&[u8]> = attribute(body, 4).map(|list| attributes(list).map(|(_, e)| e).collect())?;
     Some(HostRule {
         handle: attribute(body, 3)?.to_vec(),

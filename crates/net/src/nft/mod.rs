@@ -82,6 +82,7 @@ pub fn replace(tables: &[(Option<&Ruleset>, &Ruleset)]) -> Result<(), Error> {
         }
         commit(batch)
     };
+
     in_place().or_else(|error| {
         // Another process added something that cannot be changed in place, such as a chain with the same name on
         // another hook.

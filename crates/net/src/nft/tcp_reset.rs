@@ -24,6 +24,7 @@ pub(super) fn send(connections: &[(SocketAddr, SocketAddr)]) {
             return tracing::debug!(%error, "failed to open a raw socket to reset the clients of stale connections");
         }
     };
+
     for (client, server) in connections {
         if let Err(error) = socket.send_to(&syn_ack(*server, *client), SocketAddr::new(client.ip(), 0)) {
             tracing::debug!(%client, %error, "failed to reset the client of a stale connection");
@@ -42,6 +43,7 @@ fn syn_ack(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
     let addresses = [octets(from.ip()), octets(to.ip())].concat();
     let sum = checksum::sum(&segment, checksum::pseudo_header(&addresses, protocol, segment.len()));
     segment[16..18].copy_from_slice(&checksum::finish(sum, false));
+
     let header: &[u8] = match from {
         // The kernel fills in the length and the checksum.
         SocketAddr::V4(_) => &[0x45, 0, 0, 0, 0, 0, 0, 0, 64, protocol, 0, 0],

@@ -46,6 +46,7 @@ impl<T: Copy + PartialEq> AllowedIps<T> {
             if levels.get(at).is_none_or(|level| level.mask != mask) {
                 levels.insert(at, Level { mask, owners: HashMap::new() });
             }
+
             if let Some(level) = levels.get_mut(at)
                 && *level.owners.entry(bits(prefix.network())).or_insert(owner) != owner
             {

@@ -83,6 +83,7 @@ pub fn diff_peers(applied: Option<&[Peer]>, desired: &[Peer], current: &[KernelP
         }
         changes.steps.push(PeerUpdate::Remove(*key));
     }
+
     for (key, (peer, prefixes)) in desired {
         let before = applied.get(&key);
         let found = current.get(&key);
@@ -91,6 +92,7 @@ pub fn diff_peers(applied: Option<&[Peer]>, desired: &[Peer], current: &[KernelP
             (Some((_, had)), Some(found)) if *had != found.prefixes => Some("changed in"),
             _ => None,
         };
+
         changes.drift.extend(what.map(|what| format!("node {} was {what} the node's WireGuard device", peer.node)));
         let has_moved = before.is_some_and(|(before, _)| before.endpoint != peer.endpoint);
         let is_stale = |found: &&KernelPeer| {
@@ -172,6 +174,7 @@ mod tests {
         current.remove(0);
         current[0].prefixes.clear();
         current.push(KernelPeer { key: MeshKey::new([9; 32]), ..current[0].clone() });
+
         let drift = diff_peers(Some(&applied), &applied, &current, NOW).drift;
         let words = ["was added to", "was removed from", "was changed in"];
         let ids = [MeshKey::new([9; 32]).to_string(), applied[0].node.to_string(), applied[1].node.to_string()];

@@ -46,6 +46,7 @@ impl Observed {
         let mark_rules = routed_zones(plan);
         let mark_routes = mark_rules.iter().flat_map(|zone| Family::ALL.map(|family| (family, *zone))).collect();
         let (address_devices, bridge_ports) = device_assignments(plan);
+
         Self {
             devices,
             aliased,
@@ -160,6 +161,7 @@ pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
         if let Some(ingress) = &mesh.ingress {
             actions.push(Action::Ingress { device: ingress.device.clone(), mtu: mesh.ingress_mtu(), zones });
         }
+
         let missing = |(prefix, source): &(&IpSubnet, &IpAddr)| {
             observed.remote_routes.get(prefix) != Some(*source) || !observed.devices.contains(&mesh.device)
         };
@@ -263,10 +265,12 @@ fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
         plan.attachments.iter().filter(is_host_routed).map(|a| plan.device(a)).collect();
     devices.extend(plan.mesh.iter().map(|mesh| mesh.mesh.device.clone()));
     devices.extend(plan.mesh.iter().filter_map(|mesh| Some(mesh.mesh.ingress.as_ref()?.device.clone())));
+
     let mut aliased = BTreeSet::new();
     if plan.uses_host_firewall() {
         aliased.extend([plan.node_key.reinject_tx_device(), plan.node_key.reinject_rx_device()]);
     }
+
     for network in &plan.networks {
         match &network.link {
             NetworkDriver::Routed => {}
@@ -367,6 +371,7 @@ mod tests {
         observed.devices.insert("ogone0000000000".into());
         let actions = diff(&observed, &plan);
         assert_eq!(actions.first(), Some(&Action::RemoveDevice("ogone0000000000".into())));
+
         let adopted: Vec<bool> = actions
             .iter()
             .filter_map(|a| if let Action::Attach { adopt, .. } = a { Some(*adopt) } else { None })

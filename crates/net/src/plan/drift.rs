@@ -210,6 +210,7 @@ mod tests {
             }),
             ["the route to 10.1.0.64/26 on another node is missing"]
         );
+
         let mark = |found: &mut Observed| found.mark_routes.pop_first();
         assert_eq!(
             drift_messages(&applied, |found| {

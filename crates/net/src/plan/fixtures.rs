@@ -67,6 +67,7 @@ pub(crate) fn plan() -> NodePlan {
         snat: false,
         affinity: false,
     };
+
     NodePlan {
         node_key: NodeKey::from_node_id(NodeId::from_random(1)),
         networks: vec![network(1, false), network(2, true)],
@@ -149,6 +150,7 @@ fn mesh(plan: &NodePlan, n: u8) -> MeshPlan {
         prefixes: remote_prefixes.iter().copied().collect(),
         zone: ConntrackZone::NONE,
     };
+
     let mesh = Mesh { device: plan.node_key.mesh_device(), port: 2378, mtu: 1420, peers: vec![peer], ingress: None };
     MeshPlan {
         mesh,
@@ -164,12 +166,14 @@ pub(crate) fn ingress_plan() -> NodePlan {
     plan.ports[0]
         .backends
         .extend(["10.1.0.70:80".parse::<SocketAddr>().unwrap(), "[fd00:1:0:0:1::5]:80".parse().unwrap()]);
+
     let port = PortPlan {
         published: 8090,
         backends: vec!["10.9.0.70:80".parse().unwrap()],
         snat: true,
         ..plan.ports[2].clone()
     };
+
     plan.ports.push(port);
     plan
 }
@@ -186,6 +190,7 @@ fn enable_ingress(plan: &mut NodePlan) {
             ingress.remote_backends.insert(address.parse().unwrap(), [(Protocol::Tcp, 8090, peer.zone)].into());
         }
     }
+
     ingress.local_backends =
         [("10.1.0.5".parse().unwrap(), Protocol::Tcp, 80), ("fd00:1::5".parse().unwrap(), Protocol::Tcp, 80)].into();
 }
@@ -207,6 +212,7 @@ pub(crate) fn dual_stack_plan() -> NodePlan {
             _ => {}
         }
     }
+
     let backend = SocketAddr::new("fd00:1::5".parse().unwrap(), 80);
     plan.ports[0].backends.push(backend);
     plan.ports.push(PortPlan {
@@ -235,6 +241,7 @@ pub(crate) fn small_plans() -> impl Strategy<Value = NodePlan> {
                 .filter(|(_, n)| networks.contains(n))
                 .map(|(c, n)| AttachmentPlan { addresses: Vec::new(), ..attachment(c, n, &format!("eth{n}")) })
                 .collect();
+
             let networks = networks
                 .into_iter()
                 // Network 3 is dual-stack, and network 5 is IPv6-only.
@@ -251,11 +258,13 @@ pub(crate) fn small_plans() -> impl Strategy<Value = NodePlan> {
                     };
                     NetworkPlan { subnets, link, ..network(n, n % 2 == 0) }
                 });
+
             let mut plan = NodePlan {
                 networks: networks.collect(),
                 attachments,
                 ..NodePlan::empty(NodeKey::from_node_id(NodeId::from_random(1)))
             };
+
             plan.mesh = meshed.map(|(n, _)| mesh(&plan, n));
             if meshed.is_some_and(|(_, has_ingress)| has_ingress) {
                 enable_ingress(&mut plan);

@@ -59,6 +59,7 @@ pub fn fill_slots<B: Clone + Ord + Hash + ToString>(backends: &[B], class: SizeC
     if backends.is_empty() {
         return Vec::new();
     }
+
     let size = u64::from(class.slots());
     let mut preferences: Vec<Preference> = backends.iter().map(|b| Preference::new(&b.to_string(), size)).collect();
     let mut table: Vec<Option<usize>> = vec![None; class.slots() as usize];
@@ -91,10 +92,12 @@ pub fn update_slots<B: Clone + Ord + Hash + ToString>(
     if previous.len() != size || backends.is_empty() {
         return fill_slots(backends, class);
     }
+
     let mut counts: BTreeMap<&B, usize> = backends.iter().map(|backend| (backend, 0)).collect();
     for backend in previous.iter().flatten() {
         counts.entry(backend).and_modify(|count| *count += 1);
     }
+
     let mut quota = quotas(&counts, size);
     let mut keep = |backend: &B| match quota.get_mut(backend) {
         Some(left @ 1..) => {
@@ -103,6 +106,7 @@ pub fn update_slots<B: Clone + Ord + Hash + ToString>(
         }
         _ => false,
     };
+
     let kept: Vec<Option<&B>> = previous.iter().map(|slot| slot.as_ref().filter(|backend| keep(backend))).collect();
     let mut owed = quota.iter().flat_map(|(backend, left)| std::iter::repeat_n(*backend, *left));
     kept.into_iter().filter_map(|backend| backend.or_else(|| owed.next())).cloned().collect()

@@ -55,6 +55,7 @@ impl NodePlan {
         if self.check().is_ok() {
             return rejections;
         }
+
         self.remove_stray_backends();
         while let Err(rejection) = self.check() {
             let removed = self.remove_item(rejection.item);
@@ -97,6 +98,7 @@ impl NodePlan {
                 |backend: &IpAddr| network.is_none_or(|network| check_usable(*backend, network, "a backend").is_ok());
             vip.backends.retain(|backend| Family::of(*backend) == family && is_usable(backend));
         }
+
         let subnets = || networks.iter().flat_map(|network| &network.subnets);
         let is_inside = |address: IpAddr| subnets().any(|entry| entry.subnet.contains(address));
         let is_remote =
@@ -129,6 +131,7 @@ mod tests {
         plan.ports.push(PortPlan { host_ip: Some(Family::V4.unspecified()), ..valid.ports[0].clone() });
         plan.vips[0].backends.push(address(3, 9));
         plan.ports[0].backends.push((address(3, 9), 80).into());
+
         let rejections: Vec<PlanItem> = plan.sanitize().iter().map(|rejection| rejection.item).collect();
         let on = |c, n| PlanItem::from_attachment(&attachment(c, n, "eth0"));
         let port = PlanItem::Port(Protocol::Tcp, 8080, Some(Family::V4.unspecified()));

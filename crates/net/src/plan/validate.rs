@@ -60,6 +60,7 @@ impl NodePlan {
                     .map(|entry| format!("subnet {}", entry.subnet))
                     .or_else(|| bridge.map(|name| format!("bridge name {name}")))
                     .or_else(|| (other.id == network.id).then(|| network.id.to_string()));
+
                 if let Some(what) = what {
                     return Err(PlanItem::Network(network.id).reject(Error::Conflict {
                         what,
@@ -85,6 +86,7 @@ impl NodePlan {
                 claimed.map_err(|error| PlanItem::Network(network.id).reject(error))?;
             }
         }
+
         for attachment in &self.attachments {
             let what = Owner::Container(attachment);
             let reject = |error| PlanItem::from_attachment(attachment).reject(error);
@@ -94,6 +96,7 @@ impl NodePlan {
                 check_usable(address, network, what).and_then(|()| claim(address, what)).map_err(reject)?;
             }
         }
+
         for vip in &self.vips {
             let what = Owner::Vip(vip.address);
             let reject = |error| PlanItem::Vip(vip.address).reject(error);
@@ -147,6 +150,7 @@ impl NodePlan {
             if port.published == 0 || port.backends.iter().any(|b| b.port() == 0) {
                 return Err(reject(Error::PortZero));
             }
+
             check_backend_count(&what, port.backends.len()).map_err(reject)?;
             for family in Family::ALL.into_iter().filter(|family| port.serves_family(*family)) {
                 if !seen.insert((family, port.protocol, port.published, port.host_address())) {
@@ -165,6 +169,7 @@ impl NodePlan {
         let is_remote =
             |address: &IpAddr| self.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(address));
         let stray = |port: &PortPlan| port.backends.iter().map(|b| b.ip()).find(|ip| !inside(*ip) && !is_remote(ip));
+
         for port in &self.ports {
             if let Some(address) = stray(port) {
                 let what = format!("published port {}/{}", port.published, port.protocol);
@@ -201,10 +206,12 @@ impl AttachmentPlan {
                 return Err(Error::Conflict { what, first: first.to_string(), second: second.to_string() });
             }
         }
+
         let name = &self.interface;
         if !model::is_valid_interface_name(name) {
             return Err(Error::InterfaceName { name: name.chars().take(80).collect() });
         }
+
         let mut sysctls = self.sysctls.iter().map(|(key, value)| model::check_endpoint_sysctl(key, value));
         let mut addresses = self.link_local.iter().map(|address| model::check_link_local(*address));
         if let Some(error) = sysctls.find_map(Result::err).or_else(|| addresses.find_map(Result::err)) {

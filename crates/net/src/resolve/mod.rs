@@ -314,6 +314,7 @@ pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType,
         }
         QueryType::Other => None,
     };
+
     let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
     let is_address_query = matches!(kind, QueryType::A | QueryType::Aaaa);
     match found {
@@ -373,6 +374,7 @@ fn reverse_address(name: &str) -> Option<IpAddr> {
         }
         return labels.next().is_none().then(|| Ipv6Addr::from(bits).into());
     }
+
     let mut octets = [0u8; 4];
     let mut labels = name.strip_suffix(".in-addr.arpa")?.split('.');
     for octet in octets.iter_mut().rev() {

@@ -22,12 +22,14 @@ fn tables() -> Tables {
     for task in ["10.1.0.5", "10.1.0.6", "10.1.0.7"] {
         front.add_task("web", ip(task));
     }
+
     front.set_reverse(ip("10.1.0.5"), "web-1.app_front");
     let mut back = Zone::new("app_back");
     back.add("web", ip("fd00:2::9"));
     back.set_reverse(ip("fd00:2::9"), "web.app_back");
     back.add("db", ip("10.2.0.5"));
     back.add("web", ip("10.2.0.9"));
+
     let client = |networks: &[u8]| DnsClient {
         networks: networks.iter().map(|&n| network(n)).collect(),
         ..DnsClient::default()
@@ -54,14 +56,17 @@ fn extending_old_tables_with_added_entries_yields_new_tables() {
     after.clients.insert(id(4), client);
     let front = after.zones.get_mut(&network(1)).unwrap();
     front.add("late", ip("10.1.0.8"));
+
     // An existing name gains an address.
     front.add("web", ip("10.1.0.3"));
     after.zones.insert(network(3), Zone::new("app_late"));
     let more = after.added_since(&before).unwrap();
     assert_eq!((more.clients.len(), more.zones[&network(1)].names.len()), (1, 2), "{more:?}");
+
     let mut merged = before.clone();
     merged.extend(more);
     assert_eq!(merged, after);
+
     // A removal cannot be expressed incrementally and needs the full tables.
     assert_eq!(before.added_since(&after), None);
     for change in [
@@ -147,22 +152,26 @@ fn srv_lookup_returns_service_hosts_and_port() {
     front.set_reverse(ip("10.1.0.2"), "web.app_front");
     front.set_reverse(ip("10.1.0.6"), "web-2.app_front");
     front.add_port("web", "http", Protocol::Tcp, 8080);
+
     let resolve = |client, name, kind| lookup(&tables, id(client), name, kind, 0);
     let targets = |found: &[(&str, &str)], port| {
         let target =
             |(name, address): &(&str, &str)| SrvTarget { name: (*name).into(), port, addresses: vec![ip(address)] };
         LookupResult::SrvTargets(found.iter().map(target).collect())
     };
+
     let itself = targets(&[("web.app_front", "10.1.0.2")], 8080);
     for name in ["_http._tcp.web", "_HTTP._tcp.web.app_front.", "_8080._tcp.web"] {
         assert_eq!(resolve(1, name, QueryType::Srv), itself, "{name}");
     }
+
     let tasks = targets(&[("web-1.app_front", "10.1.0.5"), ("web-2.app_front", "10.1.0.6")], 8080);
     assert_eq!(resolve(1, "_http._tcp.tasks.web", QueryType::Srv), tasks);
     assert_eq!(resolve(1, "_53._udp.web", QueryType::Srv), targets(&[("web.app_front", "10.1.0.2")], 53));
     for name in ["_http._udp.web", "_80._any.web", "_ftp._tcp.web"] {
         assert_eq!(resolve(1, name, QueryType::Srv), LookupResult::Forward, "{name}");
     }
+
     assert_eq!(resolve(1, "_http._tcp.web", QueryType::A), LookupResult::Forward);
     assert_eq!(resolve(1, "_ldap._tcp.example.com", QueryType::Srv), LookupResult::Forward);
     assert_eq!(resolve(3, "_http._tcp.nobody", QueryType::Srv), LookupResult::Forward);

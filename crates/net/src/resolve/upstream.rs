@@ -50,6 +50,7 @@ impl DnsClient {
         } else {
             default_servers(self.has_ipv6).map(|ip| from_container(SocketAddr::new(ip, ADDRESS.port()))).collect()
         };
+
         servers.retain(|server| self.has_egress || !server.from_host);
         servers.truncate(MAX_SERVERS);
         servers

@@ -138,6 +138,7 @@ impl<'a> BridgeRules<'a> {
             set(INTERNAL, &[Type::IfName], names(|network| network.internal)),
             set(OTHER_ADDRESSES, &[Type::IfName, Type::Address], self.other_addresses()),
         ];
+
         sets.extend(SourceCheck::ALL.map(|check| {
             let with_subnet = self.bridges.iter().filter(|(network, _)| network.subnet(self.family).is_some());
             let jumps = with_subnet
@@ -167,6 +168,7 @@ impl<'a> BridgeRules<'a> {
             let rules = [host_isolation::metadata_rule()].into_iter().chain(only_external()).collect();
             chains.push(Chain { name: DIRECT_REPLY_CHAIN.into(), hook: None, rules });
         }
+
         chains.extend(FORWARD.chains(forward_from_member(ingress, direct_replies), forward_from_foreign()));
         chains.extend(INPUT.chains(input_from_member(), input_from_foreign()));
         for (network, _) in &self.bridges {
@@ -244,6 +246,7 @@ fn forward_from_member(ingress: Option<&IngressRules>, direct_replies: Vec<Rule>
         vec![Match::Established, Match::IsDnat, not_a_vip],
         Action::Accept,
     )];
+
     rules.extend(stays_on_bridge());
     rules.extend(ingress.map(IngressRules::reply_rule));
     rules.extend(direct_replies);
@@ -253,6 +256,7 @@ fn forward_from_member(ingress: Option<&IngressRules>, direct_replies: Vec<Rule>
         host_isolation::metadata_rule(),
         rule("published ports", vec![Match::IsDnat], Action::Accept),
     ]);
+
     rules.extend(only_external());
     rules
 }

@@ -77,6 +77,7 @@ fn grants(family: Family, plan: &NodePlan) -> Chain {
         ];
         rule("access granted to another container", matches, Action::Drop)
     });
+
     // The kernel removes one VLAN tag before this hook, and any further tags with ID 0 after it.
     let hidden = [EtherType::Vlan, EtherType::ServiceVlan]
         .map(|tag| rule("stacked VLAN tags hide the addresses", vec![Match::EtherType(tag), ours()], Action::Drop));

@@ -170,6 +170,7 @@ fn member_sets(members: &[Member<'_>]) -> Vec<Set> {
     let itself = |member: &Member<'_>| vec![Datum::Address(member.address), Datum::Address(member.address)];
     let gateway = |member: &Member<'_>| (address(member), vec![Datum::Address(member.gateway)]);
     let routed = || members.iter().filter(|member| member.network.link == NetworkDriver::Routed);
+
     vec![
         set("owners", &[Type::IfName, Type::Address], routed().map(owner)),
         map("networks", &[Type::Address], &[Type::Verdict], routed().map(jump)),
@@ -214,6 +215,7 @@ fn subnet_sets(family: Family, plan: &NodePlan) -> [Set; 4] {
         |name, wanted| set(name, &[Type::Prefix], sides(wanted).map(|side| vec![Datum::Prefix(side.subnet)]));
     let outbound = sides(|network| !network.internal && !network.disable_masquerade)
         .filter(|side| side.mode != GatewayMode::Routed);
+
     [
         prefixes("subnets", |_| true),
         set("outbound", &[Type::Prefix], outbound.map(|side| vec![Datum::Prefix(side.subnet)])),
@@ -282,6 +284,7 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
         members.push(Match::IsDnat);
         others.push(Match::IsDnat);
     }
+
     let mut rules = vec![rule("local containers on the same network", members, Action::Accept)];
     if let Some(mesh) = mesh.filter(|mesh| mesh.to_remote(network.id).is_some()) {
         let lost = vec![Match::InPrefix(Field::Destination, resolved.subnet), mesh.to_orphaned()];
@@ -290,6 +293,7 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
             rule("remote containers on the same network", others, Action::Accept),
         ]);
     }
+
     rules.extend(cross_node.ingress.filter(|_| !network.internal).map(IngressRules::container_rule));
     let to_gateway = vec![Match::IsDnat, Match::OriginalDestination { set: GATEWAY_ADDRESSES.into(), negate: false }];
     rules.extend((!network.internal).then(|| rule("published ports at a gateway", to_gateway, Action::Accept)));
@@ -320,12 +324,14 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
     ];
     rules.extend(cross_node.mesh.into_iter().flat_map(MeshRules::antispoof_rules));
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::antispoof_rules));
+
     if family == Family::V6 {
         // These packets can only reach this host, because the kernel does not forward them.
         let neighbour = |source| rule("neighbour discovery", vec![Match::IsIcmpv6, source], Action::Accept);
         rules.push(neighbour(Match::FromLinkLocal));
         rules.push(neighbour(Match::Address(Field::Source, Family::V6.unspecified())));
     }
+
     rules.push(rule("spoofed container source address", Vec::new(), Action::Drop));
     let ours = vec![Match::FromDevices(plan.node_key.device_prefix())];
     let mut all = vec![
@@ -335,6 +341,7 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
     all.extend(cross_node.proxy().map(ProxyRules::antispoof_rule));
     all.extend(host_input::track_rerouted(plan));
     all.push(rule("traffic from the host", vec![Match::FromDevice("lo".into())], Action::Accept));
+
     if family == Family::V4 {
         // The kernel checks for 127.0.0.0/8 only after DNAT, and not at all with `route_localnet`. It checks for ::1
         // before any hook.
@@ -343,11 +350,13 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
             rule("loopback address from outside", matches, Action::Drop)
         }));
     }
+
     all.push(rule(
         "external packet with a container source address",
         vec![in_set(&[Field::Source], INNER_SET)],
         Action::Drop,
     ));
+
     let own = Chain { name: OWN_DEVICES_CHAIN.into(), hook: None, rules };
     [own, chain("antispoof", Hook::RawPrerouting, all)]
 }
@@ -359,6 +368,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
         let unassigned = [not_in_set(&[Field::Destination], "members"), to_us.clone()];
         conditions.iter().cloned().chain(unassigned).chain(cross_node.not_remote()).collect()
     };
+
     // An unassigned address of a routed network is routed to `lo`.
     let looping = [Match::ToDevice("lo".into()), Match::Established];
     let mut rules: Vec<Rule> = cross_node.mesh.and_then(MeshRules::protect_tunnel_rule).into_iter().collect();
@@ -371,11 +381,13 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
         rule("connection of a removed container", gone(&looping), Action::Goto(REJECT_CHAIN.into())),
     ]);
+
     rules.extend(cross_node.proxy().into_iter().flat_map(ProxyRules::forward_rules));
     rules.extend(bridge::forward_dispatch());
     rules.push(rule("established connections", vec![Match::Established], Action::Accept));
     rules.extend(cross_node.mesh.map(MeshRules::dispatch));
     rules.extend(cross_node.ingress.map(IngressRules::dispatch));
+
     let by_network = Action::VerdictMap { field: Field::Source, map: "networks".into() };
     rules.extend([
         rule("dispatch container traffic by network", vec![ours.clone()], by_network),
@@ -383,6 +395,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
     ]);
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::forward_rules));
     rules.extend(direct_routing);
+
     rules.extend([
         rule("external clients may reach only published ports", vec![to_container_subnet()], Action::Drop),
         rule("published ports", vec![to_us.clone(), Match::IsDnat], Action::Accept),
@@ -400,6 +413,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>, proxy_ports: Vec<Rule>) -> Cha
             Action::Goto(REJECT_CHAIN.into()),
         )
     };
+
     let mut rules: Vec<Rule> = cross_node.mesh.into_iter().flat_map(MeshRules::input_rules).collect();
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::input_rules));
     rules.extend(IDLE_PORTS.either().map(idle));
@@ -417,6 +431,7 @@ fn output(cross_node: CrossNode<'_>) -> Chain {
         not_in_set(&[Field::Destination], BRIDGED_SUBNETS),
         Match::LocalDestination(false),
     ];
+
     unassigned.extend(cross_node.not_remote());
     let lost = cross_node.mesh.map(|mesh| {
         rule("orphaned task on a down node", vec![mesh.to_orphaned()], Action::Goto(LOST_BACKEND_CHAIN.into()))
@@ -442,17 +457,20 @@ fn nat_postrouting(family: Family, plan: &NodePlan, ingress: Option<&IngressRule
         let loopback = vec![Match::InLoopback(Field::Source)];
         rules.push(rule("host client with a loopback source address", loopback, as_gateway()));
     }
+
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
     let snat = SNAT_PORTS.either_original().map(|port| vec![Match::IsDnat, not_a_vip.clone(), port]);
     let snat = snat_ports(family, plan).map(|_| snat).into_iter().flatten();
     rules.extend(ingress.into_iter().flat_map(|ingress| ingress.snat_rules(family, snat.clone())));
     rules.extend(snat.map(|matches| rule("published with snat", matches, as_gateway())));
+
     // Without SNAT, a backend that shares a bridge with its client would reply directly, from an address that the
     // client did not connect to. Docker's proxy also connects from the gateway.
     let to_bridged =
         vec![Match::IsDnat, in_set(&[Field::Source], "subnets"), in_set(&[Field::Destination], BRIDGED_SUBNETS)];
     rules.push(rule("container to a published port on a bridge", to_bridged, as_gateway()));
     rules.push(rule("frames that br_netfilter passes to this hook", vec![bridge::to_bridge()], Action::Accept));
+
     let out = vec![in_set(&[Field::Source], "outbound"), not_in_set(&[Field::Destination], "subnets")];
     rules.push(rule("masquerade outbound container traffic", out, Action::Masquerade));
     chain("nat_postrouting", Hook::NatPostrouting, rules)

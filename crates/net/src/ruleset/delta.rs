@@ -27,6 +27,7 @@ impl Ruleset {
         if !is_same || self.comments != next.comments || self.sets.len() != next.sets.len() {
             return None;
         }
+
         let mut changes = Vec::new();
         for (before, after) in self.sets.iter().zip(&next.sets) {
             if before.elements == after.elements && before.shape() == after.shape() {
@@ -93,6 +94,7 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
     if before.shape() != after.shape() || before.key.contains(&Type::Prefix) {
         return None;
     }
+
     let mut removed = Vec::new();
     let mut added = Vec::new();
     // Both lists are sorted.
@@ -105,6 +107,7 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
             (None, Some(_)) => Ordering::Greater,
             (None, None) => break,
         };
+
         let old_element = old.next_if(|_| order != Ordering::Greater);
         let new_element = new.next_if(|_| order != Ordering::Less);
         if order != Ordering::Equal {
@@ -112,6 +115,7 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
             added.extend(new_element);
         }
     }
+
     // The kernel counts removed elements against the capacity until the transaction ends.
     let fits = before.elements.len() + added.len() <= before.capacity as usize;
     fits.then_some(SetDelta { set: &before.name, removed, added })

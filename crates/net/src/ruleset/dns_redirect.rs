@@ -37,6 +37,7 @@ impl Ruleset {
             chain("questions", Hook::RawOutput, ports.map(queries)),
             chain("answers", Hook::LastPostrouting, ports.map(responses)),
         ];
+
         Self {
             table_family: TABLE_FAMILY,
             table: "orca_dns".into(),
@@ -59,6 +60,7 @@ impl Ruleset {
         };
         let mut elements = [(Protocol::Udp, udp), (Protocol::Tcp, tcp)].map(element).to_vec();
         elements.sort();
+
         let name = "servers".to_owned();
         let capacity = 2;
         let key = vec![Type::Protocol, Type::Port];
@@ -69,6 +71,7 @@ impl Ruleset {
             matches: vec![Match::Address(Field::Destination, (*ADDRESS.ip()).into())],
             action: Action::Dnat { fields, map: name.clone(), port: true },
         };
+
         let chains = vec![Chain { name: "questions".into(), hook: Some(Hook::NatOutput), rules: vec![rule] }];
         let sets = vec![Set { name, key, value, elements, capacity }];
         Self { table_family: TABLE_FAMILY, table: "orca_dns".into(), sets, chains, comments: BTreeMap::new() }

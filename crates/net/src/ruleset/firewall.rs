@@ -15,6 +15,7 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
     if plan.firewall.is_empty() {
         return None;
     }
+
     let is_of_family = |rule: &&FirewallRule| rule.clients.source.is_none_or(|source| family.matches(&source));
     let decided = plan.firewall.rules().iter().filter(is_of_family).map(|FirewallRule { clients, access }| {
         let FirewallMatch { source, port, node: _ } = clients;
@@ -25,12 +26,14 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
             FirewallAction::Deny => rule("orca firewall deny", matches, Action::Drop),
         }
     });
+
     // The firewall does not apply to other destinations, or to replies to this host's own connections.
     let others = [
         ("not published", PUBLISHED_PORTS.neither().into()),
         ("not to this host", vec![Match::LocalDestination(false)]),
         ("replies to this host", vec![Match::ReplyDirection]),
     ];
+
     // The host's connections to the proxy pass this hook, because no DNAT diverts them to a container.
     let own = plan.proxy.as_ref().map(|_| ("this host to its HTTP proxy", vec![Match::FromDevice("lo".into())]));
     let rules: Vec<Rule> = others
@@ -83,6 +86,7 @@ mod tests {
             };
             model::IpSubnet::new(address, prefix)
         });
+
         let port = proptest::option::of((any::<bool>(), 1u16..3));
         proptest::collection::vec((source, port, any::<bool>()), 0..8).prop_map(|rules| {
             let rule = |(source, port, allows): (_, Option<(bool, u16)>, bool)| {

@@ -111,6 +111,7 @@ pub(super) fn sets(family: Family, plan: &NodePlan) -> impl Iterator<Item = Set>
         set(METADATA_ACCESS_SET, &[Type::Address, Type::Address], metadata_access),
         set(DNS_PORTS_SET, &PORT_TYPES, [(Protocol::Tcp, 53), (Protocol::Udp, 53)].into_iter().map(port_element)),
     ];
+
     let proxy_ports = super::proxy::ports(plan);
     let published =
         PUBLISHED_PORTS.sets(plan.ports.iter().chain(&proxy_ports).filter(move |port| port.serves_family(family)));

@@ -56,11 +56,13 @@ impl IngressRules {
         for (address, ports) in ingress.remote_backends.iter().filter(|(address, _)| of_family(address)) {
             remote.extend(ports.iter().map(|(protocol, port, zone)| ((*protocol, *port, *address), *zone)));
         }
+
         let is_remote = |address: &IpAddr| of_family(address) && ingress.remote_backends.contains_key(address);
         let mut by_zone: BTreeMap<ConntrackZone, Vec<IpAddr>> = BTreeMap::new();
         for ((.., address), zone) in &remote {
             by_zone.entry(*zone).or_default().push(*address);
         }
+
         let at = |zone: ConntrackZone| by_zone.get(&zone).into_iter().flatten().copied();
         let nodes = mesh.peers.iter().map(|peer| (peer.endpoint.ip(), peer.zone)).filter(|(node, _)| of_family(node));
         // The plan no longer records which port a draining backend served, so include all ports.
@@ -69,6 +71,7 @@ impl IngressRules {
             port.serves_family(family) && (drains || port.backends.iter().any(|backend| is_remote(&backend.ip())))
         };
         let ports = REMOTE_PORTS.sets(plan.ports.iter().filter(has_remote_backend));
+
         // The combined size of the IP and TCP headers.
         let headers = if family == Family::V4 { 40 } else { 60 };
         Some(Self {
@@ -90,6 +93,7 @@ impl IngressRules {
                 vec![Datum::Slot(zone.mark())],
             )
         };
+
         let addresses: BTreeSet<IpAddr> = self.remote.keys().map(|(.., address)| *address).collect();
         let local = |(address, protocol, port): &(IpAddr, Protocol, u16)| {
             vec![Datum::Address(*address), Datum::Protocol(*protocol), Datum::Port(*port)]
@@ -111,6 +115,7 @@ impl IngressRules {
             set(LOCAL_BACKENDS_SET, &port_key_shape(true).0, self.local.iter().map(local)),
             set(BACKEND_NODES_SET, &[Type::Address, Type::Address], self.backend_nodes.iter().map(node_and_backend)),
         ];
+
         fixed
             .into_iter()
             .chain(self.ports.clone())
@@ -198,11 +203,13 @@ impl IngressRules {
             let loopback = vec![self.match_output(), Match::InLoopback(Field::Source)];
             rules.push(rule("host client with a loopback source address", loopback, Action::Masquerade));
         }
+
         let node_and_backend =
             vec![self.match_output(), in_set(&[Field::Source, Field::Destination], BACKEND_NODES_SET)];
         rules.push(rule("client is the node that runs the backend", node_and_backend, Action::Masquerade));
         let bridged = vec![self.match_output(), in_set(&[Field::Source], BRIDGED_SUBNETS)];
         rules.push(rule("client on a local network", bridged, Action::Masquerade));
+
         rules.extend(snat.map(|mut snat| {
             snat.insert(0, self.match_output());
             rule("published with snat", snat, Action::Masquerade)
@@ -219,6 +226,7 @@ impl IngressRules {
             |matches| rule("route replies through the ingress node", matches, Action::MarkFromZone(unmarked));
         let from_container = [Match::FromDevices(prefix.into()), from_bridge()]
             .map(|device| mark_reply(reply().into_iter().chain([device]).collect()));
+
         // An original destination in a container network is a VIP, unless it is the node's own address there.
         let not_a_vip = [("subnets", true), (GATEWAY_ADDRESSES, false)];
         let mark_remote = not_a_vip.map(|(set, negate)| {
@@ -232,6 +240,7 @@ impl IngressRules {
                 Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() },
             )
         });
+
         // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
         // placeholder mark that has a route to any destination.
         let to_ports = REMOTE_PORTS.either().map(|condition| {
@@ -239,12 +248,14 @@ impl IngressRules {
             let matches = vec![Match::ToDevice("lo".into()), condition, Match::LocalDestination(true)];
             rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
+
         let mut own = mark_remote.to_vec();
         own.extend(self.proxy.iter().flat_map(ProxyRules::mark_rules));
         own.extend([
             rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
             mark_reply(reply()),
         ]);
+
         let syn = vec![self.match_output(), Match::ProtocolIs(Protocol::Tcp), Match::IsSyn];
         let clamp = rule("clamp the MSS for tunnel overhead", syn, Action::ClampMss(self.mss));
         vec![

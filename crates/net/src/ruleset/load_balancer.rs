@@ -30,12 +30,14 @@ pub(super) fn balancer_sets(
             balancer_entries(before, vec![Datum::Address(vip.address)], &vip.backends, selector, value)
         });
         let vips = map(&name, &[Type::Address, Type::Slot], &[Type::Address], entries);
+
         if !vips.elements.is_empty() {
             let fields = vec![Field::Destination, selector.field()];
             rules.push(rule("virtual addresses", vec![], Action::Dnat { fields, map: name, port: false }));
             sets.push(vips);
         }
     }
+
     for (bound, name) in [(true, "ports_at"), (false, "ports")] {
         for selector in SlotSelector::all() {
             let name = selector.map_name(name);
@@ -127,6 +129,7 @@ fn port_map(
     let (mut key, mut fields) = port_key_shape(bound);
     key.push(Type::Slot);
     fields.push(selector.field());
+
     let ports = map(name, &key, &[Type::Address, Type::Port], entries);
     let action = Action::Dnat { fields, map: name.into(), port: true };
     let mut matches = vec![Match::LocalDestination(true)];

@@ -124,6 +124,7 @@ impl MeshRules {
                 rule("unassigned address", to_unassigned, Action::Goto(REJECT_CHAIN.into())),
             ])
         });
+
         let rules = rules.flatten().chain([rule("other networks", Vec::new(), Action::Drop)]).collect();
         Chain { name: CHAIN.into(), hook: None, rules }
     }

@@ -74,6 +74,7 @@ impl FlowGuards {
             let backends = port.backends.iter().map(|backend| (backend.ip(), backend.port()));
             ports.entry((port.protocol, port.published, port.host_address())).or_default().extend(backends);
         }
+
         Self {
             ports,
             vips: plan.vips.iter().map(|vip| (vip.address, vip.backends.iter().copied().collect())).collect(),
@@ -136,6 +137,7 @@ impl FlowGuards {
         if self.orphaned.contains(&flow.reply_source) {
             return true;
         }
+
         let is_connection = flow.protocol != Protocol::Udp;
         let is_draining = self.draining.contains(&flow.reply_source);
         match flow.state {
@@ -146,13 +148,16 @@ impl FlowGuards {
             FlowState::Unreplied if is_draining && is_connection => return false,
             _ => {}
         }
+
         if let Some(backends) = self.vips.get(&flow.destination) {
             return !backends.contains(&flow.reply_source);
         }
+
         let translated = flow.destination != flow.reply_source;
         if !translated && !local.contains(&flow.destination) {
             return false;
         }
+
         let at = |address| self.ports.get(&(flow.protocol, flow.port, address));
         let backends = at(Some(flow.destination)).or_else(|| at(None));
         backends.is_some_and(|backends| !backends.contains(&(flow.reply_source, flow.reply_port)))
@@ -214,6 +219,7 @@ mod tests {
                 assert_eq!(guards.is_stale(Flow { state, ..case }, &local, &none), stale, "{case:?}");
             }
         }
+
         // The same port number with another protocol is a different port.
         let tcp = Flow { protocol: Protocol::Tcp, ..flow("192.0.2.1", 5353, "10.1.0.6", 53) };
         assert!(!guards.is_stale(tcp, &local, &none));
@@ -230,6 +236,7 @@ mod tests {
                 ..flow("10.1.0.2", 99, "10.1.0.9", 99)
             })
         });
+
         let mut guards = FlowGuards::from_plan(&plan);
         let mut next = |change: fn(&mut NodePlan, IpAddr)| {
             change(&mut plan, remote);
@@ -238,6 +245,7 @@ mod tests {
             let stale = |flow| guards.is_stale(flow, &BTreeSet::new(), &removed);
             (removed.len(), unreplied.map(stale), established.map(stale))
         };
+
         // An established connection to a backend that was never tracked is not stale.
         assert_eq!(next(|_, _| ()), (0, [true; 3], [false, false, true]));
         let starts = |plan: &mut NodePlan, remote: IpAddr| {
@@ -245,24 +253,28 @@ mod tests {
             plan.running = plan.vips[0].backends.iter().copied().collect();
         };
         assert_eq!(next(starts), (0, [false; 3], [false; 3]));
+
         // A draining backend's reply may still be in flight. An unreplied UDP flow should move to another backend.
         let is_draining = |plan: &mut NodePlan, remote: IpAddr| {
             plan.vips[0].backends.pop();
             plan.draining.insert(remote);
         };
         assert_eq!(next(is_draining), (0, [false, false, true], [false; 3]));
+
         let stops = |plan: &mut NodePlan, remote: IpAddr| {
             plan.vips.iter_mut().for_each(|vip| vip.backends.retain(|backend| *backend != remote));
             plan.draining.remove(&remote);
             plan.running.remove(&remote);
         };
         assert_eq!(next(stops), (1, [true; 3], [true; 3]));
+
         // Test a backend that is removed without draining, as when its node fails. Then test a running backend whose
         // VIP is removed.
         assert_eq!(next(starts).0, 0);
         assert_eq!(next(stops), (1, [true; 3], [true; 3]));
         assert_eq!(next(starts).0, 0);
         assert_eq!(next(|plan, _| plan.vips.clear()), (0, [false; 3], [false; 3]));
+
         // A local task counts as removed only when its container is detached.
         assert_eq!(next(stops).0, 1);
         assert_eq!(next(|plan, _| plan.running.clear()).0, 0);
@@ -280,6 +292,7 @@ mod tests {
             })
         };
         assert_eq!(stale(&plan, &[address]), [true; 2]);
+
         plan.draining.insert(address);
         assert_eq!(stale(&plan, &[]), [false, true], "a half-closed client may still be waiting for a reply");
         plan.draining.clear();

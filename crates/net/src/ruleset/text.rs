@@ -52,21 +52,25 @@ fn set_text(set: &Set, comment: &str) -> String {
     if !set.value.is_empty() {
         let _ = write!(text, " : {}", join(&set.value, " . "));
     }
+
     text.push('\n');
     if set.key.contains(&Type::Prefix) {
         text.push_str("\t\tflags interval\n");
     } else {
         let _ = writeln!(text, "\t\tsize {}", set.capacity);
     }
+
     text.push_str(comment);
     let element = |e: &super::Element| {
         let key = join(&e.key, " . ");
         if e.value.is_empty() { key } else { format!("{key} : {}", join(&e.value, " . ")) }
     };
+
     if !set.elements.is_empty() {
         let elements: Vec<String> = set.elements.iter().map(element).collect();
         let _ = writeln!(text, "\t\telements = {{ {} }}", elements.join(",\n\t\t\t     "));
     }
+
     text.push_str("\t}\n");
     text
 }

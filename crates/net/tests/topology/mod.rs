@@ -79,11 +79,13 @@ impl Topology {
         for name in ["host", "outside"] {
             this.namespace(name);
         }
+
         this.ip("host", "link add uplink0 type veth peer name eth0 netns /proc/self/fd/0");
         for (name, device, address) in [("host", "uplink0", HOST), ("outside", "eth0", OUTSIDE)] {
             this.ip(name, &format!("addr add {address}/24 dev {device}"));
             this.ip(name, &format!("link set {device} up"));
         }
+
         // Linux sends each peer only one ICMP error per second (icmp(7)), but the tests trigger rejections faster.
         let sysctl = this.run("host", "sh", &["-c", "echo 0 > /proc/sys/net/ipv4/icmp_ratelimit"]);
         assert!(sysctl.status.success(), "{}", String::from_utf8_lossy(&sysctl.stderr));
@@ -307,18 +309,21 @@ pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
         assert!(topology.run(name, "sh", &["-c", &enable_ipv6]).status.success());
         topology.add_address(name, device, &format!("{address}/64"));
     }
+
     let mut plan = plan(topology);
     let subnet_v6 =
         |n: u8| SubnetPlan::new(format!("fd00:{n}::/64").parse().unwrap(), format!("fd00:{n}::1").parse().unwrap());
     for (network, n) in plan.networks.iter_mut().zip(1..) {
         network.subnets.push(subnet_v6(n));
     }
+
     for attachment in &mut plan.attachments {
         if let IpAddr::V4(v4) = attachment.addresses[0] {
             let [_, n, _, c] = v4.octets();
             attachment.addresses.push(format!("fd00:{n}::{c}").parse().unwrap());
         }
     }
+
     plan.networks.push(NetworkPlan { subnets: vec![subnet_v6(4)], ..network(4, false) });
     let [e, f] = ["e", "f"].map(|name| topology.namespace(name));
     let addresses = vec!["fd00:4::9".parse().unwrap()];

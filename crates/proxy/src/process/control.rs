@@ -74,6 +74,7 @@ impl Control {
         if std::mem::replace(&mut self.is_draining, true) {
             return Ok(());
         }
+
         // The ports must be free when the agent receives the reply.
         self.proxy.stop_accepting();
         self.listeners.clear();
@@ -99,10 +100,12 @@ fn receive(mut stream: &UnixStream) -> io::Result<(Request, Vec<OwnedFd>)> {
     if header.flags.contains(rustix::net::ReturnFlags::CTRUNC) {
         return Err(rustix::io::Errno::MFILE.into());
     }
+
     let sockets = match ancillary.drain().next() {
         Some(RecvAncillaryMessage::ScmRights(sockets)) => sockets.collect(),
         _ => Vec::new(),
     };
+
     // The parser's message could quote a secret.
     Ok((serde_json::from_slice(&json).map_err(|_| io::Error::other("invalid request"))?, sockets))
 }

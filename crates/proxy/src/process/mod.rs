@@ -39,6 +39,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(125);
         }
     };
+
     let started = start(socket_dir, log_dir);
     let line = started.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned());
     // The write fails if the daemon has died. The next daemon might not find this process, so it must exit.
@@ -53,6 +54,7 @@ fn start(socket_dir: &Path, log_dir: &Path) -> Result<(Proxy, UnixListener), Sta
     let path = socket_path(socket_dir, std::process::id());
     let _ = std::fs::remove_file(&path);
     let socket = UnixListener::bind(path).map_err(failed("bind the control socket"))?;
+
     // The default thread count depends on cgroup files, which the sandbox hides.
     let mut options = Options::default();
     match LogFiles::open(log_dir, ACCESS_LOG_BYTES) {
@@ -60,6 +62,7 @@ fn start(socket_dir: &Path, log_dir: &Path) -> Result<(Proxy, UnixListener), Sta
         // A full disk must not take the routes offline.
         Err(error) => eprintln!("orca proxy: cannot open the access log in {}: {error}", log_dir.display()),
     }
+
     // Keep a third of the descriptors for connections to tasks.
     options.limits.max_connections = options.limits.max_connections.min(sandbox::raise_open_file_limit() / 3 * 2);
     sandbox::enter(&socket_dir.join("empty"))?;

@@ -59,11 +59,13 @@ fn drop_credentials() -> Result<(), Errno> {
             result => result?,
         }
     }
+
     let user = Uid::from_raw(PROXY_UID);
     let group = Gid::from_raw(PROXY_UID);
     thread::set_thread_groups(&[])?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
+
     let none = CapabilitySet::empty();
     thread::set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })
 }

@@ -24,11 +24,13 @@ impl Table {
         for (name, credentials) in &config.hosts {
             builder.add_host(name, credentials);
         }
+
         for service in &config.services {
             for spec in &service.routes {
                 builder.add_route(service, spec);
             }
         }
+
         for host in builder.table.hosts.values_mut() {
             host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
         }
@@ -51,6 +53,7 @@ impl Builder<'_> {
             let parsed = self.warn_on_error(parsed, "certificate", name);
             host.certificate = parsed.or_else(|| self.previous.hosts.get(name)?.certificate.clone());
         }
+
         match &credentials.challenge {
             Some(AcmeChallenge::Http { token, key_authorization }) => {
                 host.http_challenge = Some((format!("/.well-known/acme-challenge/{token}"), key_authorization.clone()));
@@ -98,6 +101,7 @@ impl Builder<'_> {
                 parsed
             }
         };
+
         self.table.certificates.insert(key, Arc::clone(&certificate));
         Ok(certificate)
     }
@@ -119,6 +123,7 @@ impl Builder<'_> {
         if let Some(balancer) = self.table.balancers.get(&key) {
             return Arc::clone(balancer);
         }
+
         let previous = self.previous.balancers.get(&key);
         let (stable, canary) = self.release(service).map(|release| (release.stable, release.canary)).unzip();
         let mut version = |is_canary: bool, previous: Option<&Version>, recorder| {
@@ -128,12 +133,14 @@ impl Builder<'_> {
                 tasks.map(|task| self.backend((task.task, SocketAddr::new(task.address, port), task.source))).collect();
             Version { backends, turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(), recorder }
         };
+
         let balancer = Arc::new(Balancer {
             stable: version(false, previous.map(|old| &old.stable), stable),
             canary: version(true, previous.map(|old| &old.canary), canary),
             weight: service.canary.map_or(0, |split| split.weight),
             turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(),
         });
+
         self.table.balancers.insert(key, Arc::clone(&balancer));
         balancer
     }

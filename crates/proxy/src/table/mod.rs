@@ -107,6 +107,7 @@ impl Host {
         {
             return Ok(only);
         }
+
         let route = self.routes.iter().find(|route| route.prefix.strip(path).is_some()).ok_or(Rejection::NoRoute)?;
         let is_ambiguous = LenientPath::readings(path).any(|path| {
             let mut longer = self.routes.iter().take_while(|other| other.prefix.depth() > route.prefix.depth());

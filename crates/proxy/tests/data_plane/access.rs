@@ -30,11 +30,13 @@ async fn basic_auth_accepts_only_the_current_password() {
     let body = site.get_with(&basic("ana:old")).await.body;
     assert!(body.contains("x-forwarded-user=ana\n"), "{body}");
     assert!(!body.contains("authorization"), "{body}");
+
     apply_password(&mut site, "new");
     for field in [&basic("ana:old"), &basic("bob:new"), &basic("ana"), "Authorization: Bearer x", "Accept: */*"] {
         let reply = site.get_with(field).await;
         assert_eq!((reply.status, reply.header("www-authenticate").is_some()), (401, true), "{field}");
     }
+
     assert_eq!(site.get_with(&basic("ana:new")).await.status, 200);
     site.config.hosts.clear();
     assert_eq!(site.proxy.configure(&site.config).len(), 1);
@@ -74,6 +76,7 @@ async fn access_log_omits_query_and_credentials() {
     drop(site);
     let mut text = String::new();
     log.read_to_string(&mut text).unwrap();
+
     let line: Value = serde_json::from_str(&text).unwrap();
     let expected = json!({
         "time": line["time"], "client": "127.0.0.1", "scheme": "http", "protocol": "HTTP/1.1", "method": "GET",

@@ -76,12 +76,14 @@ async fn sticky_cookie_holds_while_its_task_is_eligible() {
     let reply = site.get("/").await;
     let (cookie, attributes) = reply.header("set-cookie").unwrap().split_once("; ").unwrap();
     assert_eq!(attributes, "Path=/; HttpOnly; SameSite=Lax");
+
     let field = format!("Cookie: tasks=1; {cookie}");
     site.apply_backends(&[1, 2]);
     for _ in 0..4 {
         let reply = site.get_with(&field).await;
         assert_eq!((reply.backend(), reply.header("set-cookie")), (2, None));
     }
+
     site.apply_canary(1, 2, 1, 0);
     let reply = site.get_with(&field).await;
     assert_eq!((reply.backend(), reply.header("set-cookie").is_some()), (1, true));
@@ -128,6 +130,7 @@ async fn client_failures_are_not_errors_of_the_canary() {
     let chunked = "POST / HTTP/1.1\nHost: a.test\nTransfer-Encoding: chunked\n\n";
     assert_eq!(site.send(&format!("{chunked}zz\n")).await.status, 400);
     assert_eq!(site.send(&format!("{chunked}1\nx\n1\nx\n0\n\n")).await.status, 413);
+
     let grpc = Request::post("http://a.test/crash").header("content-type", "application/grpc").body(full("")).unwrap();
     assert_eq!(site.connect().await.http2().await.send_request(grpc).await.unwrap().status(), 502);
     let mut client = site.connect().await;
@@ -136,6 +139,7 @@ async fn client_failures_are_not_errors_of_the_canary() {
     drop(client);
     eventually(|| site.proxy.in_flight().is_empty()).await;
     assert_eq!((site.get("/fail").await.status, site.get("/crash").await.status), (500, 502));
+
     // Only the client that gave up on the task is counted.
     site.expect_canary([0, 0, 0, 1, 2]).await;
     assert_eq!(site.proxy.route_stats()[0].counts.responses, [0, 0, 0, 3, 3]);

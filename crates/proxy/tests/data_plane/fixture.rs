@@ -57,12 +57,14 @@ impl Fixture {
                 break (backend::start(1, first), backend::start(2, second), port);
             }
         };
+
         let proxy = Proxy::new(options).unwrap();
         let [http, https] = [Scheme::Http, Scheme::Https].map(|scheme| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             proxy.serve(scheme, listener.try_clone().unwrap()).unwrap();
             listener
         });
+
         let mut fixture = Self { proxy, config: ProxyConfig::default(), http, https, first, second, target };
         fixture.add("a.test", "", 1);
         fixture.apply();
@@ -80,6 +82,7 @@ impl Fixture {
             response_timeout: Some(NEVER),
             ..RouteSpec::default()
         };
+
         let index = self.config.services.len();
         self.config.services.push(RoutedService {
             id: ServiceId::from_random(index as u128),

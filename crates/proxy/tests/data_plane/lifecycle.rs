@@ -35,15 +35,18 @@ async fn shutdown_serves_one_more_request_on_each_connection() {
     let mut socket = site.connect().await;
     socket.send(WEBSOCKET).await;
     assert!(!site.proxy.shutdown(SHORT));
+
     let replies = [
         unused.get("a.test", "/").await,
         idle.get("a.test", "/").await,
         old.send("GET / HTTP/1.0\nHost: a.test\nConnection: keep-alive\n\n").await,
     ];
+
     for (reply, client) in replies.iter().zip([unused, idle, old]) {
         assert_eq!((reply.status, reply.header("connection")), (200, Some("close")));
         assert_eq!(client.closed().await, "");
     }
+
     assert!(!site.proxy.shutdown(SHORT));
     socket.write("ping").await;
     socket.read_until("ping").await;
@@ -61,6 +64,7 @@ async fn shutdown_closes_idle_connections_and_finishes_http2_streams() {
     let response = client.send_request(Request::post("http://a.test/echo").body(body).unwrap()).await.unwrap();
     assert!(!site.proxy.shutdown(Duration::ZERO));
     assert_eq!(idle.closed().await, "");
+
     bounded(async { while client.send_request(get("http://a.test/fail")).await.is_ok() {} }).await;
     sender.unbounded_send(Ok(Frame::data("last".into()))).unwrap();
     drop(sender);
@@ -86,6 +90,7 @@ async fn no_request_is_lost_during_updates_and_handover() {
             }
         }
     };
+
     let changes = async {
         let mut config = site.config.clone();
         for round in 0..20 {
@@ -99,6 +104,7 @@ async fn no_request_is_lost_during_updates_and_handover() {
         eventually(|| site.proxy.shutdown(Duration::ZERO) && successor.route_stats()[0].counts.responses[1] > 8).await;
         is_done.set(true);
     };
+
     tokio::join!(join_all((0..8).map(|_| load())), changes);
     assert_eq!(site.first.lock().paths.len() + site.second.lock().paths.len(), responses.get());
 }

@@ -33,6 +33,7 @@ async fn flood(site: &Fixture, frames: impl Fn(u32) -> Vec<u8>) {
             }
         }
     };
+
     let mut sink = tokio::io::sink();
     tokio::select! {
         () = bounded(send) => {}
@@ -55,6 +56,7 @@ async fn compressed_headers_and_unread_responses_cannot_exhaust_memory() {
     let mut site = Fixture::with_limits(Limits { max_buffered_bytes: 1 << 20, ..NO_LIMITS }).await;
     site.route().protocol = BackendProtocol::H2c;
     site.apply();
+
     // In HPACK, this byte is a whole `accept` field.
     let many_fields = [HANG, &[0x93; 300]].concat();
     for head in [many_fields.as_slice(), b"\x82\x86\x04\x08/endless\x01\x06a.test"] {
@@ -62,6 +64,7 @@ async fn compressed_headers_and_unread_responses_cannot_exhaust_memory() {
         flood(&site, |round| if round < 30 { request(round) } else { frame(PING, 0, 0, &[0; 8]) }).await;
         eventually(|| site.proxy.counters().open_connections == 0).await;
     }
+
     // Closed connections and finished requests release their memory.
     site.route().protocol = BackendProtocol::Http;
     site.apply();

@@ -100,6 +100,7 @@ async fn grpc_stream_keeps_its_trailers_and_outlives_removal() {
     site.apply_backends(&[2]);
     sender.unbounded_send(Ok(Frame::data("ping".into()))).unwrap();
     assert_eq!(bounded(response.frame()).await.unwrap().unwrap().into_data().unwrap(), "ping");
+
     let trailers = |names: &[&str]| HeaderMap::from_iter(names.iter().map(|name| (name.parse().unwrap(), 0.into())));
     sender.unbounded_send(Ok(Frame::trailers(trailers(&["grpc-status", "x-real-ip"])))).unwrap();
     assert_eq!(bounded(response.collect()).await.unwrap().trailers(), Some(&trailers(&["grpc-status"])));
@@ -135,6 +136,7 @@ async fn malformed_responses_are_reframed_or_rejected() {
     site.route().target = listener.local_addr().unwrap().port();
     site.apply();
     let chunked = "\r\n\r\n1\r\nx\r\n0\r\n\r\n";
+
     for (response, expected) in [
         ("HTTP/1.1 200 OK\nContent-Length: 9\nTransfer-Encoding: chunked\nConnection: close\n\n1\nx\n0\n\n", chunked),
         ("HTTP/1.1 103 Early Hints\n\nHTTP/1.0 999 Odd\n\nx", chunked),

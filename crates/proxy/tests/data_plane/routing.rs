@@ -14,6 +14,7 @@ async fn exact_host_hides_wildcard() {
     for (host, backend) in [("a.test", 1), ("A.Test.:8080", 1), ("c.test", 2)] {
         assert_eq!(client.get(host, "/").await.backend(), backend, "{host}");
     }
+
     for host in ["b.test", "test", ".test", "x.c.test", "a.test..", "[::1]:80"] {
         assert_eq!(client.get(host, "/").await.status, 404, "{host}");
     }
@@ -27,6 +28,7 @@ async fn longest_prefix_of_whole_segments_wins() {
     site.add("a.test", "/api/v1", 1);
     site.add("a.test", "/café", 2);
     site.apply();
+
     for (path, backend, forwarded) in [
         ("/apis", 1, "/apis"),
         ("/API", 1, "/API"),
@@ -55,6 +57,7 @@ async fn path_variants_cannot_bypass_a_restricted_route() {
     for path in paths.split_whitespace() {
         assert_eq!(site.get(path).await.status, 400, "{path}");
     }
+
     for path in ["/admin", "/admin//x", "/admin#x", "http://a.test/admin"] {
         assert_eq!(site.get(path).await.status, 403, "{path}");
     }
@@ -86,6 +89,7 @@ async fn forwarding_headers_cannot_be_forged_or_removed() {
     let reply = site.get_with(&format!("{forged}Api_Key: 1\nConnection: Hop, X-Forwarded-For, X-Real-IP, Host")).await;
     let mut fields: Vec<_> = reply.body.trim().lines().skip(1).collect();
     fields.sort_unstable();
+
     let port = site.http.local_addr().unwrap().port();
     let expected = format!(
         "api_key=1 host=a.test x-forwarded-for=127.0.0.1 x-forwarded-host=a.test x-forwarded-port={port} \
@@ -101,11 +105,13 @@ async fn redirects_keep_path_and_query() {
     site.add("a.test", "/old", 1).redirect = Some("https://b.test/".into());
     site.apply();
     assert_eq!(site.get("/x?q").await.header("location"), Some("https://a.test/x?q"));
+
     let reply = site.get("/old/x?q").await;
     assert_eq!((reply.status, reply.header("location")), (308, Some("https://b.test/old/x?q")));
     site.config.ports.https = 8443;
     site.apply();
     assert_eq!(site.get("/").await.header("location"), Some("https://a.test:8443/"));
+
     site.route().allow_http = true;
     site.apply();
     assert_eq!(site.get("/").await.status, 200);

@@ -56,11 +56,13 @@ async fn server_name_selects_the_certificate_and_must_match_the_host() {
     let exact = issue(&mut site, "a.test");
     let wildcard = issue(&mut site, "*.b.test");
     site.apply();
+
     let mut client = handshake(&site, "A.test", &exact, "http/1.1").await.unwrap();
     assert!(client.get("a.test", "/").await.body.contains("x-forwarded-proto=https\n"));
     assert_eq!(client.get("x.b.test", "/").await.status, 421);
     assert_eq!(client.get("a.test", "/plain").await.status, 404);
     assert_eq!(client.send(&format!("{WEBSOCKET}ping")).await.status, 101);
+
     client.read_until("ping").await;
     let mut client = handshake(&site, "x.b.test", &wildcard, "h2").await.unwrap().http2().await;
     assert_eq!(client.send_request(get("https://x.b.test/")).await.unwrap().headers()["backend"], "2");
@@ -90,11 +92,13 @@ async fn invalid_certificate_keeps_its_predecessor_and_affects_no_other_host() {
     let other = issue(&mut site, "c.test");
     site.host("a.test").certificate = Some(KeyedCertificate { key: other.key.clone(), ..old.clone() });
     site.host("b.test").certificate = Some(KeyedCertificate { chain: "text".into(), ..old.clone() });
+
     let expected = [
         "cannot use the certificate of a.test: the private key belongs to another certificate",
         "cannot use the certificate of b.test: the certificate is not in PEM format",
     ];
     assert_eq!(site.proxy.configure(&site.config), expected);
+
     handshake(&site, "a.test", &old, "h2").await.unwrap();
     handshake(&site, "c.test", &other, "h2").await.unwrap();
 }
@@ -107,6 +111,7 @@ async fn challenge_certificate_is_presented_only_to_acme_clients() {
     site.host("a.test").challenge = Some(AcmeChallenge::TlsAlpn(challenge));
     site.apply();
     handshake(&site, "a.test", &regular, "h2").await.unwrap();
+
     // This client does not know the acmeIdentifier extension.
     let error = handshake(&site, "a.test", &regular, "acme-tls/1").await.err().unwrap();
     assert!(format!("{error:?}").contains("CriticalExtension"), "{error:?}");

@@ -123,6 +123,7 @@ impl Registries {
                 reason: "cannot push to a digest: specify a tag",
             });
         };
+
         let repository = self.registry(reference, credentials)?;
         let push = async {
             let manifest = artifact.manifest();
@@ -133,6 +134,7 @@ impl Registries {
                     put(&repository, layer, &part.content).await?;
                 }
             }
+
             let bytes = to_json("the manifest of an artifact", &manifest)?;
             let descriptor = Descriptor::new(MEDIA_MANIFEST, Digest::sha256(&bytes), bytes.len() as u64);
             repository.put_manifest(tag, &Document { bytes, descriptor: descriptor.clone() }).await?;
@@ -165,6 +167,7 @@ impl Registries {
                 };
                 document = repository.manifest(&found.digest.to_string()).await?;
             }
+
             let manifest: ArtifactManifest = parse_json(&what, &document.bytes)?;
             let bytes = manifest.layers.iter().map(|layer| layer.size).fold(0, u64::saturating_add);
             if manifest.layers.len() > MAX_LAYERS || bytes > MAX_TOTAL_BYTES {

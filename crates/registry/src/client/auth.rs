@@ -115,6 +115,7 @@ impl Auth {
             },
             None => return Ok(None),
         };
+
         let grant = Grant { header: authorization.header.clone(), expires_at };
         self.granted.lock().insert(scope.to_owned(), grant);
         Ok(Some(authorization))
@@ -134,12 +135,14 @@ impl Auth {
         // sent in cleartext.
         let realm = endpoint::redirect(url, realm, insecure(url));
         let realm = realm.map_err(|reason| Error::Redirect { url: endpoint::display_url(url), reason })?;
+
         // Even if the registry is insecure, reject a downgrade to plain HTTP on another host, unless that host is
         // configured as insecure too.
         let is_downgrade = url.scheme() == "https" && realm.url.scheme() == "http";
         if is_downgrade && realm.url.host() != url.host() && !insecure(&realm.url) {
             return Err(Error::PlainRealm { host: endpoint::authority(url), realm: endpoint::display_url(&realm.url) });
         }
+
         let public = !realm.same_origin && http.check_redirect(url, &realm.url, false).await?;
         let realm = realm.url;
         let scopes = scope.split(' ').filter(|scope| !scope.is_empty());
@@ -152,6 +155,7 @@ impl Auth {
                 ("scope", &scopes),
                 ("refresh_token", token),
             ];
+
             let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
             let mut call = HttpRequest::new(Method::POST, realm.clone(), insecure(&realm));
             call.public_only = public;
@@ -167,6 +171,7 @@ impl Auth {
             if offline_token {
                 requested.query_pairs_mut().append_pair("offline_token", "true").append_pair("client_id", CLIENT_ID);
             }
+
             let mut call = HttpRequest::new(Method::GET, requested, insecure(&realm));
             call.public_only = public;
             call.authorization = self.credentials.as_ref().and_then(Credentials::basic);
@@ -175,6 +180,7 @@ impl Auth {
         if !response.status().is_success() {
             return Err(http.status_error("GET", &realm, response).await);
         }
+
         let bytes = http.read(&realm, response.into_body(), MAX_RESPONSE_BYTES, "the token").await?;
         let invalid = |_| Error::Protocol {
             host: endpoint::authority(&realm),

@@ -24,6 +24,7 @@ pub fn parse(value: &str) -> Vec<Challenge> {
     if value.len() > VALUE_LIMIT {
         return Vec::new();
     }
+
     let mut found = Vec::new();
     let mut rest = value.trim_start_matches([' ', '\t', ',']);
     while let Some((scheme, after)) = token(rest) {
@@ -106,6 +107,7 @@ mod tests {
             parse("Negotiate abc, Basic realm=x , BEARER  realm = \"a\\\"b\" , Service=s"),
             [Challenge::Basic, bearer("a\"b", Some("s"), None)]
         );
+
         for nothing in ["", "Bearer", "Bearer service=\"x\"", "Bearer realm=\"unfinished", "=,=,", "Digest realm=\"x\""]
         {
             assert_eq!(parse(nothing), [], "{nothing}");

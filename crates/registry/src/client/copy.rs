@@ -154,11 +154,13 @@ impl Registries {
                 (side, document)
             }
         };
+
         document.descriptor.media_type = media_type("the manifest", &document)?;
         if let Some(platform) = platform {
             let what = from.reference().map_or_else(|| "the archive".to_owned(), Reference::familiar);
             document = source.select_platform(&what, document, platform).await?;
         }
+
         let descriptor = document.descriptor.clone();
         let (target, name) = match to {
             CopyEndpoint::Registry(remote) => {
@@ -175,6 +177,7 @@ impl Registries {
                 (CopyTarget::Disk(Arc::clone(layout.content())), descriptor.digest.to_string())
             }
         };
+
         let ends = (from.reference(), to.reference());
         let mount = match (from.registry_reference(), to.registry_reference()) {
             (Some(from), Some(to)) if from.domain() == to.domain() => Some(from.path().to_owned()),
@@ -264,18 +267,22 @@ impl CopySource {
                         on_disk(layout, move |layout| layout.document(&manifest.config)).await?
                     }
                 };
+
                 let image_platform = ImageConfig::parse(what, &config)?.platform();
                 if platform.can_run(&image_platform) {
                     return Ok(document);
                 }
+
                 let wanted = platform.to_string();
                 let available = vec![image_platform.to_string()];
                 return Err(image::Error::NoPlatform { image: what.to_owned(), wanted, available }.into());
             }
+
             let index = Index::parse(what, &document.bytes)?;
             document = self.manifest(index.pick(what, platform)?).await?;
             document.descriptor.media_type = media_type(what, &document)?;
         }
+
         let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
         Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into())
     }
@@ -290,6 +297,7 @@ impl CopySource {
                 return Ok(file_range_body(file, offset, blob.size - offset));
             }
         };
+
         let chunks =
             futures::stream::try_unfold(ResumedBody::request(from, blob, offset).await?, |mut rest| async move {
                 let chunk = rest.next().await.map_err(|error| io::Error::other(error.to_string()))?;
@@ -307,6 +315,7 @@ impl Copier {
             let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
             return Err(image::Error::InvalidDocument { what, reason }.into());
         }
+
         let references: References = parse_json(&what, &document.bytes)?;
         if let Some((store, leases)) = &mut self.leases {
             let store = Arc::clone(store);
@@ -314,17 +323,20 @@ impl Copier {
             let digests: Vec<Digest> = blobs.chain([document.descriptor.digest]).collect();
             leases.push(blocking("acquiring a lease", move || Ok(store.lease(digests))).await?);
         }
+
         for blob in references.blobs() {
             if self.done.insert(blob.digest) {
                 self.blob(blob).await?;
             }
         }
+
         for manifest in references.manifests {
             if self.done.insert(manifest.digest) {
                 let child = self.from.manifest(&manifest).await?;
                 Box::pin(self.copy_manifest(child, &manifest.digest.to_string(), depth + 1)).await?;
             }
         }
+
         match &self.to {
             CopyTarget::Registry(to) => to.put_manifest(name, &document).await,
             CopyTarget::Disk(to) => {
@@ -352,10 +364,12 @@ impl Copier {
         if to.has_blob(&blob.digest).await? {
             return Ok(());
         }
+
         let mut upload = BlobUpload::new(to, blob);
         if upload.mount(self.mount.clone()).await.is_some() {
             return Ok(());
         }
+
         while let Some((url, offset)) = upload.resume_point().await? {
             let Err(error) = self.send(to, blob, &url, offset).await else { return Ok(()) };
             if !upload.record_failure(url, offset, &error) {
@@ -372,6 +386,7 @@ impl Copier {
             counter.fetch_add(frame.data_ref().map_or(0, |chunk| chunk.len() as u64), Ordering::Relaxed);
             frame
         });
+
         // The registry verifies the received content against the digest.
         let put = to.put_blob(url, blob, offset, body.boxed_unsync());
         tokio::select! {

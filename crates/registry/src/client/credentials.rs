@@ -139,6 +139,7 @@ impl DockerConfig {
             Some(Credentials::IdentityToken(token)) => json!({"identitytoken": token}),
             Some(Credentials::RegistryToken(token)) => json!({"registrytoken": token}),
         };
+
         let auths = self.document.entry("auths").or_insert_with(|| json!({}));
         if !auths.is_object() {
             *auths = json!({});
@@ -181,6 +182,7 @@ fn credentials(entry: &Value) -> Option<Credentials> {
     if let (Some(username), Some(password)) = (text("username"), text("password")) {
         return Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() });
     }
+
     let decoded = String::from_utf8(STANDARD.decode(text("auth")?).ok()?).ok()?;
     let (username, password) = decoded.split_once(':')?;
     // Old versions of Docker padded the password with zero bytes.
@@ -239,6 +241,7 @@ mod tests {
                 "broken.example": {"auth": "%%%"}, "empty.example": {}},
                 "credHelpers": {"gcr.io": "gcloud"}}"#,
         );
+
         for (domain, source) in [
             ("docker.io", CredentialSource::File(password("u", "p:q"))),
             ("r.example:5000", CredentialSource::File(password("a", "b"))),
@@ -261,6 +264,7 @@ mod tests {
         config.erase("a.example");
         let text = config.to_text();
         assert!(text.starts_with("{\n\t\"psFormat\": \"x\""), "{text}");
+
         let again = DockerConfig::parse("x", text.as_bytes()).unwrap();
         assert_eq!(again.find("b.example"), CredentialSource::File(password("u", "s")));
         assert_eq!(again.find("docker.io"), CredentialSource::File(Credentials::IdentityToken("T".into())));

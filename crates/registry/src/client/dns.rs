@@ -44,12 +44,14 @@ impl DnsResolver {
         let is_private = |addresses: &[SocketAddr]| addresses.iter().any(|address| is_private(address.ip()));
         let rejected =
             || io::Error::other(format!("cannot follow the redirect to {host}: it resolves to a private address"));
+
         // RFC 6761 reserves `localhost` for the loopback addresses, so no DNS query is needed.
         if host == "localhost" || host.ends_with(".localhost") {
             let loopback =
                 vec![SocketAddr::from(([127, 0, 0, 1], 0)), SocketAddr::from(([0u16, 0, 0, 0, 0, 0, 0, 1], 0))];
             return if self.public_only { Err(rejected()) } else { Ok(loopback.into_iter()) };
         }
+
         let failed = |error: hickory_resolver::net::NetError| io::Error::other(format!("lookup {host}: {error}"));
         let resolver = self.resolver.get_or_try_init(|| async { TokioResolver::builder_tokio()?.build() });
         let found = resolver.await.map_err(failed)?.lookup_ip(host.as_str()).await.map_err(failed)?;
@@ -103,9 +105,11 @@ mod tests {
         ] {
             assert!(is_private(private.parse().unwrap()), "{private}");
         }
+
         for public in ["192.0.2.1", "8.8.8.8", "100.128.0.1", "2001:db8::1"] {
             assert!(!is_private(public.parse().unwrap()), "{public}");
         }
+
         let resolver = DnsResolver { public_only: true, ..DnsResolver::default() };
         assert!(resolver.resolve("localhost".into()).await.is_err());
         assert!(DnsResolver::default().resolve("localhost".into()).await.is_ok());

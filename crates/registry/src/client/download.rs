@@ -68,6 +68,7 @@ async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, m
     let mut body = response.into_body();
     let mut size = 0;
     let limit = Limits::default().bytes;
+
     while let Some(chunk) = http.chunk(url, &mut body).await? {
         size += chunk.len() as u64;
         if size > limit {
@@ -98,6 +99,7 @@ impl WebFile {
         let header_name = text(CONTENT_DISPOSITION).and_then(file_name);
         let last =
             url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_safe_file_name(name));
+
         WebFile {
             name: header_name.or(last).unwrap_or_else(|| "download".to_owned()),
             // A weak ETag does not guarantee identical bytes.

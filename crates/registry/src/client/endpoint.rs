@@ -52,6 +52,7 @@ impl InsecureRegistry {
             let prefix = prefix.parse().ok().filter(|prefix| *prefix <= bits);
             return Ok(InsecureRegistry::Network(address, prefix.ok_or_else(|| invalid("the prefix is too long"))?));
         }
+
         let url = parse_http_url(&format!("https://{text}"))
             .ok_or_else(|| invalid("expected host[:port] or ADDRESS/PREFIX"))?;
         if url.path() != "/" || url.query().is_some() || !url.username().is_empty() {
@@ -223,6 +224,7 @@ mod tests {
         assert_eq!(bases("r.example:5000", &[], &["r.example:5001"]), upstream("https://r.example:5000/", false));
         assert_eq!(bases("192.0.2.7", &[], &["192.0.2.0/24"]), upstream("https://192.0.2.7/", true));
         assert_eq!(bases("192.0.3.7", &[], &["192.0.2.0/24", "::/0"]), upstream("https://192.0.3.7/", false));
+
         let mirrored = bases("docker.io", &["http://127.0.0.1:5000", "https://m.example/x"], &[]);
         assert_eq!(mirrored[0], ("http://127.0.0.1:5000/".to_owned(), true, true));
         assert_eq!(mirrored[1], ("https://m.example/x/".to_owned(), false, true));
@@ -261,6 +263,7 @@ mod tests {
         ] {
             assert_eq!(redirect(&from, location, false).unwrap().same_origin, same, "{location}");
         }
+
         assert!(redirect(&from, "http://r.example/x", false).is_err());
         assert!(!redirect(&from, "http://r.example/x", true).unwrap().same_origin);
         assert!(redirect(&from, "file:///etc/passwd", true).is_err());

@@ -37,6 +37,7 @@ pub fn message(body: &[u8]) -> String {
         // Proxies return errors in other formats.
         Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
     };
+
     let line = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     line.take(MAX_MESSAGE_CHARS).collect::<String>().trim().to_owned()
 }

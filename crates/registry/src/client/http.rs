@@ -95,6 +95,7 @@ impl HttpRequest {
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
+
         if let Some(authorization) = &self.authorization {
             let mut value = http::HeaderValue::from_str(authorization).map_err(|_| Error::InvalidSetting {
                 text: "credentials".into(),
@@ -103,6 +104,7 @@ impl HttpRequest {
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
+
         request.body(body).map_err(|_| Error::InvalidSetting {
             text: display_url(&self.url),
             reason: "cannot build an HTTP request for this URL",
@@ -164,10 +166,12 @@ impl HttpClient {
                 }
                 return Ok(response);
             }
+
             if left_origin {
                 response.headers_mut().remove(WWW_AUTHENTICATE);
                 response.extensions_mut().insert(RedirectedTo(authority(&call.url)));
             }
+
             let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
             let Some(location) = location.filter(|_| response.status().is_redirection()) else { return Ok(response) };
             let next = redirect(&call.url, location, call.insecure);
@@ -243,6 +247,7 @@ impl HttpClient {
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
+
         let public = call.public_only && !self.settings.proxies.applies_to(&call.url);
         let mut tcp = HttpConnector::new_with_resolver(self.resolver.with_public_only(public));
         tcp.enforce_http(false);
@@ -258,6 +263,7 @@ impl HttpClient {
                 (config, self.settings.proxies.clone(), CONNECT_TIMEOUT)
             }
         };
+
         tcp.set_connect_timeout(Some(timeout));
         let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
         let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
@@ -277,6 +283,7 @@ impl HttpClient {
                 Ok(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
                 _ => 0,
             };
+
             match self.metered(url, next, bytes).await? {
                 Err(_) => return Err(interrupted(timeout_message(self.settings.timeout))),
                 Ok(None) => return Ok(None),

@@ -53,6 +53,7 @@ impl Registries {
             document = self.manifest(&RemoteRef { reference, credentials: remote.credentials.clone() }).await?;
             depth += 1;
         }
+
         let manifest = Manifest::parse(&name.familiar(), &document.bytes)?;
         let config = self.document(remote, &manifest.config).await?;
         Ok(RemoteImage { digest, manifest: document, config })
@@ -83,6 +84,7 @@ impl Registries {
             results: Vec<SearchResult>,
         }
         let domain = remote.reference.domain();
+
         // Reference parsing adds `library/` to a single-word name, but that prefix is not part of the search term.
         let term = remote.reference.path();
         let term = if domain == DEFAULT_DOMAIN { term.strip_prefix("library/").unwrap_or(term) } else { term };
@@ -93,6 +95,7 @@ impl Registries {
         };
         let mut url = super::endpoint::join(&base, "v1/search")?;
         url.query_pairs_mut().append_pair("q", term).append_pair("n", &limit.to_string());
+
         let invalid = |_| Error::Protocol {
             host: authority(&base),
             reason: "the search response is not a list of repositories".into(),
@@ -100,6 +103,7 @@ impl Registries {
         if let Some(bytes) = self.get_optional(&url).await? {
             return Ok(serde_json::from_slice::<Results>(&bytes).map_err(invalid)?.results);
         }
+
         let Some(all) = repository.catalog().await? else {
             let reason = "the registry supports neither search nor listing its repositories".to_owned();
             return Err(Error::Protocol { host: authority(&base), reason });

@@ -83,6 +83,7 @@ impl CredentialStore {
         if !is_logged_in {
             return Ok(LogoutResult::NotLoggedIn);
         }
+
         if let Some(program) = helper {
             match run_helper(&program, "erase", key(domain)) {
                 // The credentials were already removed from the helper.
@@ -90,6 +91,7 @@ impl CredentialStore {
                 done => drop(done?),
             }
         }
+
         config.erase(domain);
         self.write(&config)?;
         Ok(LogoutResult::Removed)
@@ -105,6 +107,7 @@ impl CredentialStore {
             }
             Err(error) => return Err(failed(error)),
         };
+
         let mut bytes = Vec::new();
         file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(failed)?;
         DockerConfig::parse(&path, &bytes)
@@ -156,6 +159,7 @@ fn run_helper(program: &str, action: &str, input: &str) -> Result<Vec<u8>> {
     if program.contains('/') {
         return Err(failed("a helper name must not contain a slash".to_owned()));
     }
+
     let mut child = Command::new(helper_name(program))
         .arg(action)
         .stdin(Stdio::piped())
@@ -163,18 +167,22 @@ fn run_helper(program: &str, action: &str, input: &str) -> Result<Vec<u8>> {
         .stderr(Stdio::inherit())
         .spawn()
         .map_err(|error| failed(format!("failed to start: {error}")))?;
+
     if let Some(mut stdin) = child.stdin.take() {
         // If the helper does not read its input, its exit status reports the failure.
         let _ = stdin.write_all(input.as_bytes());
     }
+
     let mut output = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         stdout.take(MAX_FILE_BYTES).read_to_end(&mut output).map_err(|error| failed(error.to_string()))?;
     }
+
     let status = child.wait().map_err(|error| failed(error.to_string()))?;
     if status.success() {
         return Ok(output);
     }
+
     let message = super::error_body::message(&output);
     Err(failed(if message.is_empty() { format!("failed with {status}") } else { message }))
 }
@@ -198,6 +206,7 @@ mod tests {
         assert!(!logins.path().exists());
         assert!(logins.set("r.example", &password("s")).unwrap());
         assert_eq!(logins.get("r.example").unwrap(), Some(password("s")));
+
         fs::set_permissions(logins.path(), fs::Permissions::from_mode(0o644)).unwrap();
         logins.set("other.example", &password("t")).unwrap();
         assert_eq!(fs::metadata(logins.path()).unwrap().permissions().mode() & 0o777, 0o600);

@@ -132,6 +132,7 @@ pub async fn download_ranges(
     if layer.size <= 2 * RANGE_SIZE {
         return 0;
     }
+
     let download = RangeDownload { sources, layer, selector: Mutex::default() };
     let all = (0..layer.size.div_ceil(RANGE_SIZE)).map(|number| download.fetch_range(number));
     let mut ranges = futures::stream::iter(all).buffered(sources.complete.len().max(2));
@@ -173,6 +174,7 @@ impl RangeDownload<'_> {
         if partial.is_none() && complete.len() < 2 {
             return Err(failure);
         }
+
         let should_compare = std::mem::take(&mut self.selector.lock().should_compare);
         if let Some((partial, is_retry)) = partial.filter(|_| !should_compare) {
             let started = Instant::now();
@@ -183,6 +185,7 @@ impl RangeDownload<'_> {
                 true => self.selector.lock().record_retry(took),
                 false => self.selector.lock().record_partial(took),
             }
+
             match result {
                 Ok(data) => return Ok(data),
                 Err(error) => {
@@ -190,11 +193,13 @@ impl RangeDownload<'_> {
                 }
             }
         }
+
         for repository in complete.iter().cycle().skip(index % complete.len().max(1)).take(complete.len()) {
             // Never skip the only complete source.
             if complete.len() > 1 && repository.is_unhealthy() {
                 continue;
             }
+
             let started = Instant::now();
             match self.fetch_from(repository, first, length).await {
                 Ok(data) => {
@@ -240,6 +245,7 @@ async fn read_range(repository: &Repository, layer: &Descriptor, first: u64, len
     if !range::is_expected_range(response.status().as_u16(), content_range, first, layer.size) {
         return Err(broken("the response does not match the requested range of the layer"));
     }
+
     let mut body = response.into_body();
     let mut chunks = Vec::new();
     let mut have = 0;
@@ -250,6 +256,7 @@ async fn read_range(repository: &Repository, layer: &Descriptor, first: u64, len
         }
         chunks.push(chunk);
     }
+
     if have == length {
         Ok(chunks)
     } else {
@@ -266,6 +273,7 @@ mod tests {
         let took = |seconds| Some(Duration::from_secs(seconds));
         let mut selector = SourceSelector::default();
         assert_eq!((selector.next_partial(0), selector.next_partial(2)), (None, Some(0)));
+
         // On a slow local link every source is slow, which the periodic comparison detects.
         let mut compared = 0;
         for _ in 0..2 * COMPARE_EVERY {
@@ -273,10 +281,12 @@ mod tests {
             compared += usize::from(std::mem::take(&mut selector.should_compare));
             selector.baseline = took(8);
         }
+
         assert_eq!((compared, selector.next_partial(2)), (2, Some(0)));
         selector.baseline = took(2);
         selector.record_partial(took(9));
         assert_eq!(selector.next_partial(2), Some(1), "the next node may be faster");
+
         (1..MISSES_MAX).for_each(|_| selector.record_partial(took(9)));
         assert_eq!(selector.next_partial(2), None);
     }

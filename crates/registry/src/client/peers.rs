@@ -69,6 +69,7 @@ impl Registries {
             let (sources, unresponsive) = self.find_sources(name, peers, &platform, &search).await;
             let holders = sources.iter().filter_map(|source| source.address());
             let excluded: Vec<SocketAddr> = holders.chain(unresponsive.iter().copied()).collect();
+
             // After a failure, stop using partial sources. Their data is unverified and may have caused the failure.
             let upstream = upstream_peers(peers, &excluded).filter(|_| !search.has_failures());
             let upstream: Vec<_> =
@@ -76,6 +77,7 @@ impl Registries {
             if self.fetch_from_nodes((&sources, &upstream), store, unpacker, &request, reporter).await? {
                 return Ok(());
             }
+
             let error = match registry_error.take() {
                 Some(error) => error,
                 None => {
@@ -85,6 +87,7 @@ impl Registries {
                     error
                 }
             };
+
             match search.step(&failures(&sources), !unresponsive.is_empty()) {
                 NextStep::Query => registry_error = Some(error),
                 NextStep::Wait(delay) => tokio::time::sleep(delay).await,
@@ -133,6 +136,7 @@ impl Registries {
                     }
                 }
             }
+
             match search.step(&failures(&sources), !unresponsive.is_empty()) {
                 NextStep::Query => {}
                 NextStep::Wait(delay) => tokio::time::sleep(delay).await,
@@ -162,6 +166,7 @@ impl Registries {
         if !sources.is_empty() && sources.len() + upstream.len() > 1 {
             attempts.push((sources, upstream));
         }
+
         attempts.extend(sources.chunks(1).map(|one| (one, &[][..])));
         for (sources, upstream) in attempts {
             match self.pull_from(sources, upstream, store, unpacker, request, reporter).await {
@@ -377,6 +382,7 @@ mod tests {
             let is_upstream = number < 5;
             Peer { address: address(number), config, is_upstream, is_manager: false }
         });
+
         for (excluded, expected) in [(&[][..], &[4, 3, 2][..]), (&[4][..], &[3, 2, 1][..]), (&[4, 2][..], &[3, 1][..])]
         {
             let excluded: Vec<SocketAddr> = excluded.iter().map(|number| address(*number)).collect();

@@ -125,11 +125,13 @@ impl Service<Uri> for Connector {
             let opening = dialer();
             return Box::pin(async { Ok(Stream::new(opening.await?, false)) });
         }
+
         let mut tcp = self.tcp.clone();
         let Some(proxy) = self.proxies.proxy_for(&uri) else {
             let connecting = tcp.call(uri);
             return Box::pin(async { Ok(Stream::new(connecting.await?.into_inner(), false)) });
         };
+
         Box::pin(async move {
             let address = proxy.uri().clone();
             let proxy_name =
@@ -138,15 +140,18 @@ impl Service<Uri> for Connector {
                 let scheme = address.scheme_str().unwrap_or_default();
                 return Err(format!("{proxy_name} uses {scheme}://, but only http:// proxies are supported").into());
             }
+
             let failed = |error: BoxError| -> BoxError { io::Error::other(format!("{proxy_name}: {error}")).into() };
             if uri.scheme_str() != Some("https") {
                 let inner = tcp.call(address).await.map_err(|error| failed(error.into()))?;
                 return Ok(Stream::new(inner.into_inner(), true));
             }
+
             let mut tunnel = Tunnel::new(address, tcp);
             if let Some(authorization) = proxy.basic_auth() {
                 tunnel = tunnel.with_auth(authorization.clone());
             }
+
             let inner = tunnel.call(uri).await.map_err(|error| failed(error.into()))?;
             Ok(Stream::new(inner.into_inner(), false))
         })
@@ -202,6 +207,7 @@ mod tests {
             |uri: &str| all.proxy_for(&uri.parse().unwrap()).map(|proxy| proxy.uri().to_string()).unwrap_or_default();
         assert!(to("http://r.test/v2/").contains("plain:3128"));
         assert!(to("https://r.test/v2/").contains("tls:8080"));
+
         for direct in [
             "https://corp.test/",
             "https://a.corp.test/",
@@ -212,6 +218,7 @@ mod tests {
         ] {
             assert_eq!(to(direct), "", "{direct}");
         }
+
         assert_eq!(
             all.authorization(&"https://r.test/".parse().unwrap()),
             None,

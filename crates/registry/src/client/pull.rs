@@ -76,6 +76,7 @@ impl Registries {
         if request.all_tags {
             names = all_tags(&repositories, &request.reference).await?;
         }
+
         for name in names {
             let mut rest = repositories.iter();
             loop {
@@ -85,6 +86,7 @@ impl Registries {
                 let request = &request;
                 let pull =
                     Pull { registries: self, sources, upstream_peers, repository, store, unpacker, reporter, request };
+
                 match pull.run(&name).await {
                     Ok(()) => break,
                     Err(error) if repository.is_mirror() => {
@@ -134,10 +136,12 @@ impl Pull<'_> {
             name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
         self.reporter.emit(Event::Sources(self.sources.iter().map(|source| source.host()).collect())).await;
         let top = self.repository.manifest(&tag_or_digest).await?;
+
         // Clients of the Engine API get an HTTP status only for an error that precedes the first message.
         let message = format!("{tag_or_digest}: Pulling from {}", name.path());
         self.reporter.emit(Event::Message(message)).await;
         let digest = top.descriptor.digest;
+
         // Store the top-level document, because other nodes, including those of other architectures, request it.
         let top_store = Arc::clone(self.store);
         let bytes = top.bytes.clone();
@@ -147,6 +151,7 @@ impl Pull<'_> {
             Ok(lease)
         })
         .await?;
+
         let selector =
             ManifestSelector { repository: self.repository, store: self.store, platform: &self.request.platform };
         let selected = selector.select(name, top).await?;
@@ -154,6 +159,7 @@ impl Pull<'_> {
         let id = manifest.config.digest;
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         let leased = layers.chain([document.descriptor.digest, id]).chain(chain_ids(&config.rootfs.diff_ids));
+
         // The lease protects both existing and new content of the image from garbage collection until the pull ends.
         let store = Arc::clone(self.store);
         let leased: Vec<Digest> = leased.collect();
@@ -179,9 +185,11 @@ impl Pull<'_> {
             blocking("unpacking an image", move || Ok(store.prepare(&store.get(&id)?, &unpacker)?)).await?;
             return Ok(sizes);
         }
+
         for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Waiting, layer.size).await;
         }
+
         let (ready_tx, ready_rx) = mpsc::channel();
         let fetching = async move {
             let fetches = layers.iter().enumerate().map(|(index, layer)| self.layer(index, layer));
@@ -192,6 +200,7 @@ impl Pull<'_> {
             }
             Ok::<_, Error>(())
         };
+
         let image = image.clone();
         let reporter = self.reporter.clone();
         let work = move || unpack(&store, &image, &unpacker, ready_rx, &reporter);
@@ -216,6 +225,7 @@ impl Pull<'_> {
             self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
             return Ok(false);
         }
+
         // Start each layer at a different source to spread the load.
         let mut sources = LayerSources { complete: self.sources.to_vec(), partial: self.upstream_peers.to_vec() };
         sources.complete.rotate_left(index % self.sources.len().max(1));

@@ -71,6 +71,7 @@ impl Registries {
             let reason = "cannot push a digest reference: name a tag";
             return Err(Error::InvalidSetting { text, reason });
         }
+
         let tags =
             if all_tags { store.tags_of(&reference) } else { vec![reference.clone().with_default_tag().to_string()] };
         let found = tags.iter().all(|tag| store.resolve(tag).is_some());
@@ -78,14 +79,17 @@ impl Registries {
             let name = if all_tags { reference } else { reference.with_default_tag() };
             return Err(Error::NoLocalImage(name.familiar()));
         }
+
         if let Some(platform) = &platform {
             tags.iter().try_for_each(|tag| store.check_platform(tag, platform))?;
         }
+
         let message = format!("The push refers to repository [{}]", reference.name());
         reporter.emit(Event::Message(message)).await;
         // Mirrors are only used for pulls, so take the last entry: the registry itself.
         let repository = self.repositories(&reference, credentials.as_ref())?.pop();
         let repository = repository.ok_or(Error::Internal("looking for a registry"))?;
+
         for tag in tags {
             let repository = Arc::clone(&repository);
             let push = Push { registries: self, repository, store, reporter, reference: &reference };
@@ -117,10 +121,12 @@ impl Push<'_> {
             listed.push(document.descriptor);
             leases.push(lease);
         }
+
         let bytes = Index::write(&listed)?;
         let store = Arc::clone(self.store);
         let text = tag.to_owned();
         let index_bytes = bytes.clone();
+
         // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
         let store_index = move || {
             let digest = Digest::sha256(&index_bytes);
@@ -128,6 +134,7 @@ impl Push<'_> {
             store.put_document(&index_bytes)?;
             Ok((digest, lease, store.resolve(&text)))
         };
+
         let (digest, _lease, local_id) = blocking("storing an index", store_index).await?;
         let descriptor = Descriptor::new(MEDIA_INDEX, digest, bytes.len() as u64);
         self.push_tag(tag, Document { bytes, descriptor }, local_id.unwrap_or(digest)).await
@@ -143,11 +150,13 @@ impl Push<'_> {
             Ok((parts, store.get(&text)?.id, lease))
         })
         .await?;
+
         let document = |bytes: Vec<u8>, digest| {
             let descriptor = Descriptor::new(&declared_media_type(&bytes), digest, bytes.len() as u64);
             Document { bytes, descriptor }
         };
         let last = parts.pop().ok_or(Error::Internal("looking up an image"))?;
+
         for ManifestNode { digest, bytes, references } in parts {
             self.push_blobs(&references.layers, references.config.as_ref()).await?;
             self.repository.put_manifest(&digest.to_string(), &document(bytes, digest)).await?;
@@ -180,10 +189,12 @@ impl Push<'_> {
             store.compress(&image.id)?;
             Ok(store.get_with_manifest(&text)?)
         };
+
         let (image, descriptor, bytes) = blocking("compressing an image", compress).await?;
         let blobs: Vec<Digest> = image.manifest.layers.iter().map(|layer| layer.digest).collect();
         let leased: Vec<Digest> = blobs.iter().copied().chain([image.id, descriptor.digest]).collect();
         let store = Arc::clone(self.store);
+
         // Lease the content so that it survives until the push is done, even if the image is removed meanwhile.
         let lease = blocking("acquiring a lease", move || Ok(store.lease(leased))).await?;
         self.push_blobs(&image.manifest.layers, Some(&image.manifest.config)).await?;
@@ -196,11 +207,13 @@ impl Push<'_> {
         for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Preparing, layer.size).await;
         }
+
         let mut distinct: Vec<&Descriptor> = layers.iter().collect();
         distinct.sort_by_key(|layer| layer.digest);
         distinct.dedup_by_key(|layer| layer.digest);
         let uploads: FuturesUnordered<_> = distinct.into_iter().map(|layer| self.push_layer(layer)).collect();
         uploads.try_collect::<()>().await?;
+
         match config {
             Some(config) if !self.repository.has_blob(&config.digest).await? => {
                 self.upload(BlobUpload::new(&self.repository, config), |_| ()).await
@@ -218,6 +231,7 @@ impl Push<'_> {
             self.reporter.layer(digest, LayerState::Exists, size).await;
             return Ok(());
         }
+
         let mut upload = BlobUpload::new(&self.repository, layer);
         if let Some(from) = upload.mount(self.mount_sources(layer).await?).await {
             let state = LayerState::Mounted;
@@ -225,6 +239,7 @@ impl Push<'_> {
             self.reporter.emit(Event::Layer { digest, state, current: size, total: size, detail }).await;
             return Ok(());
         }
+
         self.upload(upload, |sent| self.reporter.bytes(digest, LayerState::Pushing, sent, size)).await?;
         self.reporter.layer(digest, LayerState::Pushed, size).await;
         Ok(())
@@ -253,6 +268,7 @@ impl Push<'_> {
             if upload.record_failure(url, offset, &error) {
                 continue;
             }
+
             if let Some(wait) = retry::max_delay(upload.failures, &error) {
                 let detail = Some(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil()));
                 let digest = blob.digest;
@@ -277,6 +293,7 @@ impl Push<'_> {
             counter.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             Ok(Frame::data(chunk))
         });
+
         let put = self.repository.put_blob(to, blob, offset, StreamBody::new(body).boxed_unsync());
         let watch = watch_for_stall(&self.repository, (&sent, blob.size), on_progress);
         let result = tokio::select! {
@@ -284,6 +301,7 @@ impl Push<'_> {
             error = watch => Err(error),
         };
         let read = reading.await.map_err(|_| Error::Internal("reading a layer"))?;
+
         // A read error is the root cause of the failed request, so report it first.
         read?;
         result
@@ -341,6 +359,7 @@ fn read_chunks(
                 return Err(failed(error));
             }
         };
+
         chunk.truncate(count);
         if sender.blocking_send(Ok(chunk.into())).is_err() {
             return Ok(());

@@ -31,6 +31,7 @@ pub fn check_response(status: u16, content_range: Option<&str>, have: u64, size:
         // The server does not support ranges and sends the whole blob.
         return BodyAction::Skip(have);
     }
+
     match content_range.and_then(parse) {
         None => BodyAction::Reject("the partial response has no valid Content-Range header"),
         Some((_, Some(total))) if total != size => {
@@ -86,6 +87,7 @@ mod tests {
         ] {
             assert_eq!(check_response(status, range, 7, 10), body, "{range:?}");
         }
+
         for bad in
             [None, Some(""), Some("bytes 8-9/10"), Some("bytes 7-9/11"), Some("bytes 9-7/10"), Some("bytes +7-9/10")]
         {

@@ -174,6 +174,7 @@ impl Repository {
             }
             None => (Method::DELETE, "DELETE", REMOVE_TIMEOUT),
         };
+
         let call = HttpRequest::new(method, url.clone(), false).header(CONTENT_LENGTH, "0");
         let timed_out =
             |_| Error::Interrupted { host: self.host(), what: "the response".into(), reason: timeout_message(timeout) };
@@ -205,6 +206,7 @@ impl Repository {
         if let Some(platform) = platform {
             url.query_pairs_mut().append_pair(PLATFORM_PARAM, platform);
         }
+
         let response = self.request(Method::HEAD, &url, "", &[]).await?;
         let header = |name: &HeaderName| header_text(response.headers(), name);
         match response.status() {
@@ -252,6 +254,7 @@ impl Repository {
         if response.status() != StatusCode::UNAUTHORIZED || !is_same_origin {
             return Ok(response);
         }
+
         match self.auth.authorize(&self.http, url, response.headers(), scope).await? {
             None => Ok(response),
             Some(header) => {
@@ -270,10 +273,12 @@ impl Repository {
             if response.status() != StatusCode::OK {
                 return Err(self.http.status_error("GET", &url, response).await);
             }
+
             let claimed = header_text(response.headers(), &DIGEST_HEADER);
             let media_type = header_text(response.headers(), &CONTENT_TYPE);
             let bytes = self.http.read(&url, response.into_body(), DOCUMENT_LIMIT, "the manifest").await?;
             let digest = Digest::sha256(&bytes);
+
             // Verify both the requested digest and the digest that the registry reports.
             for expected in [Some(name), claimed.as_deref()].into_iter().flatten() {
                 if let Ok(expected) = expected.parse::<Digest>()
@@ -283,6 +288,7 @@ impl Repository {
                     return Err(image::Error::DigestMismatch { what, expected, actual: digest }.into());
                 }
             }
+
             let media_type = media_type.as_deref().and_then(|text| text.split(';').next()).unwrap_or_default().trim();
             let descriptor = Descriptor::new(media_type, digest, bytes.len() as u64);
             Ok(Document { bytes, descriptor })
@@ -297,6 +303,7 @@ impl Repository {
             let what = format!("blob {}", descriptor.digest);
             return Err(image::Error::TooLarge { what, actual: descriptor.size, limit: DOCUMENT_LIMIT }.into());
         }
+
         with_retries(|| async {
             let response = self.request(Method::GET, &url, &self.scope(Access::Pull), &[]).await?;
             if response.status() != StatusCode::OK {
@@ -342,6 +349,7 @@ impl Repository {
             #[serde(alias = "repositories")]
             tags: Option<Vec<String>>,
         }
+
         let protocol_error = |reason: String| Error::Protocol { host: self.host(), reason };
         let mut names = Vec::new();
         loop {
@@ -358,12 +366,14 @@ impl Repository {
                 Ok((page, next))
             })
             .await?;
+
             let before = names.len();
             names.extend(page.tags.unwrap_or_default());
             let Some(next) = next.as_deref().and_then(next_page) else { return Ok(names) };
             if names.len() == before || names.len() > MAX_LIST_ENTRIES {
                 return Err(protocol_error(format!("the pagination of the {what} does not end")));
             }
+
             let next = endpoint::redirect(&url, next, self.endpoint.insecure).ok().filter(|next| next.same_origin);
             url = next.ok_or_else(|| protocol_error(format!("the next page of the {what} is on another host")))?.url;
         }
@@ -391,6 +401,7 @@ impl Repository {
             url.query_pairs_mut().append_pair("mount", &digest.to_string()).append_pair("from", from);
             scope = format!("{scope} repository:{from}:pull");
         }
+
         with_retries(|| async {
             let response = self.request(Method::POST, &url, &scope, &[(CONTENT_LENGTH, "0".to_owned())]).await?;
             match response.status() {
@@ -440,6 +451,7 @@ impl Repository {
             let challenge = self.http.get(&call).await?;
             call.authorization = self.auth.authorize(&self.http, to, challenge.headers(), &scope).await?;
         }
+
         (call.method, call.url) = (Method::PUT, url.clone());
         call = call
             .header(CONTENT_TYPE, "application/octet-stream")
@@ -447,6 +459,7 @@ impl Repository {
         if offset > 0 {
             call = call.header(CONTENT_RANGE, format!("{offset}-{}", blob.size - 1));
         }
+
         let response = self.http.send(&call, body).await?;
         match response.status() {
             StatusCode::CREATED | StatusCode::NO_CONTENT => Ok(()),
@@ -469,6 +482,7 @@ impl Repository {
                 call.authorization = Some(header);
                 response = self.http.post(&call, document.bytes.clone()).await?;
             }
+
             match response.status() {
                 StatusCode::CREATED | StatusCode::OK | StatusCode::ACCEPTED => Ok(()),
                 _ => Err(self.http.status_error("PUT", &url, response).await),
@@ -484,12 +498,14 @@ async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
     if !endpoint.insecure || base.scheme() == "http" {
         return Ok(base);
     }
+
     let call = |base: &Url| Ok::<_, Error>(HttpRequest::new(Method::GET, join(base, "v2/")?, true));
     let error = match http.get(&call(&base)?).await {
         Ok(_) => return Ok(base),
         Err(error @ (Error::PlainHttp { .. } | Error::Connect { .. } | Error::Interrupted { .. })) => error,
         Err(error) => return Err(error),
     };
+
     let mut plain = base;
     // If the URL has no explicit port, changing the scheme also changes the port.
     let set = plain.set_scheme("http");
@@ -507,13 +523,16 @@ pub async fn login(http: &HttpClient, endpoint: &Endpoint, credentials: Credenti
     let challenge = |message: String| Error::Login { registry: url.to_string(), message };
     let mut call = HttpRequest::new(Method::GET, url.clone(), endpoint.insecure);
     let response = with_retries(|| http.get(&call)).await?;
+
     if response.status() == StatusCode::OK {
         // The registry does not require authentication.
         return Ok(None);
     }
+
     if response.status() != StatusCode::UNAUTHORIZED || !response.headers().contains_key(WWW_AUTHENTICATE) {
         return Err(http.status_error("GET", &url, response).await);
     }
+
     let auth = Auth::new(Some(credentials));
     let entry = match auth.authenticate(http, &url, response.headers(), "", true).await {
         Err(Error::Status { status: status @ (401 | 403), message, .. }) => {
@@ -521,6 +540,7 @@ pub async fn login(http: &HttpClient, endpoint: &Endpoint, credentials: Credenti
         }
         entry => entry?,
     };
+
     let entry =
         entry.ok_or_else(|| challenge("the registry requires an unsupported authentication scheme".to_owned()))?;
     call.authorization = Some(entry.header);
@@ -565,6 +585,7 @@ mod tests {
             timeout: Duration::from_secs(1),
             proxies: Proxies::default(),
         };
+
         let client = Arc::new(HttpClient::new(Arc::new(settings)));
         let base = Url::parse("https://192.0.2.1/").unwrap();
         let endpoint = Endpoint { base: base.clone(), insecure: false, mirror: false };
@@ -573,6 +594,7 @@ mod tests {
         let realm = "Bearer realm=\"https://169.254.169.254/token\"".parse().unwrap();
         let headers = HeaderMap::from_iter([(WWW_AUTHENTICATE, realm)]);
         assert!(is_rejected(repository.auth.authorize(&client, &base, &headers, "").await.err()), "token realm");
+
         let upload_url = Url::parse("https://10.0.0.1/upload").unwrap();
         let blob = Descriptor::new("", Digest::sha256(b""), 0);
         assert!(is_rejected(repository.put_blob(&upload_url, &blob, 0, empty()).await.err()), "upload location");

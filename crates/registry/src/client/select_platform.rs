@@ -37,11 +37,13 @@ impl ManifestSelector<'_> {
             if document.descriptor.is_manifest() {
                 return self.image(name, document).await;
             }
+
             if !document.descriptor.is_index() {
                 let media_type = &document.descriptor.media_type;
                 let reason = format!("its media type {media_type:?} is not supported");
                 return Err(image::Error::InvalidDocument { what, reason }.into());
             }
+
             let index = Index::parse(&what, &document.bytes)?;
             let next = index.pick(&name.familiar(), self.platform)?;
             let fetched = self.repository.manifest(&next.digest.to_string()).await?;
@@ -54,6 +56,7 @@ impl ManifestSelector<'_> {
             )?;
             document = fetched;
         }
+
         let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
         Err(image::Error::InvalidDocument { what: name.familiar(), reason }.into())
     }
@@ -65,6 +68,7 @@ impl ManifestSelector<'_> {
             let reason = format!("it is not an image: its config has media type {:?}", manifest.config.media_type);
             return Err(image::Error::InvalidDocument { what, reason }.into());
         }
+
         let cached = self.store.document(&manifest.config.digest);
         let config_bytes = match cached {
             Some(bytes) => bytes,
@@ -72,6 +76,7 @@ impl ManifestSelector<'_> {
         };
         let config = ImageConfig::parse(&what, &config_bytes)?;
         manifest.check_config(&what, &config)?;
+
         let wanted = self.platform;
         let image_platform = config.platform();
         if !wanted.can_run(&image_platform) {
@@ -98,6 +103,7 @@ impl Registries {
                 Ok(top) => selector.select(name, top).await,
                 Err(error) => Err(error),
             };
+
             match found {
                 Ok(SelectedManifest { manifest, .. }) => {
                     let store = Arc::clone(store);
@@ -124,17 +130,20 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         manifests: Option<serde::de::IgnoredAny>,
         layers: Option<serde::de::IgnoredAny>,
     }
+
     let typed: MediaTypeProbe = image::manifest::parse_json(what, &document.bytes)?;
     if typed.schema_version == Some(1) {
         let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
         return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
     }
+
     // Reject a document with both fields. Otherwise the server could use Content-Type to serve two different images
     // under one digest (CVE-2021-41190).
     if typed.manifests.is_some() && typed.layers.is_some() {
         let reason = "it is ambiguous: it has both \"manifests\" and \"layers\"".to_owned();
         return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
     }
+
     let served = &document.descriptor;
     if let Some(image_platform) = typed.media_type {
         // If the document contradicts its Content-Type, two clients could interpret it differently.
@@ -145,9 +154,11 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         }
         return Ok(image_platform);
     }
+
     if served.is_manifest() || served.is_index() {
         return Ok(served.media_type.clone());
     }
+
     let guess = if typed.manifests.is_some() { image::manifest::MEDIA_INDEX } else { image::manifest::MEDIA_MANIFEST };
     Ok(guess.to_owned())
 }

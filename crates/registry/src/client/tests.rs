@@ -93,6 +93,7 @@ fn serve_with_faults(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fa
         while !head.ends_with("\r\n\r\n") {
             reader.read_line(&mut head).ok().filter(|count| *count > 0)?;
         }
+
         let path = head.split(' ').nth(1)?;
         let found =
             [&image.config, &image.layer].into_iter().find(|bytes| path.contains(&Digest::sha256(bytes).to_string()));
@@ -105,6 +106,7 @@ fn serve_with_faults(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fa
             Some(Fault::Corrupt) => body[1000] ^= 1,
             Some(Fault::Status(_)) | None => {}
         }
+
         let length = body.len();
         let response_head =
             format!("HTTP/1.1 {status} X\r\nContent-Length: {length}\r\nContent-Type: {MEDIA_MANIFEST}\r\n\r\n");
@@ -142,6 +144,7 @@ async fn pull_falls_back_to_next_node() {
         let endpoint = Endpoint { base, insecure: true, mirror: true };
         Arc::new(Repository::new(Arc::new(HttpClient::new(Arc::new(settings()))), endpoint, reference.clone(), None))
     };
+
     let request = PullRequest {
         reference: reference.clone(),
         all_tags: false,
@@ -149,6 +152,7 @@ async fn pull_falls_back_to_next_node() {
         credentials: None,
         now: 1,
     };
+
     for fault in [Fault::Stall, Fault::Disconnect, Fault::Status(429), Fault::Status(500), Fault::Corrupt] {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(dir.path()).unwrap());
@@ -156,6 +160,7 @@ async fn pull_falls_back_to_next_node() {
         let pull = async |sources: &[_]| {
             registries.pull_from(sources, &[], &store, &Unpacker::InProcess, &request, &reporter()).await
         };
+
         if fault == Fault::Corrupt {
             // Corruption is only detected after the last byte, so the pull fails and is retried with another node
             // first.
@@ -164,6 +169,7 @@ async fn pull_falls_back_to_next_node() {
             assert_eq!((store.list().unwrap().len(), entry_count(&dir.path().join("image/staging"))), (0, 0));
             sources.rotate_left(1);
         }
+
         pull(&sources).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
         assert_eq!(store.get("r.example/app:1").unwrap().id, Digest::sha256(&image.config));
     }
@@ -184,6 +190,7 @@ async fn diff_id_is_verified_even_if_already_unpacked() {
         let request = PullRequest { reference, all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
         registries.pull(&store, &Unpacker::InProcess, request, &reporter()).await.map_err(|error| error.to_string())
     };
+
     for images in [0, 1] {
         let error = pull(&forged).await.unwrap_err();
         assert!(error.contains("digest mismatch"), "{error}");
@@ -248,6 +255,7 @@ fn two_platform_archive(dir: &Path, platforms: [&Platform; 2]) -> (Vec<u8>, Dige
         let architecture = platform.architecture.clone();
         Store::assemble(&ImageConfig { os, architecture, ..ImageConfig::default() }, &[layer]).unwrap()
     });
+
     let mut archive = Vec::new();
     let digest = store.save_built(&images, &["app:1".parse().unwrap()], &mut archive).unwrap();
     (archive, digest)
@@ -299,11 +307,13 @@ async fn large_layer_is_downloaded_from_several_nodes() {
         });
         nodes.push(registries.node_client(&counted, &name).unwrap());
     }
+
     let to = Arc::new(Store::open(&dir.path().join("third")).unwrap());
     let platform = Platform::host();
     let request = PullRequest { reference: name, all_tags: false, platform, credentials: None, now: 1 };
     registries.pull_from(&nodes, &[], &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
     assert!(to.get("app:1").is_ok());
+
     // The manifest and config come only from the first node, so the second must have served part of the layer.
     assert!(connections[1].load(Ordering::Relaxed) > 0);
 }
@@ -321,6 +331,7 @@ async fn pull_succeeds_if_one_node_has_corrupt_layer() {
     let flipped: Vec<u8> =
         std::fs::read(&layer).unwrap().iter().map(|byte| if *byte == 7 { 8 } else { *byte }).collect();
     std::fs::remove_file(&layer).and_then(|()| std::fs::write(&layer, flipped)).unwrap();
+
     let to = Arc::new(Store::open(&dir.path().join("third")).unwrap());
     let request =
         PullRequest { reference: name, all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
@@ -435,6 +446,7 @@ async fn copy_to_node_resumes_after_disconnect() {
     let source = CopyEndpoint::Node(store_dialer(&from), name.at_digest(from.root_digest("app:1").unwrap()));
     registries.copy(&source, &CopyEndpoint::Node(cut, name), None).await.unwrap();
     assert_eq!(from.get("app:1").unwrap().id, to.get("app:1").unwrap().id);
+
     // The layer is sent once, plus the bytes that were in flight when the connection was cut.
     let bytes_sent = counts[0].load(Ordering::Relaxed);
     assert!(bytes_sent < 11 << 20, "{bytes_sent} bytes");
@@ -452,6 +464,7 @@ async fn search_queries_registry_v1_endpoint() {
             if stream.peek(&mut first).is_err() || !first[0].is_ascii_uppercase() {
                 continue;
             }
+
             let length = stream.read(&mut head).unwrap_or_default();
             let is_search = head[..length].starts_with(b"GET /v1/search?q=shop&n=7 ");
             let found = r#"{"results":[{"name":"team/shop","description":"d","star_count":3,"is_official":true}]}"#;
@@ -461,6 +474,7 @@ async fn search_queries_registry_v1_endpoint() {
             let _ = stream.write_all(answer.as_bytes());
         }
     });
+
     let place = RemoteRef { reference: format!("{address}/shop").parse().unwrap(), credentials: None };
     let found = Registries::new(settings()).search(&place, 7).await.unwrap();
     let name = "team/shop".to_owned();
@@ -477,6 +491,7 @@ async fn blob_upload_refreshes_expired_token() {
             let mut head = [0; 4096];
             let length = stream.read(&mut head).unwrap_or_default();
             let head = String::from_utf8_lossy(&head[..length]).to_ascii_lowercase();
+
             // The token expires so soon that the client does not reuse it.
             let token = r#"{"token":"t","expires_in":5}"#;
             let (status, body) = match head.starts_with("get /token") {
@@ -489,6 +504,7 @@ async fn blob_upload_refreshes_expired_token() {
             let _ = stream.write_all(answer.as_bytes());
         }
     });
+
     let base = Url::parse(&format!("http://{address}/")).unwrap();
     let place = base.join("v2/app/blobs/uploads/7").unwrap();
     let endpoint = Endpoint { base, insecure: true, mirror: false };
@@ -585,6 +601,7 @@ async fn public_server_cannot_redirect_to_private_address() {
             let _ = stream.write_all(place.as_bytes());
         }
     });
+
     let mut call = HttpRequest::new(Method::GET, Url::parse(&format!("http://{address}/v2/")).unwrap(), true);
     // Simulate a request that was redirected here by a public server.
     call.public_only = true;

@@ -31,6 +31,7 @@ pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConf
     } else {
         builder.with_root_certificates(roots(host_certs.ca_certs))
     };
+
     match host_certs.client {
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| failed(error.to_string())),
@@ -62,6 +63,7 @@ impl HostCerts {
         let entries = fs::read_dir(&dir).map_err(|error| failed(&dir, error.to_string()))?;
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
+
         let mut host_certs = HostCerts::default();
         for path in paths {
             match path.extension().and_then(|extension| extension.to_str()) {

@@ -89,6 +89,7 @@ impl Transfers {
         if let Some(transfer) = running.get(&layer.digest).and_then(Weak::upgrade) {
             return (transfer, false);
         }
+
         running.retain(|_, transfer| transfer.strong_count() > 0);
         let (sender, state) = watch::channel(TransferState::Waiting);
         let sources = sources.clone();
@@ -105,6 +106,7 @@ impl Transfers {
             };
             sender.send_replace(end);
         });
+
         let transfer = Arc::new(Transfer { state, task: task.abort_handle() });
         running.insert(digest, Arc::downgrade(&transfer));
         (transfer, true)
@@ -146,6 +148,7 @@ async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor
                 return Err(error.unwrap_or(Error::Internal("downloading a layer for another pull")));
             }
         }
+
         if state_channel.changed().await.is_err() {
             // The final state may have been sent just before the channel closed.
             if matches!(*state_channel.borrow(), TransferState::Done | TransferState::Failed(_)) {
@@ -231,14 +234,17 @@ async fn stream(
         if have - counted_from >= RETRY_RESET_BYTES {
             (counted_from, failures) = (have, 0);
         }
+
         failures += 1;
         if total_failures >= FAILURES_MAX {
             return Err(error);
         }
+
         if attempt < sources.len() {
             tracing::info!(host = repository.host(), layer = %layer.digest, %error, "failed to download the layer, trying the next source");
             continue;
         }
+
         if let Some(wait) = retry::max_delay(failures, &error) {
             state_channel
                 .send_replace(TransferState::Retrying(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil())));
@@ -260,6 +266,7 @@ async fn download_remainder(
     if *have == layer.size && *have > 0 {
         return Ok(());
     }
+
     let mut body = ResumedBody::request(repository, layer, *have).await?;
     while let Some(chunk) = body.next().await? {
         *have += chunk.len() as u64;
@@ -272,9 +279,11 @@ async fn download_remainder(
         }
         state_channel.send_replace(TransferState::Downloading(*have));
     }
+
     if *have == layer.size {
         return Ok(());
     }
+
     let host = repository.host();
     let what = format!("layer {}", layer.digest.short());
     Err(Error::Interrupted { host, what, reason: format!("received only {have} of {} bytes", layer.size) })
@@ -302,6 +311,7 @@ impl Read for ChunkReader {
                 None => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the download was interrupted")),
             }
         }
+
         // Also copy the chunks that are already queued: network chunks are small, and large disk writes are more
         // efficient.
         let mut filled = 0;
@@ -312,6 +322,7 @@ impl Read for ChunkReader {
             if filled == buffer.len() || self.ended {
                 return Ok(filled);
             }
+
             match self.receiver.try_recv() {
                 Ok(LayerChunk::Data(data)) => self.current = data,
                 Ok(LayerChunk::End) => self.ended = true,

@@ -55,6 +55,7 @@ impl<'a> BlobUpload<'a> {
             let position = self.to.upload_status(&first, self.blob.size).await;
             return Ok(Some(position.unwrap_or((first, 0))));
         }
+
         if let Some(started) = &self.last_url {
             if let Some(position) = self.to.upload_status(started, self.blob.size).await {
                 return Ok(Some(position));
@@ -64,6 +65,7 @@ impl<'a> BlobUpload<'a> {
                 return Ok(None);
             }
         }
+
         match self.to.start_upload(&self.blob.digest, None).await? {
             Upload::Mounted => Ok(None),
             Upload::Started(url) => Ok(Some((url, 0))),

@@ -149,6 +149,7 @@ impl LocalServer {
         let bytes = collected.map_err(|error| Error::document(&what, error))?.to_bytes();
         let digest = Digest::sha256(&bytes);
         self.lease_blob(session, digest).await;
+
         let store = Arc::clone(&self.store);
         let repository = repository.to_owned();
         run_blocking(move || match target {

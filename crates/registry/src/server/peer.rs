@@ -60,16 +60,19 @@ impl PeerServer {
             let message = "a node's images are read-only for other nodes";
             return response::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message);
         }
+
         let route = match route::parse(path) {
             Ok(route) => route,
             Err(reason) => return response::route_error(reason),
         };
+
         // Any node may resolve tags in the cluster registry. Only managers may resolve other tags.
         let domain = route::query_param(query, NAMESPACE_PARAM).unwrap_or_default();
         let is_list = matches!(route, Route::Catalog) && caller == CallerRole::Manager && domain == CLUSTER_DOMAIN;
         if !is_list && !matches!(route, Route::Base | Route::Manifest { .. } | Route::Blob { .. }) {
             return response::route_error(RouteError::UnknownPath);
         }
+
         let tagged = match &route {
             Route::Manifest { name, reference: TagOrDigest::Tag(tag) }
                 if caller == CallerRole::Manager || domain == CLUSTER_DOMAIN =>
@@ -82,11 +85,13 @@ impl PeerServer {
             }
             _ => None,
         };
+
         if let Route::Blob { digest, .. } = &route
             && let Some(response) = self.serve_in_flight(digest, &method, &headers).await
         {
             return response;
         }
+
         // The semaphore is never closed.
         let _turn = self.permits.acquire().await;
         let store = Arc::clone(&self.store);
@@ -177,6 +182,7 @@ mod tests {
             }
             in_flight
         });
+
         let headers = HeaderMap::from_iter([(header::RANGE, HeaderValue::from_static("bytes=0-3"))]);
         let path = format!("/v2/app/blobs/{digest}");
         let response = PeerServer::new(store).handle(CallerRole::Worker, Method::GET, &path, None, headers).await;

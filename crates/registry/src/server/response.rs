@@ -93,6 +93,7 @@ pub fn blob(method: &Method, headers: &HeaderMap, file: File, size: u64, digest:
             with_header(response, CONTENT_RANGE, &format!("bytes {first}-{}/{size}", first + length - 1))
         }
     };
+
     let response = with_header(response, CONTENT_TYPE, "application/octet-stream");
     with_header(with_header(response, ACCEPT_RANGES, "bytes"), DIGEST_HEADER, &digest.to_string())
 }

@@ -54,19 +54,23 @@ pub fn parse(path: &str) -> Result<Route, RouteError> {
     if rest.is_empty() || rest == "/" {
         return Ok(Route::Base);
     }
+
     let rest = rest.strip_prefix('/').ok_or(RouteError::UnknownPath)?;
     if rest == "_catalog" {
         return Ok(Route::Catalog);
     }
+
     if let Some((name, id)) = split_upload_path(rest) {
         let name = if is_repository(name) { name.to_owned() } else { return Err(RouteError::InvalidName) };
         return Ok(if id.is_empty() { Route::Uploads { name } } else { Route::Upload { name, id: id.to_owned() } });
     }
+
     let (front, last) = rest.rsplit_once('/').ok_or(RouteError::UnknownPath)?;
     let (name, kind) = front.rsplit_once('/').ok_or(RouteError::UnknownPath)?;
     // Some clients percent-encode the colon in a digest.
     let last = last.replace("%3A", ":").replace("%3a", ":");
     let name = || if is_repository(name) { Ok(name.to_owned()) } else { Err(RouteError::InvalidName) };
+
     match kind {
         "manifests" => Ok(Route::Manifest { name: name()?, reference: parse_reference(&last)? }),
         "blobs" => Ok(Route::Blob { name: name()?, digest: last.parse().map_err(|_| RouteError::InvalidDigest)? }),
@@ -143,6 +147,7 @@ mod tests {
         assert_eq!(parse("/v2/a/b/manifests/1.0"), manifest("a/b", TagOrDigest::Tag("1.0".into())));
         assert_eq!(parse("/v2/manifests/manifests/latest"), manifest("manifests", TagOrDigest::Tag("latest".into())));
         assert_eq!(parse(&format!("/v2/a/manifests/{digest}")), manifest("a", TagOrDigest::Digest(digest)));
+
         let escaped = format!("/v2/a/blobs/sha256%3A{}", digest.hex());
         assert_eq!(parse(&escaped), Ok(Route::Blob { name: "a".into(), digest }));
         let name = || "a/b".to_owned();
@@ -152,6 +157,7 @@ mod tests {
         assert_eq!(parse("/v2/a/b/blobs/uploads/7"), Ok(Route::Upload { name: name(), id: "7".into() }));
         assert_eq!(parse(&format!("/v2/a/b/referrers/{digest}")), Ok(Route::Referrers { name: name(), digest }));
         assert_eq!(parse("/v2/_catalog"), Ok(Route::Catalog));
+
         for (path, why) in [
             ("/", RouteError::UnknownPath),
             ("/v22/", RouteError::UnknownPath),
@@ -184,6 +190,7 @@ mod tests {
         ] {
             assert_eq!(parse_range(range, 10), expected, "{range:?}");
         }
+
         assert_eq!(parse_range(Some("bytes=0-"), 0), ByteRange::Unsatisfiable);
         assert_eq!((query_param(Some("a=1&b=2"), "b"), query_param(Some("a=1&a=2"), "a")), (Some("2"), None));
     }

@@ -76,10 +76,12 @@ impl Uploads {
                 sessions.remove(&id);
             }
         }
+
         if random.is_err() || sessions.len() >= UPLOADS_MAX {
             let message = "there are too many uploads in progress: try again later";
             return Err(response::error(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", message));
         }
+
         let id = hex::encode(bytes);
         let upload = Arc::new(tokio::sync::Mutex::new(Upload { writer: Some(writer), last_active: Instant::now() }));
         sessions.insert(id.clone(), UploadSession { name: name.to_owned(), started_at: SystemTime::now(), upload });
@@ -173,6 +175,7 @@ impl Uploads {
             let actual = blob.digest;
             if actual == expected { commit(blob).map(|()| actual) } else { Ok(actual) }
         });
+
         let committed = committed.await;
         // Close the session only after the commit. An open session protects the other blobs of the same push from
         // garbage collection.
@@ -204,6 +207,7 @@ impl Uploads {
             let rejection = response::error(StatusCode::RANGE_NOT_SATISFIABLE, "BLOB_UPLOAD_INVALID", message);
             return Err(with_upload_headers(rejection, name, id, upload.size()));
         }
+
         let writer = upload.writer.take().ok_or_else(upload_unknown)?;
         let received = receive(body, writer).await;
         upload.last_active = Instant::now();
@@ -212,6 +216,7 @@ impl Uploads {
             self.remove(id);
             (self.error_response)(&error)
         })?;
+
         upload.writer = Some(writer);
         transfer.map_err(|reason| response::error(StatusCode::BAD_REQUEST, "BLOB_UPLOAD_INVALID", &reason))
     }

@@ -58,6 +58,7 @@ impl Cgroup {
             let path = parent.join(file);
             fs::write(&path, value).map_err(ShimError::io("write", &path))
         };
+
         for file in LIMIT_FILES {
             let path = child.join(file);
             let limits = match fs::read_to_string(&path) {
@@ -67,6 +68,7 @@ impl Cgroup {
             // The I/O files have a line for each device, and accept one line per write.
             limits.lines().filter(|line| !line.is_empty()).try_for_each(|line| write(file, line))?;
         }
+
         write("cgroup.max.descendants", MAX_DESCENDANTS)?;
         let Some(users) = users else { return Ok(()) };
         for file in ["", "cgroup.procs", "cgroup.subtree_control", "cgroup.threads"] {

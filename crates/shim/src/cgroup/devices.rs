@@ -131,6 +131,7 @@ impl Rule {
         if let Some(kind) = self.kind()? {
             code.push(instruction(SKIP_UNLESS_EQUAL, KIND, 0, 0, kind));
         }
+
         let access = self.access()?;
         if access != ACCESS_ALL {
             code.push(instruction(COPY, SCRATCH, ACCESS, 0, 0));
@@ -141,6 +142,7 @@ impl Rule {
                 false => instruction(SKIP_IF_EQUAL, SCRATCH, 0, 0, 0),
             });
         }
+
         for (register, number) in [(MAJOR, self.major), (MINOR, self.minor)] {
             if let Some(number) = Self::number(number)? {
                 code.push(instruction(SKIP_UNLESS_EQUAL, register, 0, 0, number));
@@ -161,6 +163,7 @@ fn compile(rules: &[Rule]) -> Result<Vec<Instruction>> {
         instruction(LOAD_WORD, MAJOR, SCRATCH, 4, 0),
         instruction(LOAD_WORD, MINOR, SCRATCH, 8, 0),
     ];
+
     for rule in rules.iter().rev() {
         let mut conditions = rule.conditions()?;
         let always = conditions.is_empty();
@@ -171,6 +174,7 @@ fn compile(rules: &[Rule]) -> Result<Vec<Instruction>> {
                 condition.offset = i16::try_from(length - index - 1 + 2).unwrap_or(i16::MAX);
             }
         }
+
         code.extend(conditions);
         code.push(instruction(SET, RESULT, 0, 0, i32::from(rule.allow)));
         code.push(instruction(RETURN, 0, 0, 0, 0));
@@ -179,6 +183,7 @@ fn compile(rules: &[Rule]) -> Result<Vec<Instruction>> {
             return Ok(code);
         }
     }
+
     code.push(instruction(SET, RESULT, 0, 0, 0));
     code.push(instruction(RETURN, 0, 0, 0, 0));
     Ok(code)
@@ -237,6 +242,7 @@ fn load(code: &[Instruction]) -> std::io::Result<OwnedFd> {
         kernel_version: 0,
         flags: 0,
     };
+
     let fd = bpf(BPF_PROG_LOAD, &attr)?;
     // SAFETY: the kernel has just created this descriptor, so it has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
@@ -280,6 +286,7 @@ mod tests {
             let from = usize::from(which >> 4);
             let skip = |yes: bool| if yes { usize::try_from(offset).unwrap() } else { 0 };
             at += 1;
+
             match code {
                 LOAD_WORD => registers[to] = context[usize::try_from(offset).unwrap() / 4].into(),
                 AND => registers[to] &= immediate as u64,
@@ -308,6 +315,7 @@ mod tests {
             rule(true, 'b', Some(8), None, "r"),
             rule(false, 'c', Some(1), Some(9), "w"),
         ];
+
         let code = compile(&rules).unwrap();
         let may = |kind, access, major, minor| run(&code, kind, access, major, minor);
         assert!(may(2, 7, 1, 3), "/dev/null must be allowed");

@@ -30,10 +30,12 @@ impl Cgroup {
             if left == 0 {
                 return Ok(());
             }
+
             if Instant::now() > deadline {
                 let path = self.dirs.first().map(|dir| dir.path.clone()).unwrap_or_default();
                 return Err(ShimError::CgroupBusy { path, left });
             }
+
             if self.mode == CgroupMode::Unified
                 && let Some(dir) = self.directory("")
             {
@@ -41,12 +43,14 @@ impl Cgroup {
                 // atomically.
                 let _ = fs::write(dir.join("cgroup.kill"), "1");
             }
+
             self.signal(libc::SIGKILL);
             if first {
                 // On cgroup v1 a frozen process dies only once it is thawed. A missing freezer is not an error.
                 let _ = self.set_frozen(false);
                 first = false;
             }
+
             reap();
             std::thread::sleep(pause);
             pause = (pause * 2).min(Duration::from_millis(20));
@@ -85,6 +89,7 @@ fn remove_tree(root: &Path) -> io::Result<()> {
         if Instant::now() > deadline {
             return Err(error);
         }
+
         // The kernel releases an empty cgroup shortly after its last process exits.
         std::thread::sleep(Duration::from_millis(1));
     }

@@ -40,6 +40,7 @@ impl Cgroup {
         let cpuacct = at("cpuacct");
         let pids = at("pids");
         let blkio = fs::read_to_string(at("blkio").join("blkio.throttle.io_service_bytes")).ok();
+
         // cpuacct.stat counts in USER_HZ, which is 100 on all current Linux architectures.
         let ticks = |key| read_keyed(cpuacct, "cpuacct.stat", key).map(|ticks| ticks * 10_000_000);
         Stats {

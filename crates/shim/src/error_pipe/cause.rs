@@ -20,6 +20,7 @@ pub fn describe(events: &[&str]) -> Option<String> {
         let reason = errno.or_else(|| Some(mount.rsplit_once("}: ")?.1)).unwrap_or("unknown error");
         return Some(format!("cannot mount {target}: {reason}"));
     }
+
     if let Some((_, limit)) = events.first()?.split_once("typ: Rlimit") {
         let name = limit.split(',').next()?.to_lowercase();
         let reason = errno.unwrap_or("unknown error");
@@ -27,11 +28,13 @@ pub fn describe(events: &[&str]) -> Option<String> {
             "cannot set ulimit {name}: {reason}; it may exceed the limit of the daemon or the kernel"
         ));
     }
+
     let is_plain = |field: &&str| {
         field.split_once('=').is_some_and(|(_, value)| value.starts_with('"') || !value.contains(['(', '{']))
     };
     let shown = parts.filter(|field| errno.is_none() || error_value(field).is_none()).filter(is_plain);
     let text = shown.fold(message.to_owned(), |text, field| format!("{text} {field}"));
+
     Some(match errno {
         Some(reason) if !text.contains(reason) => format!("{text}: {reason}"),
         _ => text,

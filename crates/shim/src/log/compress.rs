@@ -56,14 +56,17 @@ impl Compressor {
                 done => break done?,
             }
         };
+
         if count > 0 {
             self.encoder.write_all(&chunk[..count])?;
             return Ok(true);
         }
+
         self.encoder.try_finish()?;
         // Log readers use the modification time to skip files that are too old.
         let times = FileTimes::new().set_modified(self.from.metadata()?.modified()?);
         self.encoder.get_ref().set_times(times)?;
+
         // Rename before removing, so that one of the two files always exists.
         sys::fs::rename(&self.partial, &self.packed)?;
         fs::remove_file(&self.plain)?;

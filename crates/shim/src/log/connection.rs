@@ -88,6 +88,7 @@ impl Connection {
             LogAddress::Udp(address) => (open_inet(*address, SocketType::DGRAM)?, false),
             LogAddress::Tcp(address) | LogAddress::Tls(address) => (open_inet(*address, SocketType::STREAM)?, true),
         };
+
         let tls = match (address, tls) {
             (LogAddress::Tls(_), Some(options)) => Some(Box::new(Tls::new(options)?)),
             (LogAddress::Tls(_), None) => {
@@ -95,6 +96,7 @@ impl Connection {
             }
             _ => None,
         };
+
         Ok(Self {
             socket,
             is_stream,
@@ -161,6 +163,7 @@ impl Connection {
                 (sent, _) => sent,
             };
         }
+
         loop {
             match send(&self.socket, &message[self.sent..], SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
                 Ok(count) if self.is_stream && self.sent + count < message.len() => self.sent += count,
@@ -198,6 +201,7 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             return tls.read_input(&self.socket, &mut self.received);
         }
+
         let mut buffer = [0; RESPONSE_BYTES];
         match recv(&self.socket, &mut buffer[..], RecvFlags::DONTWAIT) {
             // Reading clears the error that an earlier datagram caused, which would otherwise wake poll(2) forever.
@@ -230,12 +234,14 @@ impl Connection {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         let files = [file.as_fd()];
+
         if !ancillary.push(SendAncillaryMessage::ScmRights(&files)) {
             return Err(io::Error::new(
                 ErrorKind::InvalidInput,
                 "control message buffer is too small for a file descriptor",
             ));
         }
+
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
         match sendmsg(&self.socket, &[IoSlice::new(&[])], &mut ancillary, flags) {
             Ok(_) => Ok(SendStatus::Complete),

@@ -40,6 +40,7 @@ impl LogFile {
             compressor: None,
             dropped_lines: 0,
         };
+
         // Finish any compression that the previous shim did not complete.
         log.start_compression();
         Ok(log)
@@ -80,6 +81,7 @@ impl LogFile {
                 (self.file, self.size) = (Some(file), size);
             }
         }
+
         let Some(file) = &mut self.file else {
             self.dropped_lines += count_lines(lines);
             return;
@@ -93,6 +95,7 @@ impl LogFile {
                 Err(_) => break,
             }
         }
+
         let complete = if written == lines.len() {
             written
         } else {
@@ -110,6 +113,7 @@ impl LogFile {
         while self.is_compressing() {
             self.compress_step();
         }
+
         if self.max_files < 2 {
             // A log follower keeps reading the file that it has open, so replacing the file loses nothing.
             if fs::remove_file(&self.path).is_ok() {
@@ -117,10 +121,12 @@ impl LogFile {
             }
             return;
         }
+
         for suffix in ["", ".gz"] {
             // Remove the oldest file under both names, because a rename would overwrite only one of them.
             let _ = fs::remove_file(rotated_path(&self.path, self.max_files - 1, suffix));
         }
+
         for number in (1..self.max_files - 1).rev() {
             for suffix in ["", ".gz"] {
                 // Errors are expected: not all files exist at first, and each exists under only one of the two names.
@@ -130,6 +136,7 @@ impl LogFile {
                 );
             }
         }
+
         if sys::fs::rename(&self.path, rotated_path(&self.path, 1, "")).is_ok() {
             (self.file, self.size) = (None, 0);
             self.start_compression();
@@ -212,6 +219,7 @@ mod tests {
         for number in 0..6 {
             log.write(format!("line{number}\n").as_bytes());
         }
+
         assert!(log.is_compressing());
         assert!(dir.path().join("c.log.1").exists());
         drop(log);
@@ -219,6 +227,7 @@ mod tests {
         while log.is_compressing() {
             log.compress_step();
         }
+
         let names = || {
             let entries =
                 fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -231,6 +240,7 @@ mod tests {
             unpack(&dir.path().join("c.log.2.gz")) + &unpack(&dir.path().join("c.log.1.gz")),
             "line0\nline1\nline2\nline3\n"
         );
+
         log.write(b"line6\nline7\nline8\n");
         drop(log);
         assert_eq!(unpack(&dir.path().join("c.log.2.gz")), "line4\nline5\n");

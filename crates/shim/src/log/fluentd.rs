@@ -25,6 +25,7 @@ pub fn encode(message: &Message<'_>, config: &FluentdConfig) -> Packet {
             ("partial_last", fragment.is_last.to_string()),
         ]
     });
+
     let mut record = BTreeMap::from([("log", message.text), ("source", message.stream.name().as_bytes())]);
     record.extend(config.fields.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
     record.extend(partial.iter().flatten().map(|(name, value)| (*name, value.as_bytes())));

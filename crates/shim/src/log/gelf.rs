@@ -37,6 +37,7 @@ fn to_json(message: &Message<'_>, config: &GelfConfig) -> String {
         seconds.trim_end_matches('0').trim_end_matches('.'),
         severity(message.stream),
     );
+
     for (name, value) in &config.fields {
         json.extend([",", &quote(name.as_bytes()), ":", &quote(value.as_bytes())]);
     }

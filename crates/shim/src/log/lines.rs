@@ -53,6 +53,7 @@ impl LineSplitter {
                     self.partial.drain(..cut);
                 }
             }
+
             if !rest.ends_with(b"\n") {
                 self.partial.extend_from_slice(rest);
             } else if self.partial.is_empty() {
@@ -91,6 +92,7 @@ pub fn write_line(line: &[u8], stream: Stream, attrs: &[u8], time: u64, out: &mu
             out.extend_from_slice("\u{fffd}".as_bytes());
         }
     }
+
     let stream: &[u8] = match stream {
         Stream::Stdout => b"\",\"stream\":\"stdout\",",
         Stream::Stderr => b"\",\"stream\":\"stderr\",",
@@ -109,6 +111,7 @@ fn escape(text: &[u8], out: &mut Vec<u8>) {
         if byte >= 0x20 && byte != b'"' && byte != b'\\' {
             continue;
         }
+
         out.extend_from_slice(&text[plain..index]);
         plain = index + 1;
         match byte {

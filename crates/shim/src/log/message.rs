@@ -70,6 +70,7 @@ pub fn encode_journal(message: &Message<'_>, fields: &BTreeMap<String, String>) 
     for (name, value) in fields {
         write_field(name, value.as_bytes(), &mut out);
     }
+
     if let Some(fragment) = message.fragment {
         write_field("CONTAINER_PARTIAL_ID", format!("{:032x}", fragment.line_id).as_bytes(), &mut out);
         write_field("CONTAINER_PARTIAL_ORDINAL", fragment.ordinal.to_string().as_bytes(), &mut out);
@@ -113,6 +114,7 @@ pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
         }
     }
     .into_bytes();
+
     out.extend_from_slice(message.text);
     let is_rfc5424 = matches!(format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro);
     match address {
@@ -170,15 +172,18 @@ mod tests {
             let config = SyslogConfig { address, facility: 3, format, tag, hostname, tls: None };
             String::from_utf8(encode_syslog(&message(b"hello"), &config)).unwrap()
         };
+
         let udp = || LogAddress::Udp("127.0.0.1:1".parse().unwrap());
         let tcp = LogAddress::Unix("/s".into());
         let process = std::process::id();
         assert_eq!(text(SyslogFormat::Local, udp()), format!("<27>Nov  4 23:59:58 t[{process}]: hello"));
         assert_eq!(text(SyslogFormat::Rfc3164, udp()), format!("<27>Nov  4 23:59:58 h t[{process}]: hello"));
+
         let expected = format!("<27>1 2026-11-04T23:59:58Z h t {process} t - hello\n");
         assert_eq!(text(SyslogFormat::Rfc5424, tcp), expected);
         let expected = format!("<27>1 2026-11-04T23:59:58.123456Z h t {process} t - hello");
         assert_eq!(text(SyslogFormat::Rfc5424Micro, udp()), expected);
+
         let tls = || LogAddress::Tls("127.0.0.1:1".parse().unwrap());
         assert_eq!(text(SyslogFormat::Rfc5424Micro, tls()), format!("{} {expected}", expected.len()));
         assert!(text(SyslogFormat::Local, tls()).ends_with(": hello\n"));

@@ -202,6 +202,7 @@ impl SendQueue {
         if self.connection.is_none() && self.retry_at.is_none() && !self.queue.is_empty() {
             self.open(now);
         }
+
         for _ in 0..MAX_BURST {
             let (Some(link), Some(message)) = (&mut self.connection, self.queue.front()) else { break };
             match link.send(message) {
@@ -224,6 +225,7 @@ impl SendQueue {
         if is_acknowledged {
             self.on_sent();
         }
+
         match received {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && is_idle => self.connection = None,
             Err(error) => self.on_error(&error, now),
@@ -264,10 +266,12 @@ impl SendQueue {
             self.stalled_since = None;
             return;
         }
+
         let since = *self.stalled_since.get_or_insert(now);
         if self.give_up_at().is_none_or(|at| now < at) {
             return;
         }
+
         let lost = self.queue.len() as u64;
         if !self.is_down {
             let target = &self.target;
@@ -275,6 +279,7 @@ impl SendQueue {
             self.warning =
                 Some(format!("{target} accepted no log messages for {seconds}s; dropping messages until it recovers"));
         }
+
         self.dropped += lost;
         (self.queue, self.bytes) = (VecDeque::new(), 0);
         (self.is_down, self.stalled_since, self.connection) = (true, None, None);
@@ -313,6 +318,7 @@ mod tests {
         queue.push(b"MESSAGE=small\n".to_vec());
         queue.push(large.clone());
         drive(&mut queue, SendQueue::is_empty);
+
         let mut buffer = [0; 100];
         let count = journal.recv(&mut buffer).unwrap();
         assert_eq!(&buffer[..count], b"MESSAGE=small\n");
@@ -321,6 +327,7 @@ mod tests {
         std::io::Seek::rewind(&mut file).unwrap();
         file.read_to_end(&mut text).unwrap();
         assert!(text == large);
+
         let seals = rustix::fs::fcntl_get_seals(&file).unwrap();
         assert!(seals.contains(rustix::fs::SealFlags::WRITE | rustix::fs::SealFlags::SEAL));
         assert_eq!(queue.dropped(), 0);
@@ -344,12 +351,14 @@ mod tests {
         queue.push(b"one\n".to_vec());
         queue.advance(Instant::now());
         assert!(queue.take_warning().unwrap().contains("unix://"));
+
         let server = UnixListener::bind(&path).unwrap();
         drive(&mut queue, SendQueue::is_empty);
         let (mut stream, _) = server.accept().unwrap();
         let mut text = [0; 4];
         stream.read_exact(&mut text).unwrap();
         assert_eq!(&text, b"one\n");
+
         drop(stream);
         queue.push(b"two\n".to_vec());
         drive(&mut queue, SendQueue::is_empty);
@@ -366,14 +375,17 @@ mod tests {
         queue.push(vec![b'x'; BLOCKING_BUFFER_BYTES]);
         queue.advance(start);
         assert!(queue.is_full());
+
         queue.advance(start + STALL_TIMEOUT - Duration::from_millis(1));
         assert!(queue.is_full());
         queue.advance(start + STALL_TIMEOUT);
         assert!(!queue.is_full());
         assert!(queue.is_empty());
+
         for _ in 0..2 {
             queue.push(vec![b'y'; BLOCKING_BUFFER_BYTES]);
         }
+
         assert!(!queue.is_full());
         assert_eq!(queue.dropped(), 2, "one message must stay queued to detect recovery");
     }
@@ -387,6 +399,7 @@ mod tests {
         let mut queue =
             SendQueue::new(server(model::LogAddress::Unix(path.to_str().unwrap().into())), Delivery::new(None));
         queue.push(Packet { bytes: b"one".to_vec(), ack: Some("id".into()) });
+
         let mut now = Instant::now();
         for response in [&b"other"[..], b"ack id"] {
             assert!(!queue.is_empty());
@@ -400,6 +413,7 @@ mod tests {
             queue.advance(now);
             now += RECONNECT_DELAY;
         }
+
         assert!(queue.is_empty());
         assert!(queue.dropped() == 0);
     }

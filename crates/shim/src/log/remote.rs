@@ -53,6 +53,7 @@ impl RemoteSink {
                 )
             }
         };
+
         let server = target.to_string();
         let mut queue = SendQueue::new(target, delivery);
         if let Some(hint) = hint {
@@ -74,6 +75,7 @@ impl RemoteSink {
             None if is_partial => Some((time, Fragment { line_id: message::random_id(), ordinal: 1, is_last: false })),
             None => None,
         };
+
         *last = current.filter(|_| is_partial);
         let (first_time, fragment) = current.unzip();
         let text = line.strip_suffix(b"\n").unwrap_or(line);

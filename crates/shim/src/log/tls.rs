@@ -62,13 +62,16 @@ impl Tls {
         if !self.handshake(socket)? {
             return Ok(SendStatus::Pending);
         }
+
         if !self.message_buffered {
             self.connection.writer().write_all(message)?;
             self.message_buffered = true;
         }
+
         if !self.flush(socket)? {
             return Ok(SendStatus::Pending);
         }
+
         self.message_buffered = false;
         Ok(SendStatus::Complete)
     }
@@ -88,6 +91,7 @@ impl Tls {
         if self.connection.is_handshaking() {
             return;
         }
+
         self.connection.send_close_notify();
         // The server may already have disconnected.
         let _ = self.flush(socket);
@@ -137,6 +141,7 @@ impl Tls {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),
         }
+
         if let Err(error) = self.connection.process_new_packets() {
             // Send the TLS alert to the server.
             let _ = self.flush(socket);
@@ -189,6 +194,7 @@ fn config(options: &LogTls) -> io::Result<ClientConfig> {
         };
         builder.with_root_certificates(roots)
     };
+
     match &options.client {
         None => Ok(builder.with_no_client_auth()),
         Some((cert, key)) => {

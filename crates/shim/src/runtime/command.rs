@@ -27,6 +27,7 @@ pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
     if name.contains('/') {
         return check_executable(Path::new(name)).map(|()| PathBuf::from(name));
     }
+
     let env = process.env().as_deref().unwrap_or(&[]);
     let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
     // As in Go's `exec.LookPath`, a file that is not executable does not count as found.
@@ -80,10 +81,12 @@ fn exec_path(path: &Path, args: &[String]) -> Errno {
     ) else {
         return Errno::EINVAL;
     };
+
     // The shim blocks signals, but the command must start with an empty signal mask.
     if let Err(errno) = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None) {
         return errno;
     }
+
     match nix::unistd::execv(&path, &args) {
         Err(errno) => errno,
         Ok(never) => match never {},
@@ -101,6 +104,7 @@ pub fn environment(entries: &[String]) -> Vec<(&str, &str)> {
             None => variables.push((name, value)),
         }
     }
+
     variables.retain(|(name, value)| *name != "HOME" || !value.is_empty());
     if !variables.iter().any(|(name, _)| *name == "HOME") {
         variables.push(("HOME", "/"));

@@ -32,6 +32,7 @@ pub unsafe fn confine(process: &Process, filter: Option<&Filter>, keep: &[RawFd]
         crate::selinux::set_exec_label(label)
             .map_err(|error| launch_error(&format!("set SELinux label {label}"), &error))?;
     }
+
     // SAFETY: guaranteed by the caller.
     unsafe { close_all_except(keep) }.map_err(|error| launch_error("close file descriptors", &error))?;
     let user = process.user();
@@ -42,25 +43,30 @@ pub unsafe fn confine(process: &Process, filter: Option<&Filter>, keep: &[RawFd]
     if let Some(umask) = user.umask() {
         nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(umask));
     }
+
     // Try as root first and as the user later. Root can enter directories that the user cannot, and on network file
     // systems the reverse can be true.
     let entered = chdir(cwd);
     let groups: Vec<Gid> = user.additional_gids().iter().flatten().map(|gid| Gid::from_raw(*gid)).collect();
     set_identity(&groups, Uid::from_raw(user.uid()), Gid::from_raw(user.gid()))
         .map_err(|errno| launch_error("set user and groups", &errno))?;
+
     let syscall = create_syscall();
     capabilities::reset_effective(syscall.as_ref()).map_err(|error| launch_error("reset capabilities", &error))?;
     // Without no_new_privs, the seccomp filter must be loaded before capabilities are dropped. With no_new_privs, load
     // it as late as possible.
     let (early, late) = if process.no_new_privileges() == Some(true) { (None, filter) } else { (filter, None) };
     load_filter(early)?;
+
     if let Some(caps) = process.capabilities() {
         capabilities::drop_privileges(caps, syscall.as_ref())
             .map_err(|error| launch_error("set capabilities", &error))?;
     }
+
     if entered.is_err() {
         chdir(cwd).map_err(|errno| bad_cwd(process, errno.desc()))?;
     }
+
     check_working_directory(process)?;
     load_filter(late)
 }

@@ -40,6 +40,7 @@ impl Devices {
         let Some(entries) = config.pointer_mut("/linux/devices").and_then(Value::as_array_mut) else {
             return Ok(Self { nodes, directories });
         };
+
         for mut entry in std::mem::take(entries) {
             // libcontainer reports a malformed entry.
             if let Ok(device) = LinuxDevice::deserialize(&entry) {
@@ -56,6 +57,7 @@ impl Devices {
             }
             entries.push(entry);
         }
+
         directories.sort_unstable();
         directories.dedup();
         Ok(Self { nodes, directories })
@@ -70,11 +72,13 @@ impl Devices {
         if std::fs::read_link("/dev/kcore").is_ok_and(|target| target == Path::new("/proc/kcore")) {
             let _ = renameat_with(CWD, "/dev/kcore", CWD, "/dev/core", RenameFlags::NOREPLACE);
         }
+
         for path in &self.directories {
             let directory = root.open_resolved(path).map_err(ShimError::io("open", path))?;
             rustix::fs::chmodat(&directory, ".", Mode::from_raw_mode(0o755), AtFlags::empty())
                 .map_err(ShimError::io("set the mode of", path))?;
         }
+
         let create = |(path, device): &(String, LinuxDevice)| {
             create_node(root, path, device).map_err(ShimError::io("create device", path))
         };
@@ -90,9 +94,11 @@ fn create_node(root: &Rootfs, path: &str, device: &LinuxDevice) -> io::Result<()
         LinuxDeviceType::P => FileType::Fifo,
         LinuxDeviceType::A | LinuxDeviceType::C | LinuxDeviceType::U => FileType::CharacterDevice,
     };
+
     let number = |value: i64| u32::try_from(value).map_err(|_| Errno::INVAL);
     let numbers = makedev(number(device.major())?, number(device.minor())?);
     let mode = Mode::from_raw_mode(device.file_mode().unwrap_or(0o666) & 0o777);
+
     // A later chmod(2) could follow a symlink that has replaced the node.
     let umask = rustix::process::umask(Mode::empty());
     let created = mknodat(&parent, name, kind, mode, numbers);
@@ -100,6 +106,7 @@ fn create_node(root: &Rootfs, path: &str, device: &LinuxDevice) -> io::Result<()
     if created == Err(Errno::EXIST) {
         return Ok(());
     }
+
     created?;
     let uid = device.uid().map(Uid::from_raw);
     let gid = device.gid().map(Gid::from_raw);

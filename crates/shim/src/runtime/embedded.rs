@@ -120,11 +120,13 @@ impl Embedded {
                 builder.with_console_socket(Some(path))
             }
         };
+
         let init_process =
             self.init_process.take().ok_or(ShimError::WrongState { action: "create", state: "created" })?;
         if let Some(profile) = &init_process.seccomp {
             self.filter = Some(Rc::new(Filter::new(profile, self.seccomp_cache.as_deref())?));
         }
+
         let inherited = Rc::new(ShimDescriptors::list()?);
         let container = builder
             .with_executor(InitExecutor {
@@ -140,6 +142,7 @@ impl Embedded {
             .with_detach(true)
             .build()
             .map_err(to_error)?;
+
         self.take_hooks(&container).map_err(to_error)?;
         self.container = Some(container);
         Ok(console)
@@ -153,10 +156,12 @@ impl Runtime for Embedded {
         error_pipe::capture_causes(write.as_raw_fd());
         let own_score = oom_score_adj();
         let built = self.build(io, &write);
+
         // libcontainer writes the container's oom_score_adj to the calling process, so restore the shim's value.
         if oom_score_adj() != own_score {
             set_oom_score_adj(own_score);
         }
+
         error_pipe::capture_causes(-1);
         drop(write);
         match built {
@@ -200,6 +205,7 @@ impl Runtime for Embedded {
             terminal_size: request.terminal_size,
             error_pipe: write.as_raw_fd(),
         };
+
         let (pid, console) = join.spawn(io)?;
         drop(write);
         let terminal = match console {

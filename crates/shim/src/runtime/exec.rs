@@ -67,6 +67,7 @@ impl ExecLauncher<'_> {
                 (ChildIo::Console(theirs.into()), Some(ours.into()))
             }
         };
+
         let shim_pid_ns =
             std::fs::File::open("/proc/self/ns/pid").map_err(ShimError::io("open", "/proc/self/ns/pid"))?;
         let has_pid_ns = self.namespaces.contains(CloneFlags::CLONE_NEWPID);
@@ -74,6 +75,7 @@ impl ExecLauncher<'_> {
             // This only affects children that are forked afterwards.
             setns(pidfd.as_fd(), CloneFlags::CLONE_NEWPID).map_err(ShimError::system("enter the PID namespace"))?;
         }
+
         // SAFETY: the shim is single-threaded, so the child may allocate and is not limited to async-signal-safe calls.
         let forked = unsafe { fork() };
         if let Ok(ForkResult::Child) = forked {
@@ -81,11 +83,13 @@ impl ExecLauncher<'_> {
             // SAFETY: _exit(2) terminates the child without running the shim's destructors.
             unsafe { libc::_exit(i32::from(code)) }
         }
+
         let back = if has_pid_ns { setns(&shim_pid_ns, CloneFlags::CLONE_NEWPID) } else { Ok(()) };
         let pid = match forked.map_err(ShimError::system("fork"))? {
             ForkResult::Parent { child } => child.as_raw(),
             ForkResult::Child => 0,
         };
+
         if let Err(errno) = back {
             crate::cgroup::send_signal(pid, libc::SIGKILL);
             return Err(ShimError::system("return to the PID namespace")(errno));
@@ -114,34 +118,41 @@ impl ExecLauncher<'_> {
             });
             entered.map_err(|error| launch_error("enter cgroup", &format!("{}: {error}", file.display())))?;
         }
+
         if let Some(score) = self.process.oom_score_adj() {
             // Use the container's OOM score. The inherited score would give this process the shim's stronger protection
             // from the OOM killer.
             crate::daemonize::set_oom_score_adj(score.into());
         }
+
         let syscall = create_syscall();
         nix::unistd::setsid().map_err(|errno| launch_error("create a session", &errno))?;
         for rlimit in self.process.rlimits().iter().flatten() {
             syscall.set_rlimit(rlimit).map_err(|error| launch_error(&format!("set {}", rlimit.typ()), &error))?;
         }
+
         let others = self.namespaces - CloneFlags::CLONE_NEWPID;
         if !others.is_empty() {
             setns(pidfd.as_fd(), others).map_err(|errno| launch_error("enter the container's namespaces", &errno))?;
         }
+
         if others.contains(CloneFlags::CLONE_NEWUSER) {
             // The process has no mapped IDs in the user namespace until it sets them.
             set_identity(&[], Uid::from_raw(0), Gid::from_raw(0))
                 .map_err(|errno| launch_error("become the container's root", &errno))?;
         }
+
         if let Some(profile) = self.process.apparmor_profile() {
             apparmor::apply_profile(profile).map_err(|error| launch_error("apply the AppArmor profile", &error))?;
         }
+
         // The container controls /dev/ptmx, so the host's descriptors must be closed before a terminal is opened.
         let streams = match &io {
             ChildIo::Streams(streams) => streams.as_slice(),
             ChildIo::Console(socket) => std::slice::from_ref(socket),
         };
         let keep: Vec<RawFd> = streams.iter().map(AsRawFd::as_raw_fd).chain([self.error_pipe]).collect();
+
         // SAFETY: this fork executes its command or exits, and uses no other descriptor until then.
         unsafe { close_all_except(&keep) }.map_err(|error| launch_error("close file descriptors", &error))?;
         match io {
@@ -166,9 +177,11 @@ impl ExecLauncher<'_> {
                 }
             }
         }
+
         if self.process.no_new_privileges() == Some(true) {
             nix::sys::prctl::set_no_new_privs().map_err(|errno| launch_error("set no_new_privs", &errno))?;
         }
+
         // SAFETY: this fork executes its command or exits, and uses no descriptor except the error pipe until then.
         unsafe { confine(self.process, self.seccomp, &[self.error_pipe]) }
     }

@@ -76,6 +76,7 @@ impl External {
         let log = self.state_dir.join("runtime.log");
         // Remove the old log, so that an error from the previous command is not attributed to this one.
         let _ = std::fs::remove_file(&log);
+
         // Use a new process group, so that the runtime can be killed together with its children.
         let mut child = command.process_group(0).spawn().map_err(ShimError::io("run", &self.program))?;
         let Some(status) = wait_with_timeout(&mut child, self.timeout)? else {
@@ -89,6 +90,7 @@ impl External {
         if status.success() {
             return Ok(());
         }
+
         // The last message in the log is the cause.
         let text = read_log_tail(&log).unwrap_or_default();
         Err(error_from_log(action, &String::from_utf8_lossy(&text), &status.to_string()))
@@ -111,17 +113,20 @@ impl External {
                 command.args(["--console-socket", "console.sock"]);
             }
         }
+
         command.arg(&self.id);
         let done = self.run(action, command);
         if done.is_err() && console.is_some() {
             // The runtime failed and will never connect.
             let _ = std::fs::remove_file(self.config_dir.join("console.sock"));
         }
+
         done?;
         let terminal = console.map(|listener| listener.accept(CONSOLE_TIMEOUT)).transpose()?;
         let text = std::fs::read_to_string(&pid_file).map_err(ShimError::io("read", &pid_file))?;
         let message =
             || ShimError::Runtime { action, message: format!("invalid PID {text:?} in the runtime's PID file") };
+
         // kill(2) would treat 0 and negative values as process groups.
         let pid = text.trim().parse().ok().filter(|pid| *pid > 0).ok_or_else(message)?;
         Ok((pid, terminal))
@@ -186,11 +191,13 @@ impl Runtime for External {
         let cwd = check_process(&root, &process.cwd().to_string_lossy(), gids)?;
         process.set_cwd(cwd.into());
         self.execs += 1;
+
         let file = self.state_dir.join(format!("exec-{}.json", self.execs));
         let bytes = serde_json::to_vec(&process).map_err(|source| ShimError::Json { path: file.clone(), source })?;
         std::fs::write(&file, bytes).map_err(ShimError::io("write", &file))?;
         let mut command = self.command();
         command.args(["exec", "--detach", "--process"]).arg(&file);
+
         let (error_pipe, _ends_with_this_call) = error_pipe::channel()?;
         let launched = self.launch("exec in", command, io);
         // The file may contain secrets from the environment.
@@ -206,6 +213,7 @@ impl Runtime for External {
             // Ignore errors: the runtime's state is in the state directory, which is removed anyway.
             let _ = self.run("delete", command);
         }
+
         match std::fs::remove_dir_all(&self.state_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(ShimError::io("remove", &self.state_dir)(error))
@@ -237,6 +245,7 @@ pub fn check_process(root: &Rootfs, cwd: &str, gids: &[u32]) -> Result<String> {
             return Err(UserError { spec: name.to_owned(), reason: reason.to_owned() }.into());
         }
     }
+
     let to_error = |source| ShimError::WorkingDirectory { path: cwd.to_owned(), source };
     let resolved = root.resolve(cwd).map_err(to_error)?;
     let entry = resolved.strip_prefix("/proc/").and_then(|rest| rest.split('/').next());
@@ -298,11 +307,13 @@ mod tests {
         let program = dir.path().join("stuck");
         std::fs::write(&program, "#!/bin/sh\nsleep 1000\n").unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+
         let template = ExecTemplate::default();
         let mut runtime = External::new(&program, "id", dir.path(), dir.path(), template);
         runtime.timeout = Duration::from_millis(200);
         let error = runtime.run("create", runtime.command()).unwrap_err().to_string();
         assert!(error.contains("stuck create timed out after 0.2 s"), "{error}");
+
         runtime.timeout = Duration::from_secs(60);
         std::fs::write(&program, "#!/bin/sh\nexit 3\n").unwrap();
         let error = runtime.run("start", runtime.command()).unwrap_err().to_string();

@@ -49,6 +49,7 @@ impl InitProcess {
             rest.insert("user".into(), json!({"uid": 0, "gid": 0}));
             rest.remove("capabilities");
         }
+
         let cgroups = SystemdCgroups::take(config, cgroups);
         Ok(Self { process, seccomp, setup, cgroups })
     }

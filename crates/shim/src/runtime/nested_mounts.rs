@@ -47,6 +47,7 @@ impl NestedMounts {
                     && outer.destination != *target
                     && is_within(target, &outer.destination)
             };
+
             let is_covered = || mounts[index + 1..].iter().any(|later| is_within(target, &later.destination));
             let is_standard = DEFAULT_DEVICES.contains(&target.as_str()) || default_symlink_at(target).is_some();
             if !mounts[..index].iter().any(encloses) && !is_standard {
@@ -57,6 +58,7 @@ impl NestedMounts {
                 targets.push(target.clone());
             }
         }
+
         entries.extend(staged);
         Self(targets)
     }

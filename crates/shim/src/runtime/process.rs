@@ -105,17 +105,20 @@ fn exec_process(
     let mut env = template.environment(process.env().clone().unwrap_or_default(), request);
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
+
     // If the request names no user, reuse the container's numeric IDs, even if its passwd file has changed.
     if let Some(requested) = request.user.as_ref().filter(|user| !user.is_empty()) {
         let resolved = template.resolve_user(requested, root)?;
         user.set_uid(resolved.uid).set_gid(resolved.gid);
         gids = [resolved.additional_gids.as_slice(), &template.group_add].concat();
     }
+
     gids.extend(&request.additional_gids);
     gids.sort_unstable();
     gids.dedup();
     user.set_additional_gids(Some(gids));
     user_database::ensure_home(&mut env, user.uid(), root);
+
     let limits = requested_capabilities(request)?;
     if let Some(set) = limits {
         let built = LinuxCapabilitiesBuilder::default()
@@ -129,6 +132,7 @@ fn exec_process(
             .map_err(|error| ShimError::Runtime { action: "exec in", message: error.to_string() })?;
         process.set_capabilities(Some(built));
     }
+
     process.set_args(Some(request.args.clone())).set_env(Some(env)).set_terminal(Some(request.terminal));
     if let Some(cwd) = request.cwd.as_ref().filter(|cwd| !cwd.is_empty()) {
         if !cwd.starts_with('/') {
@@ -137,6 +141,7 @@ fn exec_process(
         }
         process.set_cwd(PathBuf::from(cwd));
     }
+
     if request.no_new_privileges.is_some() {
         process.set_no_new_privileges(request.no_new_privileges.filter(|requested| *requested));
     }

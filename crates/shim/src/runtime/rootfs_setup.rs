@@ -44,6 +44,7 @@ impl RootfsSetup {
         if std::mem::replace(&mut config["root"]["readonly"], json!(false)) == true {
             attributes.push(("/".into(), READ_ONLY));
         }
+
         Ok(Self {
             nested: NestedMounts::stage(config, view.mounts(), spec),
             devices: Devices::take(config, view.mounts(), rootfs)?,
@@ -85,12 +86,14 @@ fn take_tmpfs_attributes(config: &mut Value, mounts: &[MountView]) -> Vec<(Strin
                 *option = json!(format!("{flag}=1"));
             }
         }
+
         let mut attributes = if mount.has_option("ro") { READ_ONLY } else { UNCHANGED };
         for (name, propagation) in [("shared", libc::MS_SHARED), ("unbindable", libc::MS_UNBINDABLE)] {
             if mount.has_option(name) || mount.has_option(&format!("r{name}")) {
                 attributes.propagation = propagation;
             }
         }
+
         if attributes.attr_set != 0 || attributes.propagation != 0 {
             deferred.push((mount.destination.clone(), attributes));
         }

@@ -27,6 +27,7 @@ impl Sysctls {
         let taken = config.pointer_mut("/linux/sysctl").and_then(Value::as_object_mut).map(std::mem::take);
         let values = taken.into_iter().flatten().filter_map(|(name, value)| Some((name, value.as_str()?.to_owned())));
         let mut values: Vec<_> = values.collect();
+
         // Names sort from general to specific: `conf.all` comes before `conf.eth0`, which it would overwrite.
         values.sort_unstable();
         let mut protect = false;

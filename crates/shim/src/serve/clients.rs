@@ -105,11 +105,13 @@ impl Client {
         if self.has_output() {
             return self.close();
         }
+
         let framed = encode_reply(reply);
         let descriptors = [descriptor];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
+
         match sendmsg(&self.stream, &[IoSlice::new(&framed)], &mut ancillary, SendFlags::NOSIGNAL) {
             Ok(sent) => self.output.extend(&framed[sent..]),
             Err(_) => self.close(),
@@ -151,6 +153,7 @@ impl Client {
         if self.closing || !(stdout && kind == Kind::Stdout || stderr && kind == Kind::Stderr) {
             return;
         }
+
         if !lossless && self.output.len() + bytes.len() > OUTPUT_LIMIT {
             let reason = format!(
                 "output dropped: this client is more than {OUTPUT_LIMIT} bytes behind; read the remaining output from the container's log"
@@ -284,6 +287,7 @@ impl Supervisor {
             Role::Exec(exec) => self.detach_exec(exec),
             _ => {}
         }
+
         if self.start_client == Some(id) {
             self.start_client = None;
         }

@@ -80,6 +80,7 @@ impl Supervisor {
         if request.args.first().is_none_or(String::is_empty) {
             return Err(ShimError::NotAllowed { what: "exec without a command", why: "args must not be empty" });
         }
+
         let pipes = self.client(id).and_then(|client| client.pipes.take()).filter(|_| !request.terminal);
         let (input, splicer) = pipes.and_then(|(input, output)| Some((input, Splicer::open(output).ok()?))).unzip();
         let stdin = if request.stdin && input.is_none() { StdinMode::Open } else { StdinMode::Null };
@@ -87,6 +88,7 @@ impl Supervisor {
         if let (ProcessIo::Streams { stdin, .. }, Some(input)) = (&mut process_io, input.filter(|_| request.stdin)) {
             *stdin = input;
         }
+
         let launched = self.runtime.exec(request, process_io)?;
         let (output, sink) = connect(shim_io, launched.terminal, request.terminal_size)?;
         self.next_id += 1;
@@ -104,6 +106,7 @@ impl Supervisor {
             failed: false,
             exited: None,
         });
+
         let exec = self.next_id;
         if let Some(client) = self.client(id) {
             client.role = Role::Exec(exec);
@@ -150,6 +153,7 @@ impl Supervisor {
         };
         let Some(fd) = source else { return };
         let ended = hung_up && unread_bytes(fd) == 0;
+
         if ended {
             *source = None;
         } else if !splicer.forward(kind, fd) {
@@ -165,6 +169,7 @@ impl Supervisor {
         if self.exec_mut(id).is_some_and(|exec| exec.error_pipe.is_some()) {
             return;
         }
+
         let mut buffer = std::mem::take(&mut self.buffer);
         if let Some(exec) = self.exec_mut(id) {
             let (source, kind) = match stream {
@@ -172,6 +177,7 @@ impl Supervisor {
                 Stream::Stderr => (&mut exec.stderr, Kind::Stderr),
             };
             let client = exec.client;
+
             match source.as_ref().map_or(ReadOutcome::Eof, |fd| read(fd, &mut buffer)) {
                 ReadOutcome::WouldBlock => {}
                 ReadOutcome::Eof => *source = None,
@@ -192,6 +198,7 @@ impl Supervisor {
         exec.exited = Some(ExecExit { code, at, deadline: at + BACKGROUND_GRACE });
         exec.splicer = None;
         exec.stdin = None;
+
         let id = exec.id;
         // Read everything that the process wrote, even if its client is far behind. Only output that other processes
         // write to these pipes may be dropped.
@@ -218,11 +225,13 @@ impl Supervisor {
                 exec.error_pipe = None;
             }
         }
+
         let done = |exec: &Exec| {
             exec.exited.is_some() && exec.stdout.is_none() && exec.stderr.is_none() && exec.error_pipe.is_none()
         };
         let (finished, rest): (Vec<Exec>, Vec<Exec>) = std::mem::take(&mut self.execs).into_iter().partition(done);
         self.execs = rest;
+
         for exec in finished {
             // The client keeps its role. Otherwise a signal or an end of input that was already on its way to the exec
             // would reach the container's own process.

@@ -62,6 +62,7 @@ impl Supervisor {
         self.phase = Phase::Exited;
         self.error_pipe = None;
         self.input = None;
+
         // Other processes can outlive init if they are execs or the container has no private PID namespace. Kill them.
         if let Err(error) = self.cgroup.kill(|| {}) {
             // Unreaped execs still count as cgroup members. They are reaped in the next iteration.
@@ -80,10 +81,12 @@ impl Supervisor {
         if closed && self.execs.is_empty() {
             return true;
         }
+
         let now = Instant::now();
         if now < ended.deadline {
             return false;
         }
+
         let blocked = self.clients.iter().any(Client::blocks_output);
         let limit = ended.deadline + if blocked { LOSSLESS_FLUSH_TIMEOUT } else { DRAIN_TIMEOUT };
         // Keep reading output that is already available, but only until the time limit.
@@ -111,6 +114,7 @@ impl Supervisor {
         if let Some(log) = &mut self.log {
             log.drain(LOG_FLUSH_TIMEOUT);
         }
+
         let record = self.exit_record();
         if let Some(error) = self.failure.take() {
             self.remove_container();
@@ -122,6 +126,7 @@ impl Supervisor {
             self.bundle.remove_socket();
             return Err(error);
         }
+
         // A container that is removed on exit does not need a record that survives a host crash.
         let durable = self.spec.snapshot.as_ref().is_none_or(|snapshot| !snapshot.volatile);
         while let Err(error) = self.bundle.write_exit_record(&record, durable) {
@@ -131,6 +136,7 @@ impl Supervisor {
             self.send_final_reply(&Reply::Exit(record.clone()));
             std::thread::sleep(RETRY_DELAY);
         }
+
         self.remove_container();
         self.accept();
         self.send_final_reply(&Reply::Exit(record.clone()));
@@ -174,6 +180,7 @@ impl Supervisor {
                 let _ = self.client(id).is_some_and(Client::fill);
                 self.handle_frames(id);
             }
+
             for client in &mut self.clients {
                 if client.waits_for_exit || Some(client.id) == starter {
                     client.reply(reply);
@@ -181,12 +188,14 @@ impl Supervisor {
                     client.close();
                 }
             }
+
             self.flush_clients();
             let now = Instant::now();
             let waiting: usize = self.clients.iter().filter(|client| client.delays_exit()).map(Client::unsent).sum();
             if waiting < left {
                 (left, last_progress) = (waiting, now);
             }
+
             let keep_waiting = waiting > 0 && now < last_progress + LOSSLESS_FLUSH_TIMEOUT;
             if !self.clients.iter().any(Client::has_output) || now >= start + CLIENT_FLUSH_TIMEOUT && !keep_waiting {
                 return;

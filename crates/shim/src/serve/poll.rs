@@ -36,14 +36,17 @@ impl Supervisor {
         if ready == 0 && self.exited.is_none() && self.execs.iter().all(super::Exec::is_alive) {
             self.release_buffers();
         }
+
         if ready > 0 {
             for (poll, source) in polled.iter().zip(sources).filter(|(poll, _)| poll.revents != 0) {
                 self.dispatch(source, poll.revents);
             }
         }
+
         if let Some(warning) = self.log.as_mut().and_then(crate::log::Log::advance) {
             self.log_warning(&warning);
         }
+
         self.finish_execs();
         self.flush_clients();
     }
@@ -55,11 +58,13 @@ impl Supervisor {
             polled.push(libc::pollfd { fd, events, revents: 0 });
             sources.push(source);
         };
+
         // Register the start notifications first, then output, then exits, so that clients receive events in that
         // order.
         if let Some(reader) = &self.error_pipe {
             add(raw_fd(reader), libc::POLLIN, EventSource::Start);
         }
+
         // Pause the output while the log queue is full (unless the container has exited) or a lossless client is
         // behind.
         let output_paused = self.exited.is_none() && self.log.as_ref().is_some_and(crate::log::Log::is_full)
@@ -69,15 +74,18 @@ impl Supervisor {
                 add(fd, libc::POLLIN, EventSource::Output(stream));
             }
         }
+
         for exec in &self.execs {
             if let Some(fd) = exec.error_pipe.as_ref().map(raw_fd) {
                 add(fd, libc::POLLIN, EventSource::ExecStart(exec.id));
             }
+
             let waiting = exec.splicer.as_ref().and_then(Splicer::blocked);
             if let Some((fd, kind)) = waiting {
                 let stream = if kind == Kind::Stderr { Stream::Stderr } else { Stream::Stdout };
                 add(fd, libc::POLLOUT, EventSource::ExecWritable(exec.id, stream));
             }
+
             let behind = waiting.is_some()
                 || exec
                     .client
@@ -87,14 +95,17 @@ impl Supervisor {
                     add(raw_fd(fd), libc::POLLIN, EventSource::ExecOutput(exec.id, stream));
                 }
             }
+
             if let Some(sink) = exec.stdin.as_ref().filter(|sink| sink.has_pending()) {
                 add(sink.raw_fd(), libc::POLLOUT, EventSource::ExecInput(exec.id));
             }
         }
+
         add(raw_fd(&self.signals), libc::POLLIN, EventSource::Signals);
         if let Some(sink) = self.input.as_ref().filter(|sink| sink.has_pending()) {
             add(sink.raw_fd(), libc::POLLOUT, EventSource::Input);
         }
+
         add(raw_fd(&self.listener), libc::POLLIN, EventSource::Listener);
         if let Some((fd, events)) = self.log.as_ref().and_then(crate::log::Log::interest) {
             add(fd, events, EventSource::Log);
@@ -102,6 +113,7 @@ impl Supervisor {
         if let Some(lease) = self.lease.as_ref().filter(|_| self.exited.is_none()) {
             add(lease.raw_fd(), libc::POLLIN, EventSource::Lease);
         }
+
         for client in &self.clients {
             let (fd, events) = client.interest(self.is_throttled(client));
             add(fd, events, EventSource::Client(client.id));

@@ -28,6 +28,7 @@ impl Supervisor {
                 self.reply_error(id, &error);
             }
         }
+
         if let Some(client) = self.client(id) {
             client.restore_input(input, taken);
         }
@@ -85,6 +86,7 @@ impl Supervisor {
         if role == Role::New && !matches!(request, Request::Hello { .. }) {
             return Err(ShimError::NotAllowed { what: "a request", why: "send a hello request first" });
         }
+
         match request {
             Request::Hello { version } => return self.handle_hello(id, version).map(Some),
             Request::Wait => {
@@ -135,11 +137,13 @@ impl Supervisor {
         if version != PROTOCOL_VERSION {
             return Err(ShimError::ProtocolVersion { client: version, shim: PROTOCOL_VERSION });
         }
+
         let hello = Reply::Hello {
             version: PROTOCOL_VERSION,
             container_id: self.spec.container_id.clone(),
             run_generation: self.spec.run_generation,
         };
+
         if let Some(client) = self.client(id)
             && client.role == Role::New
         {
@@ -165,9 +169,11 @@ impl Supervisor {
                 why: "this connection is already attached to a process",
             });
         }
+
         if matches!(self.phase, Phase::Exited) {
             return Err(self.wrong_state("attach"));
         }
+
         if let Some(client) = self.client(id) {
             client.role = attached;
             client.waits_for_exit = true;
@@ -179,19 +185,23 @@ impl Supervisor {
         if !(1..=64).contains(&signal) {
             return Err(ShimError::Signal(signal));
         }
+
         if let Role::Exec(exec) = role {
             self.kill_exec(exec, signal);
             return Ok(());
         }
+
         if matches!(self.phase, Phase::Exited) {
             return Err(self.wrong_state("kill"));
         }
+
         if all {
             self.cgroup.signal(signal);
         } else {
             // The process is an unreaped child of the shim, so its PID cannot have been reused.
             crate::cgroup::send_signal(self.pid, signal);
         }
+
         if self.paused && signal == libc::SIGKILL {
             // On cgroup v1 a frozen process dies only once it is thawed.
             self.cgroup.set_frozen(false)?;
@@ -216,6 +226,7 @@ impl Supervisor {
             Phase::Running => Status::Running,
             Phase::Exited => Status::Stopped,
         };
+
         State {
             status,
             pid: self.pid,

@@ -42,11 +42,13 @@ impl Splicer {
         if self.blocked.is_some_and(|other| other != kind) {
             return true;
         }
+
         let available = unread_bytes(source);
         if available == 0 {
             // A process in the container may have read the bytes that the frame header announced.
             return self.blocked.is_none();
         }
+
         match self.advance(kind, source, available) {
             Ok(()) if self.remaining == 0 => self.blocked = None,
             Ok(()) | Err(Errno::AGAIN) => {
@@ -102,11 +104,13 @@ mod tests {
         let large = vec![7; 100_000];
         let out = pipe_containing(&large);
         let err = pipe_containing(b"no");
+
         for waits in [true, false] {
             assert!(splicer.forward(Kind::Stdout, &out));
             assert!(splicer.forward(Kind::Stderr, &err));
             assert_eq!(splicer.blocked().is_some(), waits);
         }
+
         drop(splicer);
         let mut received = Vec::new();
         let mut expected = Vec::new();

@@ -51,6 +51,7 @@ pub fn create_stdio(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) ->
     if terminal {
         return Ok((ProcessIo::Terminal, ContainerIo::Terminal));
     }
+
     let pipe = || pipe_with(PipeFlags::CLOEXEC).map_err(ShimError::system("create a pipe"));
     let (their_stdin, our_stdin) = match stdin {
         // crun changes the owner of stdin to the container's user, so it must not get the host's /dev/null. An empty
@@ -66,6 +67,7 @@ pub fn create_stdio(terminal: bool, stdin: StdinMode, runtime: Option<&Path>) ->
             (read, Some(write))
         }
     };
+
     let (stdout, their_stdout) = pipe()?;
     let (stderr, their_stderr) = pipe()?;
     let process = ProcessIo::Streams { stdin: their_stdin, stdout: their_stdout, stderr: their_stderr };
@@ -100,10 +102,12 @@ pub fn connect(
         }
         (ContainerIo::Terminal, None) => (None, None, None),
     };
+
     for fd in [&stdin, &stdout, &stderr].into_iter().flatten() {
         let set = fcntl_getfl(fd).and_then(|flags| fcntl_setfl(fd, flags | OFlags::NONBLOCK));
         set.map_err(ShimError::system("make a stream non-blocking"))?;
     }
+
     let sink =
         stdin.map(|fd| StdinSink { fd: fd.into(), pending: Backlog::new(), closing: false, is_terminal, grown: false });
     Ok((Output { stdout, stderr, is_terminal }, sink))
@@ -249,6 +253,7 @@ impl Supervisor {
         for client in &mut self.clients {
             client.send_if_attached(kind, &buffer[..count]);
         }
+
         if let Some(log) = &mut self.log {
             log.append(stream, &buffer[..count]);
         }

@@ -31,6 +31,7 @@ fn rejected_by_crun() -> String {
         until test "$(state)" = '"status": "stopped"'; do sleep 0.02; done
         run kill "$id" KILL || echo kill of what has ended
         run delete "$id""#;
+
     let output = Command::new("unshare")
         .args(["--mount", "sh", "-c", script, "sh"])
         .arg(sandbox.path())
@@ -49,6 +50,7 @@ fn invalid_operations_fail_without_side_effects() {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
     sandbox.spec.start_immediately = false;
     assert!(matches!(sandbox.launch(), Report::Created { .. }));
+
     let mut client = sandbox.connect();
     assert!(matches!(client.request(&Request::Start), Reply::Started { .. }));
     let mut rejected = String::new();
@@ -58,19 +60,23 @@ fn invalid_operations_fail_without_side_effects() {
             rejected.push('\n');
         }
     };
+
     record(matches!(client.request(&Request::Start), Reply::Error(_)), "start of what runs");
     let mut second = sandbox.command().spawn().unwrap();
     record(!second.wait().unwrap().success(), "create with a used id");
     let mut delete = Command::new(env!("CARGO_BIN_EXE_orca-shim"));
     let delete = delete.args(["shim", "--cleanup", "--bundle"]).arg(sandbox.path()).output().unwrap();
     record(!delete.status.success(), "delete of what runs");
+
     let other = Sandbox::new(&["true"]);
     let socket = other.path().join(model::shim::SOCKET_FILE);
     record(std::os::unix::net::UnixStream::connect(socket).is_err(), "state of what is not there");
+
     // The container kept running throughout.
     assert!(matches!(client.request(&Request::Kill { signal: 9, all: false }), Reply::Ok));
     sandbox.wait();
     assert_eq!(sandbox.exit_record().exit_code, 137);
+
     let socket = sandbox.path().join(model::shim::SOCKET_FILE);
     record(std::os::unix::net::UnixStream::connect(socket).is_err(), "kill of what has ended");
     assert_eq!(rejected, INVALID_OPERATIONS);

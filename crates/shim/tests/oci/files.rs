@@ -157,6 +157,7 @@ fn new_host_mounts_propagate_only_into_slave_bind_mounts() {
         }
         hook("poststart", &later)(config);
     };
+
     let script = format!(
         "name=$({READ_HOOK_OUTPUT}); for at in /own /own/hosts /alone; do grep -c \" $at/$name \" /proc/self/mountinfo; done; true"
     );

@@ -39,6 +39,7 @@ fn hook_behavior_matches_crun() {
             config["hooks"][kind].as_array_mut().unwrap().insert(1, json!({"path": "/nonexistent"}));
         }
     };
+
     let with_uts = "test $(cat /s/hook) = $(readlink /proc/self/ns/uts) && echo its own || echo the hosts";
     assert_conforms(vec![
         row("hooks run in order", in_order, "cat /s/hook", "one\ntwo\n"),
@@ -107,6 +108,7 @@ fn hook_behavior_matches_crun() {
             "on\ngone\n",
         ),
     ]);
+
     let fails = |kind| -> (&'static str, ConfigChange) { (kind, Box::new(hook(kind, "exit 1"))) };
     assert_rejected(["prestart", "createRuntime", "createContainer"].map(fails).into());
     let slow = |config: &mut Value| {

@@ -53,6 +53,7 @@ fn run_with_crun(row: &Row) -> String {
     let mut sandbox = sandbox(row);
     sandbox.config["root"]["path"] = json!(sandbox.path().join("lower"));
     sandbox.write();
+
     // Debian's crun does not support hybrid cgroups, so expose only the v1 hierarchies.
     let script = "umount /sys/fs/cgroup/unified 2>/dev/null; exec crun --cgroup-manager cgroupfs \"$@\"";
     let output = Command::new("unshare")
@@ -65,6 +66,7 @@ fn run_with_crun(row: &Row) -> String {
         .stdin(Stdio::null())
         .output()
         .unwrap();
+
     let text = String::from_utf8_lossy(&output.stdout);
     let error = String::from_utf8_lossy(&output.stderr);
     format!("{text}{error}{}={}", poststop_output(&sandbox), output.status.code().unwrap())
@@ -85,6 +87,7 @@ fn run_with_shim(row: &Row) -> String {
         }
         other => panic!("{}: {other:?}", row.name),
     };
+
     let lines = sandbox.log();
     let of = |name: &str| {
         lines.iter().filter(|(stream, _)| stream == name).map(|(_, text)| text.as_str()).collect::<String>()

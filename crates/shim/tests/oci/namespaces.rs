@@ -30,17 +30,20 @@ fn namespaces_match_crun() {
             "ran\n",
         ),
     ];
+
     for kind in ["pid", "ipc", "uts", "mount", "network", "cgroup"] {
         let file = match kind {
             "mount" => "mnt",
             "network" => "net",
             other => other,
         };
+
         let script = format!(
             "test \"$(readlink /proc/self/ns/{file})\" = '{}' && echo the hosts || echo its own",
             host_namespace(file)
         );
         rows.push(row(kind, |_| {}, script.clone(), "its own\n"));
+
         if kind != "mount" {
             let without = move |config: &mut Value| {
                 config["linux"]["namespaces"].as_array_mut().unwrap().retain(|namespace| namespace["type"] != kind);
@@ -50,6 +53,7 @@ fn namespaces_match_crun() {
             };
             rows.push(row(kind, without, script.clone(), "the hosts\n"));
         }
+
         if matches!(kind, "ipc" | "network" | "pid") {
             let path = format!("/proc/{}/ns/{file}", std::process::id());
             let joined = move |config: &mut Value| {
@@ -75,6 +79,7 @@ fn resource_limits_match_crun() {
         { of memory memory.limit_in_bytes memory.max; of pids pids.max pids.max
           of cpu cpu.cfs_quota_us cpu.max; of cpuset cpuset.cpus cpuset.cpus; } | cut -d' ' -f1 > SHARED/all
         mv SHARED/all SHARED/hook"#;
+
     let limited = move |config: &mut Value| {
         let resources = config["linux"]["resources"].as_object_mut().unwrap();
         resources.insert("memory".into(), json!({"limit": 64 << 20}));

@@ -62,6 +62,7 @@ fn capabilities_and_seccomp_match_crun() {
             config["process"]["capabilities"] = sets.clone();
         }
     };
+
     let chown = json!(["CAP_CHOWN"]);
     let sets = "grep Cap /proc/self/status";
     let expected = |inherited: u8, permitted: u8, effective: u8, bounding: u8, ambient: u8| {
@@ -69,6 +70,7 @@ fn capabilities_and_seccomp_match_crun() {
             "CapInh:\t{inherited:016x}\nCapPrm:\t{permitted:016x}\nCapEff:\t{effective:016x}\nCapBnd:\t{bounding:016x}\nCapAmb:\t{ambient:016x}\n"
         )
     };
+
     let user = |config: &mut Value| config["process"]["user"] = json!({"uid": 33, "gid": 34});
     let both = {
         let change = caps(
@@ -79,6 +81,7 @@ fn capabilities_and_seccomp_match_crun() {
             user(config);
         }
     };
+
     let filter = json!({"defaultAction": "SCMP_ACT_ALLOW", "architectures": ["SCMP_ARCH_X86_64"],
         "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]});
     let strict = {
@@ -120,6 +123,7 @@ fn seccomp_argument_conditions_match_crun() {
         set("/linux/seccomp", json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}))
     };
     let signal = |op: &str, value: u8| json!({"index": 1, "op": op, "value": value});
+
     // These signals are ignored by default.
     let denied = "for signal in 18 23 28; do kill -$signal $$ 2>/dev/null || echo $signal; done";
     let masked = json!({"index": 1, "op": "SCMP_CMP_MASKED_EQ", "value": 15, "valueTwo": 2});

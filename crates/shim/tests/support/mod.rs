@@ -38,26 +38,31 @@ impl Sandbox {
         for name in ["bin", "etc", "proc", "sys", "dev", "tmp", "root", "secret"] {
             fs::create_dir_all(lower.join(name)).unwrap();
         }
+
         fs::copy("/bin/busybox", lower.join("bin/busybox"))
             .or_else(|_| fs::copy("/usr/bin/busybox", lower.join("bin/busybox")))
             .unwrap();
         for applet in APPLETS {
             symlink("busybox", lower.join("bin").join(applet)).unwrap();
         }
+
         fs::write(lower.join("bin/plain"), "no program").unwrap();
         fs::write(lower.join("bin/garbage"), "\u{1}\u{2}").unwrap();
         fs::set_permissions(lower.join("bin/garbage"), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         fs::write(lower.join("etc/passwd"), "root:x:0:0::/root:/bin/sh\nweb:x:33:34::/tmp:/bin/sh\n").unwrap();
         fs::write(lower.join("etc/group"), "root:x:0:\nweb:x:34:\nvideo:x:44:web\n").unwrap();
+
         let snapshot = Snapshot {
             lower: vec![lower],
             upper: dir.path().join("upper"),
             work: dir.path().join("work"),
             volatile: false,
         };
+
         for path in [&snapshot.upper, &snapshot.work] {
             fs::create_dir(path).unwrap();
         }
+
         let cgroup = PathBuf::from(format!("/{id}/c"));
         let config = config(args, &cgroup);
         let spec = ShimSpec {
@@ -237,6 +242,7 @@ fn config(args: &[&str], cgroup: &Path) -> Value {
         "CAP_KILL",
         "CAP_AUDIT_WRITE"
     ]);
+
     let namespaces: Vec<Value> =
         ["pid", "ipc", "uts", "mount", "network", "cgroup"].iter().map(|kind| json!({"type": kind})).collect();
     json!({

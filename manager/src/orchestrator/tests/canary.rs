@@ -130,6 +130,7 @@ fn canary_that_exits_or_is_unhealthy_fails() {
         |world, task| world.exit(task, TaskState::Complete, 0),
         |world, task| world.run(task, Health::Unhealthy),
     ];
+
     for fault in faults {
         let (mut world, stable) = start(web("v2"));
         let canary = world.live("web").pop().unwrap();
@@ -173,10 +174,12 @@ fn later_deployments_keep_the_stable_baseline() {
     let late = stats(&world, 100, 100);
     deploy(&mut world, web("v2"));
     assert_eq!(*world.service("web"), before);
+
     deploy(&mut world, web("v3"));
     world.apply([Command::RecordCanary(Box::new(late))]);
     world.converge();
     assert_eq!(images(&world), ["v1", "v1", "v3"]);
+
     roll_back(&mut world).unwrap();
     world.finish();
     assert_eq!((status(&world).1, ids(&world)), (CanaryPhase::Aborted, stable));
@@ -217,6 +220,7 @@ fn blue_green_switches_backends_and_routes_in_one_step() {
         (CanaryPhase::Waiting, 80)
     );
     assert_eq!(balanced(&world), ["v1", "v1"]);
+
     promote(&mut world).unwrap();
     assert_eq!(world.service("web").active_routes().next().unwrap().target, 9000);
     for _ in 0..20 {
@@ -239,6 +243,7 @@ fn new_stable_task_gets_the_old_secret() {
         world.up(model::Stack { secrets: vec![secret("key", data)], ..stack([spec]) }).unwrap();
         world.converge();
     }
+
     let data = |task: &Task| world.state.secret(task.spec.container.secrets[0].id.unwrap()).unwrap().spec.data.clone();
     assert_eq!(
         Vec::from_iter(world.live("web").iter().map(data)),
@@ -271,6 +276,7 @@ fn dependent_update_waits_for_the_promotion() {
         world.up(stack([web(image), worker])).unwrap();
         world.finish();
     }
+
     assert!(world.live("worker").iter().all(|task| task.status.is_serving() == (task.spec_version == 1)));
     promote(&mut world).unwrap();
     world.finish();

@@ -59,10 +59,12 @@ fn replica_added_without_recreating_gets_the_new_definition() {
         world.up_with(web(2, "b"), |apply| apply.recreate = Recreate::Never).unwrap();
         world.converge();
         assert_eq!(images_by_slot(&world), ["1 a", "2 b"]);
+
         if removes_old {
             world.apply([removal(&world, 1)]);
             world.converge();
         }
+
         world.up(web(1, "b")).unwrap();
         world.converge();
         let expected = if removes_old { ("2 b", 1) } else { ("1 b", 2) };
@@ -92,11 +94,13 @@ fn descriptive_labels_change_only_when_the_container_is_recreated() {
         stack.services[0].container.labels = labels.into();
         stack
     };
+
     let mut world = running(labelled("a", "old"));
     let before = world.task("web");
     world.up(labelled("a", "new")).unwrap();
     world.converge();
     assert_eq!(world.task("web"), before);
+
     world.up(labelled("b", "new")).unwrap();
     world.converge();
     assert_eq!(world.task("web").spec.container.labels[compose_label::DEPENDS_ON], "new");
@@ -109,12 +113,14 @@ fn dependency_whose_post_start_hook_failed_blocks_until_an_explicit_start() {
     let mut world = TestCluster::new(1);
     world.up(stack([service("db"), dependent])).unwrap();
     world.reconcile();
+
     world.report(&world.task("db"), TaskState::Running, |status| {
         status.container = Some(container(ContainerPhase::Running, Health::None));
         status.error = Some("post_start hook 1 failed".into());
     });
     world.reconcile();
     assert_eq!(world.task("web").desired, TaskState::Ready);
+
     let tasks = vec![world.task("web").id];
     world.apply([Command::SetIntent { tasks, action: IntentAction::Start, ids: IdSource::new(7) }]);
     assert_eq!(world.task("web").desired, TaskState::Running);

@@ -52,6 +52,7 @@ fn service_healthy_waits_for_health_check() {
     assert_eq!(web_dependency_status(&world), waiting("waiting for db to start"));
     world.exit(&world.task("db"), TaskState::Running, 1);
     assert_eq!(web_dependency_status(&world), waiting("waiting for db to start"), "the container is about to restart");
+
     for (health, expected) in [
         (Health::Starting, waiting("waiting for db to be healthy")),
         (Health::Unhealthy, failed_with("db is unhealthy")),
@@ -63,6 +64,7 @@ fn service_healthy_waits_for_health_check() {
         world.reconcile();
         assert_eq!(world.task("web").desired == TaskState::Running, expected.is_met());
     }
+
     world.exit(&world.task("db"), TaskState::Failed, 3);
     assert_eq!(web_dependency_status(&world), failed_with("db exited with code 3"));
     world.reconcile();
@@ -75,6 +77,7 @@ fn service_completed_waits_for_exit_code_zero() {
     let mut world = app(dependency(condition));
     world.run(&world.task("db"), Health::None);
     assert_eq!(web_dependency_status(&world), waiting("waiting for db to complete"));
+
     let mut failed = world.clone();
     failed.exit(&failed.task("db"), TaskState::Failed, 4);
     assert_eq!(web_dependency_status(&failed), failed_with("db exited with code 4"));
@@ -83,6 +86,7 @@ fn service_completed_waits_for_exit_code_zero() {
         (status.error, status.container) = (Some("its disk is full".into()), None);
     });
     assert_eq!(web_dependency_status(&lost), failed_with("db terminated: its disk is full"));
+
     world.exit(&world.task("db"), TaskState::Complete, 0);
     assert!(web_dependency_status(&world).is_met());
 }
@@ -117,10 +121,12 @@ fn waits_for_all_replicas_and_ignores_undeployed_dependencies() {
     let mut world = TestCluster::new(1);
     world.up(stack([ServiceSpec { mode: replicas(2), ..service("db") }, web])).unwrap();
     assert_eq!(web_dependency_status(&world), waiting("waiting for db"), "it has no tasks yet");
+
     world.reconcile();
     let tasks = world.tasks("db");
     world.run(&tasks[0], Health::None);
     assert_eq!(web_dependency_status(&world), waiting("waiting for db to start"));
+
     world.run(&tasks[1], Health::None);
     assert!(web_dependency_status(&world).is_met());
 }
@@ -144,22 +150,26 @@ fn stack_starts_in_order_and_stops_in_reverse() {
         let started = dependency(DependencyCondition::ServiceStarted);
         services[index + 1].depends_on.insert((*before).into(), started);
     }
+
     world.up(stack(services)).unwrap();
     let running = |world: &TestCluster| {
         let is_wanted = |key: &&&str| world.tasks(key).iter().any(|task| task.desired == TaskState::Running);
         chain.iter().filter(|key| world.state.service_of_stack(STACK, key).is_some()).filter(is_wanted).count()
     };
+
     for expected in 1..=4 {
         world.reconcile();
         assert_eq!(running(&world), expected);
         world.run_agents();
     }
+
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     for expected in (0..4).rev() {
         world.reconcile();
         assert_eq!(running(&world), expected);
         world.run_agents();
     }
+
     world.reconcile();
     assert!(world.state.services.is_empty());
 }
@@ -209,6 +219,7 @@ fn update_waits_for_migration() {
             least = least.min(images(&world).len());
             world.run_agents();
         }
+
         assert_eq!(
             (images(&world), least),
             (vec!["two".to_owned(); 3], if order == UpdateOrder::StartFirst { 3 } else { 2 })
@@ -261,11 +272,13 @@ fn migration_restart_pauses_update_if_retries_are_exhausted_or_unlimited() {
         restart.window = Some(Duration::from_secs(120));
         world.up(next).unwrap();
         world.converge();
+
         let task = world.live("migrate").remove(0);
         world.report(&task, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = restarts);
         world.reconcile();
         let states = ["migrate", "web"].map(|key| world.service(key).update.as_ref().unwrap().state);
         assert_eq!(states, [state; 2], "{restarts} of at most {most:?}");
+
         world.report(&task, TaskState::Complete, |status| status.container.as_mut().unwrap().exit_code = Some(0));
         world.finish();
         assert_eq!(images(&world), [image; 3], "no tasks are updated after the update was reported as failed");
@@ -286,12 +299,14 @@ fn endlessly_restarting_job_pauses_update() {
             world.finish();
         }
     }
+
     let task = world.live("migrate").remove(0);
     world.report(&task, TaskState::Running, |status| {
         let container = status.container.as_mut().unwrap();
         (container.restart_count, container.exit_code) = (1, Some(3));
     });
     world.reconcile();
+
     let update = world.service("web").update.clone().unwrap();
     assert_eq!(update.state, UpdateState::Paused);
     assert!(update.message.ends_with("migrate exited with code 3"), "{}", update.message);
@@ -322,16 +337,19 @@ fn continue_on_failure_accepts_rolled_back_dependency() {
         specs[1].depends_on.insert("db".into(), dependency(DependencyCondition::ServiceStarted));
         stack(specs)
     };
+
     let mut world = TestCluster::new(1);
     world.up(app("one")).unwrap();
     world.finish();
     world.up(app("two")).unwrap();
     let db = world.service("db").clone();
+
     world.apply([Command::RollbackService {
         service: db.id,
         failed: Some("bad".into()),
         expected_version: db.meta.version,
     }]);
+
     world.finish();
     assert_eq!(images(&world), ["two"]);
 }
@@ -341,6 +359,7 @@ fn replacement_tasks_of_running_version_do_not_wait_for_dependencies() {
     let mut world = migrating(UpdateConfig::default());
     world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
     world.finish();
+
     // A node goes down during the next migration. Its tasks belong to a version that has already started, so they are
     // replaced without waiting.
     let mut next = release("three", UpdateConfig::default());
@@ -364,9 +383,11 @@ fn plain_dependency_in_a_stack_orders_the_start_but_never_blocks_it() {
         world.reconcile();
         world
     };
+
     for mode in [replicas(0), replicas(1), ServiceMode::Global] {
         assert_eq!(deploy(mode, "node.labels.a==b").task("web").desired, TaskState::Running, "{mode:?}");
     }
+
     for state in [TaskState::Running, TaskState::Rejected, TaskState::Failed] {
         let mut world = deploy(replicas(1), "node.labels.a!=b");
         assert_eq!(world.task("web").desired, TaskState::Ready);

@@ -37,10 +37,12 @@ fn new_nodes_get_a_task_and_drained_nodes_lose_it() {
     world.apply([Command::RegisterNode { node: node(3), description: description() }]);
     world.finish();
     assert_eq!(serving_nodes(&world).len(), 3);
+
     update_node(&mut world, 1, |spec| spec.availability = Availability::Drain);
     assert_eq!(serving_nodes(&world), [node(2), node(3)].into());
     update_node(&mut world, 2, |spec| spec.availability = Availability::Pause);
     assert_eq!(serving_nodes(&world), [node(2), node(3)].into(), "a paused node keeps its task");
+
     update_node(&mut world, 1, |spec| spec.availability = Availability::Active);
     assert_eq!(serving_nodes(&world).len(), 3);
     assert!(

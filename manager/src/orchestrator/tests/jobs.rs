@@ -115,10 +115,12 @@ fn job_without_restarts_is_repeated_only_on_request() {
     spec.container.restart.condition = RestartCondition::No;
     world.up(stack([spec.clone()])).unwrap();
     world.finish();
+
     let task = world.task("job");
     set_availability(&mut world, node(1), Availability::Drain);
     world.finish();
     assert_eq!(world.task("job"), task);
+
     world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
     world.finish();
     assert_eq!(world.task("job").status.state, TaskState::Orphaned);
@@ -153,6 +155,7 @@ fn global_job_runs_only_on_active_matching_nodes() {
     world.apply([Command::SetNodeState { node: node(5), state: NodeState::Down }]);
     world.up(stack([spec])).unwrap();
     world.finish();
+
     let first = world.task("job");
     world.update("job", |spec| spec.force_update += 1);
     world.finish();
@@ -160,6 +163,7 @@ fn global_job_runs_only_on_active_matching_nodes() {
         (running_nodes(&world), world.state.tasks[&first.id].status.state),
         (vec![node(1)], TaskState::Shutdown)
     );
+
     set_availability(&mut world, node(1), Availability::Drain);
     world.finish();
     assert_eq!(world.live("job"), []);

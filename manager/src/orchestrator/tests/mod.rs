@@ -69,12 +69,14 @@ fn compose_containers_stay_on_paused_or_drained_node() {
             |image: &str| web(1, |spec| (spec.placement.node, spec.container.image) = (Some(node(1)), image.into()));
         world.up(project("one")).unwrap();
         world.converge();
+
         let before = world.task("web");
         let known = world.state.nodes[&node(1)].clone();
         let spec = NodeSpec { availability, ..known.spec };
         world.apply([Command::UpdateNode { node: node(1), spec, expected_version: known.meta.version }]);
         world.converge();
         assert_eq!(world.task("web"), before, "{availability}");
+
         world.up(project("two")).unwrap();
         world.converge();
         let after = world.task("web");
@@ -101,6 +103,7 @@ fn new_task_waits_for_old_task_removal() {
     world.up(web(1, |spec| spec.container.image = "other".into())).unwrap();
     world.reconcile();
     assert_eq!((world.task("web").id, world.task("web").desired), (old.id, TaskState::Remove));
+
     world.reconcile();
     assert_eq!(world.task("web").id, old.id, "the agent has not stopped the old task yet");
     world.report(&old, TaskState::Shutdown, |_| ());
@@ -171,6 +174,7 @@ fn stack_removal_deletes_all_its_objects() {
     app.configs = vec![config("shop_conf", "y")];
     world.up(app).unwrap();
     world.converge();
+
     let task = &world.tasks("web")[0].spec.container;
     assert!(task.secrets[0].id == world.state.secret_named("shop_key").map(|secret| secret.id));
     assert!(task.configs[0].id == world.state.config_named("shop_conf").map(|config| config.id));
@@ -178,6 +182,7 @@ fn stack_removal_deletes_all_its_objects() {
     world.reconcile();
     assert!(world.state.network_named(NET).is_some(), "containers still use them");
     assert!(world.state.secrets.len() == 1, "containers still use them");
+
     world.converge();
     let state = &world.state;
     assert!(state.services.is_empty());

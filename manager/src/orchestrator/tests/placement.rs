@@ -34,6 +34,7 @@ fn failed_start_is_retried_on_each_node_up_to_the_restart_limit() {
         world.report(&task, TaskState::Failed, |_| ());
         world.advance_to_deadline();
     }
+
     world.finish();
     assert_eq!(world.live("web")[0].status.state, TaskState::Failed);
 }
@@ -61,6 +62,7 @@ fn paused_update_moves_old_tasks_with_their_old_spec() {
         world.report(&new, TaskState::Rejected, |_| ());
         world.converge();
         assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::Paused);
+
         set_availability(&mut world, node(1), Availability::Drain);
         world.apply([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
         world.converge();
@@ -96,11 +98,13 @@ fn scaling_down_keeps_serving_tasks_and_their_spread() {
         [2, 3].into_iter().for_each(|number| set_availability(&mut world, node(number), availability));
         scale(&mut world, count);
     }
+
     let mut named = world.clone();
     named.update("web", |spec| spec.container.hostname = Some("web-{{.Task.Slot}}".into()));
     assert_eq!(scale(&mut named, 3), [1, 2, 3]);
     assert_eq!(scale(&mut world, 3), [1, 4, 5]);
     assert_eq!(scale(&mut world, 4), [1, 2, 4, 5]);
+
     world.exit(&world.live("web")[0], TaskState::Failed, 1);
     assert_eq!(scale(&mut world, 1), [2]);
 }
@@ -126,6 +130,7 @@ fn nested_preferences_stay_balanced_when_scaling_up() {
         let labels = [("zone".into(), zone.into()), ("rack".into(), rack.into())];
         super::global::update_node(&mut world, number, |spec| spec.labels = labels.into());
     }
+
     for (count, expected) in [(8, [4, 2, 1, 1]), (13, [5, 4, 2, 2])] {
         scale(&mut world, count);
         assert_eq!([1, 2, 3, 4].map(|number| world.state.tasks_on(node(number)).count()), expected);
@@ -142,6 +147,7 @@ fn unassigned_tasks_are_deleted_by_updates_scaling_and_removal() {
     removed.reconcile();
     assert!(removed.state.tasks.is_empty());
     assert!(removed.state.services.is_empty());
+
     scale(&mut world, 1);
     world.update("web", |spec| spec.container.resources.reservations.memory = 0);
     world.finish();
@@ -156,6 +162,7 @@ fn retry_delay_and_limit_survive_elections_without_task_history() {
         world.state.cluster_mut().spec.task_history = 0;
         spec.container.restart.max_attempts = Some(2);
         world.up(stack([spec])).unwrap();
+
         for is_retried in [true, true, false] {
             world.reconcile();
             world.report(&world.task("web"), TaskState::Rejected, |_| ());
@@ -166,6 +173,7 @@ fn retry_delay_and_limit_survive_elections_without_task_history() {
                 (TaskState::Rejected, is_retried)
             );
         }
+
         world.update("web", |spec| spec.force_update += 1);
         world.finish();
         assert!(world.task("web").status.is_serving());

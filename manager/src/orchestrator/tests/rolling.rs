@@ -107,10 +107,12 @@ fn update_waits_between_tasks_and_after_last_task() {
         update.monitor = Duration::from_secs(7);
     });
     world.update("web", |spec| image(spec, "other"));
+
     let start_time = world.now;
     world.converge();
     assert_eq!(serving_with_image(&world, "other"), 1, "the second task waits for the delay");
     assert!(world.advance_to_deadline());
+
     world.converge();
     assert_eq!((serving_with_image(&world, "other"), state(&world)), (2, UpdateState::Updating));
     world.finish();
@@ -145,10 +147,12 @@ fn failure_pauses_update_and_keeps_old_tasks() {
         world.reconcile();
         let failed = fail(&mut world, failure);
         world.reconcile();
+
         let update = world.service("web").update.clone().unwrap();
         assert_eq!(update.state, UpdateState::Paused);
         assert!(update.message.contains(&failed.id.to_string()), "{update:?}");
         assert!(update.message.ends_with("no such image"), "{update:?}");
+
         world.converge();
         assert_eq!(serving_with_image(&world, "orca/demo"), 3, "the old tasks keep running");
         // A new spec resumes the update.
@@ -174,12 +178,14 @@ fn resumed_update_respects_parallelism() {
         fail(&mut world, failure);
         world.reconcile();
         assert_eq!(state(&world), UpdateState::Paused);
+
         // The image is available now.
         let same = stack([world.service("web").spec.clone()]);
         match by_file {
             true => drop(world.up_with(same, |apply| apply.start_stopped = true).unwrap()),
             false => world.update("web", |_| ()),
         }
+
         let mut least = 3;
         let mut most = 3;
         run_stepwise(&mut world, |world| (least, most) = (least.min(serving(world)), most.max(serving(world))));
@@ -207,11 +213,13 @@ fn image_removed_mid_update_leaves_remaining_tasks_unchanged() {
                 None => world.run_agents(),
             }
         };
+
         world.report(&next, TaskState::Rejected, |status| status.error = Some("no such image: other".into()));
         match action {
             FailureAction::Rollback => world.finish(),
             _ => world.converge(),
         }
+
         assert_eq!((state(&world), serving_with_image(&world, "orca/demo")), (state_after, left));
         assert_eq!(serving_with_image(&world, "other"), 3 - left);
     }
@@ -236,12 +244,14 @@ fn failed_update_rolls_back_automatically() {
         world.reconcile();
         world.run_agents();
     }
+
     let task = world.live("web").into_iter().find(|task| task.spec.container.image == "other").unwrap();
     world.report(&task, TaskState::Running, |status| {
         status.container.as_mut().unwrap().health = Health::Unhealthy;
     });
     world.finish();
     assert_eq!((serving_with_image(&world, "orca/demo"), state(&world)), (3, UpdateState::RollbackCompleted));
+
     let kept = world.live("web").iter().filter(|task| before.iter().any(|old| old.id == task.id)).count();
     assert_eq!(kept, 2, "tasks that were not replaced yet are kept");
 }
@@ -271,6 +281,7 @@ fn failed_rollback_follows_its_failure_action() {
             world.reconcile();
             world.run_agents();
         }
+
         fail(&mut world, TaskState::Failed);
         world.reconcile();
         assert_eq!(state(&world), UpdateState::RollbackStarted);
@@ -281,6 +292,7 @@ fn failed_rollback_follows_its_failure_action() {
             (2, expected),
             "tasks that were not replaced keep running"
         );
+
         let message = &world.service("web").update.as_ref().unwrap().message;
         let reason = format!("rollback paused due to failure or early termination of task {}", failed.id);
         assert_eq!(message.starts_with(&reason), action == FailureAction::Pause, "{message}");
@@ -312,6 +324,7 @@ fn rollback_uses_separate_parallelism_and_order() {
         run_stepwise(world, |world| least = least.min(serving(world)));
         (least, world.now.since(start_time).as_secs())
     };
+
     world.update("web", |spec| image(spec, "other"));
     assert_eq!((pass(&mut world), serving_with_image(&world, "other")), ((3, 120), 4));
     roll_back(&mut world).unwrap();
@@ -326,6 +339,7 @@ fn rollback_skips_spec_that_never_converged() {
     fail(&mut world, TaskState::Rejected);
     world.reconcile();
     assert_eq!(state(&world), UpdateState::Paused);
+
     world.update("web", |spec| {
         image(spec, "worse");
         spec.update_config_mut().unwrap().failure_action = FailureAction::Rollback;
@@ -343,11 +357,13 @@ fn repeated_rollback_alternates_between_specs() {
     assert!(error.contains("does not have a previous spec"), "{error}");
     world.update("web", |spec| image(spec, "other"));
     world.finish();
+
     for expected in ["orca/demo", "other", "orca/demo"] {
         roll_back(&mut world).unwrap();
         world.finish();
         assert_eq!((serving_with_image(&world, expected), state(&world)), (2, UpdateState::RollbackCompleted));
     }
+
     world.update("web", |spec| spec.mode = replicas(4));
     world.finish();
     roll_back(&mut world).unwrap();
@@ -365,6 +381,7 @@ fn task_history_is_limited_per_slot() {
         world.update("web", |spec| image(spec, &round.to_string()));
         world.finish();
     }
+
     let tasks = world.tasks("web");
     assert_eq!((tasks.len(), world.live("web").len()), (6, 2));
     assert!(tasks.iter().all(|task| ["2", "3", "4"].contains(&task.spec.container.image.as_str())));
@@ -372,6 +389,7 @@ fn task_history_is_limited_per_slot() {
     world.apply([Command::UpdateCluster { spec: cluster }]);
     world.finish();
     assert_eq!(world.tasks("web").len(), 2);
+
     world.update("web", |spec| spec.mode = replicas(1));
     world.finish();
     assert_eq!(world.tasks("web").len(), 1);
@@ -410,6 +428,7 @@ fn clock_jump_does_not_stall_update() {
         world.update("web", |spec| image(spec, "other"));
         world.converge();
         assert_eq!(serving_with_image(&world, "other"), 1);
+
         world.shift_clock(jump);
         let jumped = world.now;
         let mut least = 4;
@@ -430,6 +449,7 @@ fn clock_jump_does_not_shorten_monitor_period() {
         } else {
             world.shift_clock(jump)
         }
+
         world.converge();
         assert_eq!((serving_with_image(&world, "other"), state(&world)), (1, UpdateState::Updating), "{jump}");
         fail(&mut world, TaskState::Failed);
@@ -439,6 +459,7 @@ fn clock_jump_does_not_shorten_monitor_period() {
             (1, UpdateState::RollbackCompleted),
             "{jump}"
         );
+
         // Tasks with timestamps in the future must not be mistaken for tasks of the current update.
         let old = world.live("web").remove(0);
         world.report(&old, TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = 3);

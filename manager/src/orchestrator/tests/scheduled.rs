@@ -79,6 +79,7 @@ fn occurrences_run_once_whatever_the_clock_does() {
         // The next leader is slightly behind the leader that caught up.
         (&[300, 299, 300, 360], &[300, 360]),
     ];
+
     for (times, expected) in cases {
         assert_eq!(visit(&mut start([job(|_| ())]), times.iter().copied()), expected, "{times:?}");
     }
@@ -136,16 +137,19 @@ fn deployment_neither_starts_nor_stops_a_run() {
         assert!(world.tasks("job").is_empty());
         wait_until(&mut world, 60);
         assert_eq!(world.service("job").meta, meta, "a run must not invalidate a concurrent update");
+
         let task = world.task("job");
         spec.container.image = "other".into();
         let deploy = world.apply_command(stack([spec]), |apply| apply.start_stopped = true);
         let plan = crate::dry_run::dry_run(&world.state, STACK, deploy.clone(), time(120), &mut IdSource::new(9));
         assert!(plan.unwrap().services[0].task_changes.is_empty());
+
         world.apply([deploy]);
         world.converge();
         assert_eq!(world.task("job"), task);
         exit(&mut world, 3);
         assert_eq!((states(&world), runs(&world).history[0].status.exit_code), (vec![Failed], Some(3)));
+
         wait_until(&mut world, 120);
         assert_eq!(world.live("job")[0].spec.container.image, "other");
     }

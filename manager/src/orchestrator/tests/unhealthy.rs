@@ -50,11 +50,13 @@ fn unhealthy_task_is_replaced_and_dependents_wait() {
         matches!(evaluate(&world.state, world.service("far")), DependencyStatus::Waiting(why) if why.contains("replaced"))
     );
     assert!(world.advance_to_deadline());
+
     world.converge();
     let [next] = <[Task; 1]>::try_from(world.live("web")).unwrap();
     assert!(next.id != before.id);
     assert!(next.predecessor.is_none());
     assert!(next.status.is_serving());
+
     let left = world.tasks("web").into_iter().find(|task| task.id == before.id).unwrap();
     assert_eq!(
         (left.desired, left.status.state),
@@ -71,6 +73,7 @@ fn restart_policy_controls_replacement_count_and_delay() {
         delay: delay.map(|seconds| SECOND * seconds),
         ..always()
     };
+
     let never = RestartPolicy::default();
     for (restart, seconds, tries, wait) in [
         (never, 9, 0, 0),
@@ -102,12 +105,14 @@ fn permanently_unhealthy_tasks_do_not_block_update() {
         spec.update_config_mut().unwrap().monitor = 60 * SECOND;
     });
     world.converge();
+
     for _ in 0..6 {
         fail_health_check(&mut world, 9);
         world.converge();
         world.advance_to_deadline();
         world.converge();
     }
+
     let update = world.service("web").update.clone().unwrap();
     assert!(update.state == UpdateState::Completed, "{update:?}");
     assert!(update.completed_at > Timestamp::NEVER, "{update:?}");

@@ -76,6 +76,7 @@ impl Network {
         let writes_stopped = false;
         let is_healed = false;
         let membership_changes = 0;
+
         Self(Arc::new(Mutex::new(NetworkState {
             members,
             blocked,
@@ -153,6 +154,7 @@ impl Peer {
             network.deliver(target, id).await?;
             Some(answer)
         };
+
         match Runtime::timeout(timeout, Runtime::spawn(exchange)).await {
             Ok(Ok(Some(answer))) => Ok(answer),
             _ => Err(unreachable("no response")),
@@ -172,12 +174,14 @@ impl RaftNetworkV2<Types> for Peer {
         let message = AppendMessage::from(request);
         let bytes = message.encoded_len();
         let timeout = if is_heartbeat { option.soft_ttl() } else { append_timeout(bytes) };
+
         // A request that times out while being sent never arrives.
         let speed = self.network.state().bytes_per_ms;
         if let Some(millis) = bytes.checked_div(speed) {
             let sent = Runtime::timeout(timeout, Runtime::sleep(Duration::from_millis(millis as u64))).await;
             sent.map_err(|_| unreachable("request timed out"))?;
         }
+
         let request: AppendEntriesRequest<Types> = round_trip(message);
         let answer = |member: Member| async move { member.raft.append_entries(request).await.ok() };
         self.call(timeout, answer).await.map(|answer| round_trip(AppendResponse::from(answer)))

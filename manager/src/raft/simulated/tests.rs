@@ -60,6 +60,7 @@ impl Host {
             Box::new(StateReplica::new(shared.clone(), api::feature_level::LEVEL)),
             snapshots.clone(),
         );
+
         // The production configuration, but with more frequent snapshots.
         let config = Config {
             enable_tick: true,
@@ -67,6 +68,7 @@ impl Host {
             max_in_snapshot_log_to_keep: 20,
             ..node::config()
         };
+
         let connector = Connector { id: self.id, network: network.clone() };
         let config = Arc::new(config.validate().unwrap());
         let raft = OpenRaft::new(self.id, config, connector, log.clone(), machine).await.unwrap();
@@ -143,6 +145,7 @@ async fn run_client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<S
         if network.state().writes_stopped {
             return;
         }
+
         let Some(leader) = leader(&network) else { continue };
         let batcher = network.state().members[leader.node_id()].batcher.clone();
         let together = if network.state().random.chance(10) { COMMIT_SIBLINGS } else { 1 };
@@ -169,6 +172,7 @@ async fn run_operator(network: Network, mut spares: std::ops::RangeInclusive<u64
         if network.state().is_healed {
             return;
         }
+
         let Some(leader) = leader(&network) else { continue };
         let voters: Vec<u64> = leader.voter_ids().collect();
         let learners: Vec<u64> = leader.learner_ids().collect();
@@ -196,6 +200,7 @@ async fn run_operator(network: Network, mut spares: std::ops::RangeInclusive<u64
                 _ => false,
             }
         };
+
         let is_done = matches!(Runtime::timeout(Duration::from_secs(2), change).await, Ok(true));
         network.state().membership_changes += u64::from(is_done);
     }
@@ -211,6 +216,7 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
             ended.push(raft);
         }
     }
+
     for raft in ended {
         // Raft may have stopped already because its disk was closed.
         let _ = raft.shutdown().await;
@@ -271,9 +277,11 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
             break;
         }
     }
+
     for number in 0..CLIENTS {
         Runtime::spawn(run_client(number, network.clone(), acknowledged.clone()));
     }
+
     Runtime::spawn(run_operator(network.clone(), count + 1..=count + SPARES));
     let mut elapsed = Duration::ZERO;
     // If the faults prevented a quorum most of the time, extend the fault phase until enough writes have succeeded.
@@ -290,6 +298,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
             }
         }
     }
+
     heal(&mut hosts, &network).await;
     let before = acknowledged.lock().unwrap().len();
     for _ in 0..CONVERGENCE_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis() {
@@ -298,6 +307,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
         let names = acknowledged.lock().unwrap().clone();
         let members = leader(&network).map(|leader| members(&leader)).unwrap_or_default();
         let states: Vec<Arc<State>> = hosts.iter().filter(|host| members.contains(&host.id)).map(Host::state).collect();
+
         // Once writes are succeeding again, stop the clients and let the members converge.
         network.state().writes_stopped |= names.len() > before + 5;
         if network.state().writes_stopped && !states.is_empty() && states.iter().all(|state| *state == states[0]) {
@@ -311,6 +321,7 @@ async fn simulate(seed: u64) -> Result<(usize, u64), String> {
             };
         }
     }
+
     let written = acknowledged.lock().unwrap().len() - before;
     let members: Vec<String> = hosts.iter().map(Host::describe).collect();
     Err(format!("members did not converge or make progress ({written} writes since healing): {}", members.join("; ")))
@@ -342,6 +353,7 @@ fn acknowledged_writes_survive_faults_and_members_converge() {
         assert!(written > MIN_WRITES, "seed {seed}: only {written} writes");
         changes
     };
+
     // Split the seeds between two threads.
     let share = |first: u64| (first..seeds).step_by(2).map(changes).sum::<u64>();
     let all = std::thread::scope(|scope| {
@@ -420,6 +432,7 @@ fn leadership_transfer_completes_before_election_timeout() {
                 }
                 next
             };
+
             let timeout = Duration::from_millis(node::config().election_timeout_min);
             let next = Runtime::timeout(timeout, handed_over).await.unwrap();
             assert_ne!(*next.node_id(), id);
@@ -469,11 +482,13 @@ fn snapshot_transfer_times_out_only_when_stalled() {
                 progress.send_modify(|remaining| *remaining -= 1);
             }
         };
+
         tokio::select! {
             biased;
             () = wait_for_stall(remaining.clone(), timeout) => panic!("the transfer timed out although it was making progress"),
             () = all_sent => {}
         }
+
         progress.send_replace(1);
         Runtime::timeout(2 * timeout, wait_for_stall(remaining, timeout)).await.expect("a stalled transfer should time out");
     });
@@ -488,12 +503,14 @@ fn membership_changes_never_lose_quorum() {
         cut_power(hosts.iter_mut().filter(|host| host.id == 3), &network).await;
         membership::add_learner(&first, 3, String::new()).await.unwrap();
         assert!(matches!(membership::promote(&first, 3).await, Err(Error::Unreachable { manager: 3 })));
+
         hosts[2].start(&network).await;
         let promoted = async { while membership::promote(&first, 3).await.is_err() {} };
         Runtime::timeout(CONVERGENCE_TIMEOUT, promoted).await.unwrap();
         cut_power(hosts.iter_mut().filter(|host| host.id == 3), &network).await;
         Runtime::sleep(Duration::from_secs(5)).await;
         assert!(matches!(membership::remove(&first, other).await, Err(Error::WouldLoseQuorum { .. })));
+
         for id in [3, other] {
             membership::remove(&first, id).await.unwrap();
         }

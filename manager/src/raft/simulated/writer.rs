@@ -53,10 +53,12 @@ async fn run(disk: Arc<Storage>, mut writes: mpsc::UnboundedReceiver<Write>, flu
             batch.iter_mut().for_each(acknowledge);
             Runtime::sleep(EARLY_ACK_WRITE_DELAY).await;
         }
+
         Runtime::sleep(FSYNC).await;
         while let Ok(write) = writes.try_recv() {
             batch.push(write);
         }
+
         let result = disk.write(&batch);
         notify_waiters(batch.into_iter(), &result, &flushed);
         if result.is_err() {

@@ -30,6 +30,7 @@ fn report(world: &mut TestCluster, outcome: MoveOutcome) -> MovePhase {
         }
         _ => {}
     }
+
     run(world, Command::RegisterNode { node, description });
     current(world).phase
 }
@@ -52,11 +53,13 @@ fn volumes_of_one_task_move_together_with_all_their_users() {
     let placed = |world: &TestCluster| ["db", "backup"].map(|key| nodes(world, key)).concat();
     start(&mut world, "data").unwrap();
     assert_eq!((current(&world).names(), placed(&world)), ("data, wal".into(), vec![Some(node(1)); 2]));
+
     for phase in [MovePhase::Verifying, MovePhase::Releasing, MovePhase::Activating] {
         assert_eq!((report(&mut world, MoveOutcome::Done), placed(&world)), (phase, vec![None; 2]));
         assert!(reason(&world).contains("is being moved"), "{}", reason(&world));
         assert_eq!(decode_state(&encode_state(&world.state)).unwrap().moves, world.state.moves);
     }
+
     advance_to(&mut world, MovePhase::Complete);
     assert_eq!(placed(&world), [Some(node(2)); 2]);
 }

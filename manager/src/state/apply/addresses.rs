@@ -54,6 +54,7 @@ impl Draft<'_> {
         if !self.state.may_attach(network, node) || network.spec.name == BRIDGE || network.spec.is_shared_link() {
             return claims;
         }
+
         let mut own: BTreeSet<IpAddr> = BTreeSet::new();
         own.extend(claims.iter().filter(|claim| claim.node == node).map(|claim| claim.address));
         for &report in reported.iter().filter(|report| report.node == node) {
@@ -84,17 +85,20 @@ impl Draft<'_> {
         if network.spec.ipam.reserved().any(|reserved| reserved == address) {
             return Some("the network itself".into());
         }
+
         for service in self.state.services.values() {
             let vips = service.endpoint.vips.iter().map(|vip| vip.address);
             if vips.chain(fixed_addresses(&service.spec.network)).any(|held| held == address) {
                 return Some(format!("service {}", service.spec.name));
             }
         }
+
         // A task keeps its static address even if its service now specifies a different one.
         let mut tasks = self.state.static_ip_tasks();
         if let Some(task) = tasks.find(|task| fixed_addresses(&task.spec.network).any(|held| held == address)) {
             return Some(format!("task {}", task.name));
         }
+
         let claim = network.claims.iter().find(|it| it.address == address && it.node != requester && it.is_active())?;
         Some(self.describe_claimant(claim))
     }

@@ -20,21 +20,25 @@ impl Draft<'_> {
             update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
             return after;
         }
+
         // If the first deployment does not serve, there is nothing to compare the canary with.
         let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live());
         let may_serve = replicas.any(|task| task.status.is_serving()) || before.previous.is_some();
         let has_replicas = may_serve && before.wants_containers() && after.spec.mode.slots() != Some(0);
         let has_stable = after.is_candidate && (before.stable().is_some() || has_replicas);
+
         if after.spec.canary().is_none() || !has_stable {
             if update.canary.take().is_some() {
                 update.message = "update in progress".into();
             }
             return after;
         }
+
         if update.canary.is_none() || before.spec.canary() != after.spec.canary() {
             update.canary = Some(Box::new(CanaryStatus { release: self.version, ..CanaryStatus::default() }));
             update.message = "canary starting".into();
         }
+
         // A promoted version is the new baseline, unless its rolling update has failed.
         if before.is_promoting() {
             after.previous = Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));
@@ -98,6 +102,7 @@ fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     if let Some(reason) = stable.canary_blocker() {
         return Some(reason.into());
     }
+
     let is_attached = |name: &str| new.network.attachments().iter().any(|on| on.network == name);
     if let Some(on) = stable.network.attachments().iter().find(|on| !is_attached(&on.network)) {
         return Some(format!("the stable tasks still need network {}", on.network));
@@ -105,6 +110,7 @@ fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     if let Some(port) = stable.ports.iter().find(|port| !new.ports.contains(port)) {
         return Some(format!("the stable tasks still need the published port with target {}", port.target));
     }
+
     let is_served = |old: &RouteSpec| {
         old.redirect.is_some() || new.routes.iter().any(|it| (it.target, it.protocol) == (old.target, old.protocol))
     };

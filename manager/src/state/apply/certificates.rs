@@ -36,6 +36,7 @@ impl Draft<'_> {
             }
             CertificateChange::Renew(host) => self.request_renewal(host)?,
         }
+
         self.events.insert(Event::Certificates);
         Ok(())
     }

@@ -34,6 +34,7 @@ impl Draft<'_> {
                 cluster.certificates_expire_by = cluster.certificates_expire_by.max(now.plus(certificate_expiry));
             }
         }
+
         self.state.cluster = Some(Cluster { meta: self.updated_meta(cluster.meta), ..cluster }.into());
         self.events.insert(Event::Cluster);
     }
@@ -103,6 +104,7 @@ impl Draft<'_> {
         if cluster.identity.is_some() {
             return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.id.to_string() });
         }
+
         let InitSwarm { identity, spec, address_pools, node, key, manager, address, availability, data_path_port } =
             init.clone();
         let address_pools = if address_pools.is_empty() { cluster.address_pools } else { address_pools };
@@ -191,6 +193,7 @@ impl Draft<'_> {
         if identity.next.as_ref().is_some_and(|before| is_builtin(before) && is_builtin(next)) {
             return Err(ApplyError::AlreadyExists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
         }
+
         let identity = RootCa { next: Some(next.clone()), ..identity };
         self.put_cluster(Cluster { identity: Some(identity), ..cluster });
         Ok(())
@@ -232,6 +235,7 @@ impl Draft<'_> {
         if cluster.identity.is_none() {
             return Err(ApplyError::NotInSwarm);
         }
+
         let key = key.to_vec();
         let address = address.to_owned();
         let gone = || ApplyError::NotFound { kind: "node", name: id.to_string() };
@@ -247,6 +251,7 @@ impl Draft<'_> {
                 Node { key, address, spec, ..node }
             }
         };
+
         self.put_node(node);
         Ok(())
     }
@@ -263,6 +268,7 @@ impl Draft<'_> {
         if is_demoted && self.is_last_manager(id) {
             return Err(ApplyError::LastManager { node: id });
         }
+
         let is_activated = node.spec.availability != Availability::Active && spec.availability == Availability::Active;
         if node.spec != *spec {
             self.put_node(Node { spec: spec.clone(), ..node });
@@ -281,6 +287,7 @@ impl Draft<'_> {
         if node.state != NodeState::Down && !force {
             return Err(ApplyError::NodeIsUp { node: id });
         }
+
         let tasks: Vec<_> = self.state.tasks_on(id).filter(|task| !task.status.state.is_terminal()).cloned().collect();
         tasks.into_iter().for_each(|task| self.mark_orphaned(model::Task::clone(&task)));
         let leased: Vec<_> = self
@@ -290,16 +297,19 @@ impl Draft<'_> {
             .filter(|network| network.leases.contains_key(&id) || network.claims.iter().any(|it| it.node == id))
             .cloned()
             .collect();
+
         for mut network in leased {
             network.leases.remove(&id);
             network.claims.retain(|claim| claim.node != id);
             self.put_network(network);
         }
+
         self.state.nodes.remove(&id);
         self.events.insert(Event::Node(id));
         let mut cluster = self.cluster()?;
         let now = self.now;
         let expiry = cluster.spec.certificate_expiry;
+
         // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
         cluster.removed.retain(|_, until| until.plus(MAX_CLOCK_SKEW) > now);
         cluster.removed.entry(id).or_insert(cluster.certificates_expire_by.max(now.plus(expiry)));

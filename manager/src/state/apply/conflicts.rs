@@ -43,6 +43,7 @@ impl Draft<'_> {
         if spec.mode.is_job() && !ends {
             return Err(ApplyError::JobRestarts { service: service() });
         }
+
         super::schedules::check_schedule(spec)?;
         self.check_update_settings(spec)?;
         self.check_global_placement(spec)?;
@@ -51,6 +52,7 @@ impl Draft<'_> {
         if let Some(reason) = singleton_violation(spec) {
             return Err(ApplyError::Singleton { service: service(), reason });
         }
+
         if let Some(name) = &spec.container_name {
             model::check_object_name("container", name)?;
             // The replicas of a swarm service get generated names instead.
@@ -58,6 +60,7 @@ impl Draft<'_> {
                 return Err(many("a container_name"));
             }
         }
+
         let too_many = |error| ApplyError::TooManyPorts { service: spec.name.clone(), error };
         model::check_port_count(spec.ports.len()).map_err(too_many)?;
         self.check_attachments(spec)?;
@@ -141,12 +144,14 @@ impl Draft<'_> {
         if addresses.is_empty() {
             return Ok(());
         }
+
         for other in self.state.services.values().filter(|other| other.id != service.id && !other.removing) {
             if let Some(address) = self.held_addresses(other).find(|address| addresses.contains(address)) {
                 let (service, holder) = (name.to_owned(), format!("service {}", other.spec.name));
                 return Err(ApplyError::AddressInUse { service, address, holder });
             }
         }
+
         if let Some(claim) = self.state.claims().find(|claim| addresses.contains(&claim.address)) {
             let service = name.to_owned();
             let holder = self.describe_claimant(claim);
@@ -208,6 +213,7 @@ impl Draft<'_> {
         if !self.needs_ports(service) {
             return Ok(());
         }
+
         // The current holder of each port. Ports are looked up by number, because each service may have thousands.
         let ports = &service.spec.ports;
         let mut holders: Vec<Option<&Service>> = vec![None; ports.len()];
@@ -218,9 +224,11 @@ impl Draft<'_> {
             holders[index] = same.iter().any(|before| ports_conflict(&ports[*before], port)).then_some(service);
             same.push(index);
         }
+
         if wanted.is_empty() {
             return Ok(());
         }
+
         let others = self.state.services.values().filter(|other| other.id != service.id && self.needs_ports(other));
         for other in others.filter(|other| may_share_node(&service.spec, &other.spec)) {
             let are_apart = std::cell::LazyCell::new(|| self.are_scheduled_apart(service, other));
@@ -248,6 +256,7 @@ impl Draft<'_> {
                 }
             }
         }
+
         match ports.iter().zip(holders).find_map(|(port, holder)| Some((port, holder?))) {
             None => Ok(()),
             Some((port, holder)) => Err(ApplyError::PortInUse {

@@ -12,12 +12,14 @@ impl Draft<'_> {
         if !self.state.nodes.contains_key(&node) {
             return Err(ApplyError::NotFound { kind: "node", name: node.to_string() });
         }
+
         let unavailable = |range: &IpSubnet, reason| ApplyError::AddressUnavailable {
             network: network.spec.name.clone(),
             range: *range,
             requester: format!("node {node}"),
             reason,
         };
+
         let others = network.leases.iter().filter(|(other, _)| **other != node).flat_map(|(_, blocks)| blocks);
         let others: Vec<&IpSubnet> = others.collect();
         let vips: Vec<Vip> = self.vips_on(network.id).map(|(_, vip)| vip).collect();
@@ -47,6 +49,7 @@ impl Draft<'_> {
                 requester: format!("service {}", service.spec.name),
                 reason,
             };
+
             let subnet = network.subnets.iter().find(|subnet| subnet.contains(vip.address));
             let full = if vip.address.is_ipv4() { 32 } else { 128 };
             let range = IpSubnet::new(vip.address, full);
@@ -62,6 +65,7 @@ impl Draft<'_> {
             if network.leases.values().flatten().any(|block| block.contains(vip.address)) {
                 return Err(unavailable(range, "it is in a node's address block"));
             }
+
             // Reject the VIP as stale if a node has claimed the address since the allocator chose it.
             if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.is_active()) {
                 let id = network.id.to_string();
@@ -146,6 +150,7 @@ mod tests {
         let second = node(2);
         lease(&mut world, second, &["10.1.0.128/28"]).unwrap();
         lease(&mut world, first, &["10.1.0.64/26", "10.1.0.192/26"]).unwrap();
+
         let refused = |world: &mut TestCluster, blocks: &[&str]| lease(world, second, blocks).unwrap_err().to_string();
         assert!(refused(&mut world, &["10.2.0.0/26"]).ends_with(": it is outside the network's subnets"));
         assert!(refused(&mut world, &["10.1.0.0/16"]).ends_with(": it is outside the network's subnets"));
@@ -156,6 +161,7 @@ mod tests {
         );
         assert!(refused(&mut world, &["10.1.0.0/26"]).ends_with(": it contains a service VIP"));
         assert!(matches!(lease(&mut world, node(9), &[]), Err(ApplyError::NotFound { kind: "node", .. })));
+
         lease(&mut world, second, &["10.1.0.128/26"]).unwrap();
         lease(&mut world, first, &["10.1.0.192/26"]).unwrap();
     }
@@ -171,6 +177,7 @@ mod tests {
         );
         assert!(set_vips(&mut world, "db", &["10.1.0.8", "10.1.0.8"]).is_err());
         assert!(matches!(set_vips(&mut world, "db", &["10.2.0.1"]), Err(ApplyError::NotFound { kind: "address", .. })));
+
         let leased = world.state.network_named(NET).unwrap().leases[&node(1)][0].nth(3).unwrap().to_string();
         assert!(
             set_vips(&mut world, "db", &[&leased])

@@ -73,6 +73,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     if before.requests.contains(entry.request_id) {
         return Ok(None);
     }
+
     let mut draft = Draft {
         state: before.clone(),
         now: entry.now,
@@ -81,14 +82,17 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
         version: before.version + 1,
         newest_task: None,
     };
+
     for command in &entry.commands {
         draft.apply_command(command)?;
     }
+
     draft.retain_user_certificates(before);
     let Draft { mut state, events, version, .. } = draft;
     if events.is_empty() {
         return Ok(None);
     }
+
     state.version = version;
     let audit_events = audit::derive_events(before, &state, &events, entry.now, &entry.actor);
     audit_events.into_iter().for_each(|event| state.audit_log.add(event));
@@ -101,6 +105,7 @@ impl Draft<'_> {
         if !matches!(command, Command::CreateTask { .. }) {
             self.newest_task = None;
         }
+
         match command {
             Command::Bootstrap { cluster, bridge } => self.bootstrap(*cluster, *bridge),
             Command::RegisterNode { node, description } => self.register_node(*node, description),

@@ -20,6 +20,7 @@ impl Draft<'_> {
             let current_version = step.into();
             return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
         }
+
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
             (_, MovePhase::Stopping) => self.relax_serving_constraints(next),
             (_, MovePhase::Activating) => {
@@ -28,6 +29,7 @@ impl Draft<'_> {
             (Some(MovePhase::Releasing | MovePhase::Activating), MovePhase::Failed) => self.return_to_source(next),
             _ => {}
         }
+
         self.events.insert(Event::Move(next.id));
         let moves = &mut self.state.moves;
         moves.retain(|other| other.id != next.id);

@@ -33,6 +33,7 @@ impl Draft<'_> {
         if RESERVED.contains(&spec.name.as_str()) || self.state.network_named(&spec.name).is_some() {
             return Err(ApplyError::AlreadyExists { kind: "network", name: name() });
         }
+
         // Any node may attach to the network later, so check all of them.
         self.check_node_overlap(spec, |_| true)?;
         self.apply_network(spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
@@ -69,12 +70,14 @@ impl Draft<'_> {
             let previous = service.previous_spec().filter(|spec| is_on(&spec.network));
             previous.map(|_| format!("service {name}, which was on it before its last update and can be rolled back"))
         };
+
         let containers = |node: &Node| {
             let on = node.description.attached.iter().filter(|attached| attached.network == network.id);
             let name = node.name();
             on.filter_map(|attached| Some(format!("container {} on node {name}", attached.names.first()?)))
                 .collect::<Vec<_>>()
         };
+
         let nodes = self.state.nodes.values().filter(|node| !self.state.has_left(node));
         self.state.services.values().filter_map(service).chain(nodes.flat_map(containers)).collect()
     }

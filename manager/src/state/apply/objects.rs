@@ -29,11 +29,13 @@ impl Draft<'_> {
         if let Some(network) = self.state.network_named(BRIDGE).or_else(|| self.state.networks.get(&bridge)) {
             return Err(ApplyError::AlreadyExists { kind: "network", name: network.spec.name.clone() });
         }
+
         let (address, length, prefix) = DEFAULT_POOL;
         let pool = IpSubnet::new(address.into(), length).map(|base| AddressPool { base, prefix });
         self.state.cluster = Some(Cluster::new(id, self.new_meta(), pool.into_iter().collect()).into());
         self.events.insert(Event::Cluster);
         let spec = NetworkSpec { name: BRIDGE.into(), attachable: true, ..NetworkSpec::default() };
+
         self.put_network(Network {
             id: bridge,
             meta: self.new_meta(),
@@ -84,6 +86,7 @@ impl Draft<'_> {
         if let Some(subnet) = subnets.iter().find(is_small) {
             return Err(ApplyError::SubnetTooSmall { network: name.to_owned(), subnet: *subnet });
         }
+
         for (index, subnet) in subnets.iter().enumerate() {
             if let Some(other) = subnets[..index].iter().find(|other| other.overlaps(subnet)) {
                 let network = name.to_owned();
@@ -96,6 +99,7 @@ impl Draft<'_> {
                 });
             }
         }
+
         for other in self.state.networks.values().filter(|other| other.spec.name != name) {
             let overlap = |subnet: &IpSubnet| other.subnets.iter().find(|taken| taken.overlaps(subnet)).copied();
             if let Some((subnet, other_subnet)) = subnets.iter().find_map(|subnet| Some((*subnet, overlap(subnet)?))) {
@@ -115,6 +119,7 @@ impl Draft<'_> {
         if known.is_some_and(|known| known.spec.subnets == network.subnets) || network.bypasses_host() {
             return Ok(());
         }
+
         let is_on =
             |spec: &&ServiceSpec| spec.network.attachments().iter().any(|on| on.network == network.name && !on.local);
         let on: Vec<&ServiceSpec> = services.iter().filter(is_on).collect();

@@ -92,6 +92,7 @@ impl Draft<'_> {
         let no_release = || ApplyError::NoRelease { stack: stack.to_owned(), release };
         let found = found.cloned().ok_or_else(no_release)?;
         self.check_volumes_exist(&found)?;
+
         let scaled = releases.back().map(|present| present.keep_replicas.clone()).unwrap_or_default();
         let before = self.state.clone();
         self.adopt_labelled(stack);
@@ -99,17 +100,20 @@ impl Draft<'_> {
         for network in &found.networks {
             self.apply_network(network, Recreate::Changed, &mut changed, &mut ids)?;
         }
+
         let mut recreated = BTreeSet::new();
         for spec in &found.services {
             let spec = self.without_repeated_migration(&found, spec);
             recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
+
         self.settle_orphans(&before, stack, &found.services, true)?;
         self.plan_handover(&before, stack, Unclaimed::Drop);
         self.check_size_of_routes()?;
         for spec in &found.services {
             self.check_conflicts(&spec.name)?;
         }
+
         self.check_dependencies(stack)?;
         self.restart_dependents(stack, &found.services, &recreated, &mut ids);
         self.start_stopped(&found.services, &mut ids);

@@ -81,6 +81,7 @@ mod tests {
             assert!(matches!(created, Err(ApplyError::TooManyReplicas { .. })), "{created:?}");
             assert!(matches!(world.up(stack([scaled("other", mode)])), Err(ApplyError::TooManyReplicas { .. })));
         }
+
         assert_eq!(
             update(&mut world, "web", replicas(u32::MAX)).unwrap_err().to_string(),
             "service shop-web: 4294967295 replicas are too many: a service can have at most 100000"

@@ -78,6 +78,7 @@ impl Draft<'_> {
         if kept.map(|it| it.spec.routes.len()).sum::<usize>() > MAX_CLUSTER_ROUTES {
             return Err(reject(spec, first, format!("a cluster can have at most {MAX_CLUSTER_ROUTES} routes")));
         }
+
         for route in service.claimed_routes() {
             let mut others = self.state.routes_overlapping(&route.host).filter(|(other, _)| other.id != service.id);
             if let Some(reason) = others.find_map(|(other, held)| conflict(service, route, other, held)) {

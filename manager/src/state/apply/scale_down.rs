@@ -18,14 +18,17 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
     else {
         return SlotHistory::default();
     };
+
     if new >= old {
         let skipped = service.slots.skipped.iter().skip((new - old) as usize).copied().collect();
         return SlotHistory { skipped, ..SlotHistory::default() };
     }
+
     let mut slots: Vec<u32> = service.slots.numbers(old).collect();
     if !has_slot_identity(&after.container) {
         slots = by_priority(state, service, slots);
     }
+
     let kept: BTreeSet<u32> = slots.into_iter().take(new as usize).collect();
     let skipped = (1..kept.last().copied().unwrap_or(0)).filter(|slot| !kept.contains(slot)).collect();
     SlotHistory { skipped, ..SlotHistory::default() }

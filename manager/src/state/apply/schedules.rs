@@ -72,16 +72,19 @@ impl Draft<'_> {
         if !was_scheduled && !service.is_scheduled() {
             return;
         }
+
         service.runs.revision = service.runs.revision.wrapping_add(1);
         let Some(history) = service.spec.schedule.as_ref().map(|schedule| schedule.history) else {
             service.runs.history.clear();
             return;
         };
+
         // `up --no-start` does not start a new schedule, and does not stop an existing one.
         let create_only = std::mem::take(&mut service.create_only);
         if !was_scheduled {
             service.runs.paused = create_only;
         }
+
         // Occurrences from before the schedule was created, changed or resumed are not due.
         let times =
             |it: &Service| it.spec.schedule.as_ref().filter(|_| it.has_active_schedule()).map(ToString::to_string);
@@ -121,12 +124,14 @@ impl Draft<'_> {
         if service.runs.handled_at(step.to).is_some() {
             return Err(cannot_run(&service, "this occurrence has already been handled"));
         }
+
         mark_handled(&mut service.runs, step.to, step.is_due && step.missed.count == 0);
         add(&mut service.runs.missed, step.missed);
         let run = JobRun { scheduled_at: step.to, ..JobRun::default() };
         if step.is_due && enqueue(&mut service, run, self.now).is_err() {
             add(&mut service.runs.skipped, OccurrenceCount { count: 1, last: step.to });
         }
+
         self.put_runs(service);
         Ok(())
     }
@@ -146,15 +151,18 @@ impl Draft<'_> {
             return Err(cannot_run(&service, "the run has finished, or another run is in progress"));
         };
         run.status = status.clone();
+
         match may_start {
             true => run.started_at = self.now,
             false => run.finished_at = self.now,
         }
+
         match status.state {
             RunState::Succeeded => runs.last_success = self.now,
             RunState::Missed => add(&mut runs.missed, OccurrenceCount { count: 1, last: run.scheduled_at }),
             _ => {}
         }
+
         self.put_runs(service);
         Ok(())
     }
@@ -164,18 +172,21 @@ impl Draft<'_> {
         if service.removing {
             return Err(cannot_run(&service, "it is being removed"));
         }
+
         if !service.spec.mode.is_job() {
             return Err(cannot_run(
                 &service,
                 "it is not a job; to restart its tasks, use `orca service update --force`",
             ));
         }
+
         if service.spec.mode.slots() == Some(0) {
             return Err(cannot_run(&service, "it has no replicas; scale it up first"));
         }
         if !service.is_scheduled() {
             return self.repeat_job(service);
         }
+
         let run = JobRun { request, ..JobRun::default() };
         enqueue(&mut service, run, self.now).map_err(|reason| cannot_run(&service, reason))?;
         self.put_runs(service);
@@ -254,12 +265,14 @@ pub(super) fn mark_handled(runs: &mut JobRuns, time: Timestamp, extends: bool) {
     if runs.handled_at(time).is_some() {
         return;
     }
+
     let periods = &mut runs.handled;
     let index = periods.partition_point(|period| period.end < time);
     match index.checked_sub(1).filter(|_| extends) {
         Some(previous) => periods[previous].end = time,
         None => periods.insert(index, Period { start: time, end: time }),
     }
+
     // Closing a gap cannot repeat an occurrence. The gaps next to `time` stay, because the real time may be in them.
     let gaps = (1..periods.len()).filter(|after| *after != index && *after != index + 1);
     let shortest = gaps.min_by_key(|after| periods[*after].start.since(periods[*after - 1].end));

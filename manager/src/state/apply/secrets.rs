@@ -217,6 +217,7 @@ impl Draft<'_> {
                 return missing("secret", &file.secret);
             }
         }
+
         for file in &spec.container.configs {
             let found = file.id.and_then(|id| self.state.config(id)).or(self.state.config_named(&file.config));
             if found.is_none_or(|config| config.spec.name != file.config) {

@@ -13,11 +13,13 @@ impl Draft<'_> {
         if self.state.service_named(&spec.name).is_some() {
             return Err(ApplyError::AlreadyExists { kind: "service", name: spec.name.clone() });
         }
+
         if let Some(member) = &spec.stack {
             let name = spec.name.clone();
             let stack = member.stack.clone();
             return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
+
         let mut spec = spec.clone();
         self.join_labelled_stack(&mut spec)?;
         self.pin_secrets_and_configs(&mut spec)?;

@@ -37,6 +37,7 @@ pub fn changed_services(before: &State, after: &State, apply: &ApplyStack) -> St
             _ => changes.updated.push(key),
         }
     }
+
     for service in after.services_of_stack(&apply.stack.name).filter(|service| service.removing || service.retiring) {
         if before.services.get(&service.id).is_some_and(|old| !old.removing) {
             changes.removed.push(service.spec.key().to_owned());
@@ -59,35 +60,42 @@ impl Draft<'_> {
         if let Some(expected_version) = apply.expected_version {
             self.check_unchanged(&apply.stack, expected_version)?;
         }
+
         // A Compose project must not take over the objects of a stack that has the same name.
         if apply.stack.services.iter().any(ServiceSpec::is_swarm) {
             self.adopt_labelled(&apply.stack.name);
         }
+
         let mut changed = ChangedObjects::default();
         for network in &apply.stack.networks {
             self.check_host_subnets(network, &apply.stack.services)?;
             self.apply_network(network, apply.recreate, &mut changed, &mut ids)?;
         }
+
         for name in &apply.stack.external_networks {
             if self.state.network_named(name).is_none() {
                 return Err(ApplyError::NotFound { kind: "external network", name: name.clone() });
             }
         }
+
         for secret in &apply.stack.secrets {
             if self.apply_secret(secret, apply.recreate, &mut ids)? {
                 changed.secrets.insert(secret.name.clone());
             }
         }
+
         for config in &apply.stack.configs {
             if self.apply_config(config, apply.recreate, &mut ids)? {
                 changed.configs.insert(config.name.clone());
             }
         }
+
         let mut recreated = BTreeSet::new();
         for spec in &apply.stack.services {
             let service = self.apply_service(spec, apply, &changed, &mut ids)?;
             recreated.extend(service);
         }
+
         self.remove_former_steps(&apply.stack);
         self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
         super::orphans::check_renames(&before, &self.state, apply)?;
@@ -98,11 +106,13 @@ impl Draft<'_> {
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
         }
+
         self.check_dependencies(&apply.stack.name)?;
         self.restart_dependents(&apply.stack.name, &apply.stack.services, &recreated, &mut ids);
         if apply.start_stopped {
             self.start_stopped(&apply.stack.services, &mut ids);
         }
+
         self.record_release(&apply.stack.name, 0, &apply.keep_replicas);
         Ok(())
     }
@@ -146,9 +156,11 @@ impl Draft<'_> {
                 leases: Default::default(),
                 claims: Vec::new(),
             };
+
             self.put_network(network);
             return Ok(());
         };
+
         check_owner("network", &spec.name, network.spec.stack.as_deref(), spec.stack.as_deref())?;
         let mut spec = spec.clone();
         if recreate == Recreate::Never {
@@ -161,14 +173,17 @@ impl Draft<'_> {
                 ..before
             };
         }
+
         if network.spec == spec {
             return Ok(());
         }
+
         let of = |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link());
         let moved = of(&network.spec) != of(&spec);
         if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
             changed.networks.insert(spec.name.clone());
         }
+
         let mut network = Network { spec: spec.clone(), ..network };
         if moved {
             network.subnets.clone_from(&spec.subnets);
@@ -176,6 +191,7 @@ impl Draft<'_> {
             network.claims.clear();
             self.release_vips(network.id);
         }
+
         self.put_network(network);
         Ok(())
     }
@@ -196,6 +212,7 @@ impl Draft<'_> {
         if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
             self.pin_secrets_and_configs(&mut spec)?;
         }
+
         self.check_service(&spec)?;
         let Some(before) = before else {
             let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
@@ -203,11 +220,13 @@ impl Draft<'_> {
             self.put_service(Service::new(id, self.new_meta(), spec, apply.no_start));
             return Ok(None);
         };
+
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
         if before.spec.is_swarm() && !spec.is_swarm() {
             return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
         }
+
         self.check_mode(&before, &spec)?;
         let declared_labels = spec.container.labels.clone();
         copy_descriptive_labels(&mut spec.container, &before.spec.container);
@@ -218,6 +237,7 @@ impl Draft<'_> {
             Recreate::Force => true,
             Recreate::Never => false,
         };
+
         let is_partial = apply.recreate == Recreate::Changed && !is_forced && !apply.renew_volumes;
         let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
         let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
@@ -225,6 +245,7 @@ impl Draft<'_> {
         if recreate {
             spec.container.labels = declared_labels;
         }
+
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
         let is_paused = before.is_paused() || before.is_scheduled() && before.has_candidate();
@@ -274,6 +295,7 @@ impl Draft<'_> {
         if apply.recreate == Recreate::Never {
             return Ok(());
         }
+
         let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
         let concerned = |service: &&Service| {
             !declared.contains(service.spec.name.as_str()) && !service.retiring && changed.affects(&service.spec)
@@ -308,6 +330,7 @@ impl Draft<'_> {
             .filter_map(|id| self.state.services.get(id))
             .map(|service| service.spec.key().to_owned())
             .collect();
+
         let depends = |service: &&Service| {
             let mut restarting = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
             let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
@@ -315,6 +338,7 @@ impl Draft<'_> {
                 && !service.retiring
                 && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
         };
+
         let rolls = |service: &Service| service.spec.is_swarm() && !service.spec.mode.is_job() && !service.removing;
         let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
         let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
@@ -323,6 +347,7 @@ impl Draft<'_> {
             let after = self.with_new_spec(service, spec, Recreate::Force);
             self.put_service(after);
         }
+
         let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
         let others = others.iter().filter(is_selected).map(|service| service.id).collect();
         let runs = |task: &Task| !task.status.state.is_terminal() && !task.intent.stopped;
@@ -338,6 +363,7 @@ impl Draft<'_> {
         let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
         paused.into_iter().for_each(|service| self.set_paused(service, false));
         let is_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
+
         for task in self.live_tasks(services).filter(is_stopped).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };
             // A completed `pre_start` step or deployment task runs only once per spec version.
@@ -377,6 +403,7 @@ impl Draft<'_> {
         if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
             self.adopt_labelled(stack);
         }
+
         let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
         let named = |service: &Service| keys.is_empty() || keys.iter().any(|key| of(service, key));
         for service in found.into_iter().filter(|service| named(service) && !service.removing) {

@@ -36,6 +36,7 @@ impl Draft<'_> {
         if !is_swarm {
             return;
         }
+
         macro_rules! transfer {
             ($object:ident, $all:ident, $put:ident) => {
                 let found = self.state.$all.values().filter(|it| {
@@ -47,6 +48,7 @@ impl Draft<'_> {
                 }
             };
         }
+
         transfer!(Network, networks, put_network);
         transfer!(Secret, secrets, put_secret);
         transfer!(Config, configs, put_config);

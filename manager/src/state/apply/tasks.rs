@@ -65,6 +65,7 @@ impl Draft<'_> {
         if self.state.tasks.contains_key(&task.id) {
             return Err(ApplyError::AlreadyExists { kind: "task", name: task.id.to_string() });
         }
+
         // During a rolling update, a slot can hold both the old task and its replacement.
         let place = task.slot_key();
         let most = usize::from(service.spec.is_swarm() && !service.spec.mode.is_job());
@@ -73,12 +74,14 @@ impl Draft<'_> {
             let name = format!("{} in slot {}", service.spec.name, task.slot);
             return Err(ApplyError::AlreadyExists { kind: "task", name });
         }
+
         check_desired(task.id, task.desired)?;
         // Regardless of clock skew between managers, the task must be newer than earlier tasks and than the update that
         // it belongs to.
         let update = service.update.as_ref().map(|update| update.started_at);
         let newest = self.newest_task.filter(|(service, _)| *service == task.service).map(|(_, at)| at);
         let before = newest.or_else(|| self.state.last_task_creation(task.service).max(update));
+
         // The newer of two tasks in one slot takes precedence, so their creation times must differ.
         let others = self.state.tasks_in_slot(task.service, place).map(|other| other.meta.created_at);
         let after_slot = others.max().map(|at| at.plus(Duration::from_nanos(1)));
@@ -111,6 +114,7 @@ impl Draft<'_> {
         if !self.state.nodes.contains_key(&node) {
             return Err(ApplyError::NotFound { kind: "node", name: node.to_string() });
         }
+
         let status = TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() };
         let service = self.state.services.get(&task.service);
         let is_leased = service.is_some_and(|service| service.spec_for(task.spec_version).needs_lease());
@@ -208,6 +212,7 @@ impl Draft<'_> {
             service.slots.remove(task.slot, *replicas);
             return self.put_service(service);
         }
+
         let Some(member) = &service.spec.stack else { return };
         let own = |other: &&Service| other.id == service.id || other.spec.owner() == member.key;
         for other in self.state.services_of_stack(&member.stack).filter(own).cloned().collect::<Vec<_>>() {
@@ -244,9 +249,11 @@ impl Draft<'_> {
                 IntentAction::Start | IntentAction::Restart => return,
             }
         }
+
         if task.desired > TaskState::Running {
             return;
         }
+
         let restarts = task.intent.restarts;
         let intent = match action {
             IntentAction::Remove => return self.remove_slot(&task),
@@ -257,6 +264,7 @@ impl Draft<'_> {
         if !intent.stopped {
             self.clear_create_only(task.service);
         }
+
         if task.status.state.is_terminal() {
             if !intent.stopped {
                 let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
@@ -268,6 +276,7 @@ impl Draft<'_> {
             }
             return;
         }
+
         if intent != task.intent {
             self.put_task(Task { intent, ..task });
         }
@@ -315,6 +324,7 @@ impl Draft<'_> {
         // The exited container of a rejected task is only the record of an earlier run.
         let exists = |phase| ended.status.state != TaskState::Rejected || phase != model::ContainerPhase::Exited;
         let predecessor = ended.status.container.as_ref().filter(|it| exists(it.phase)).map(|_| ended.id);
+
         // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.is_swarm());
         let desired = if rolls { ended.desired } else { TaskState::Running };
@@ -329,6 +339,7 @@ impl Draft<'_> {
             status: TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() },
             ..ended.clone()
         };
+
         let has_node = ended.node.is_some_and(|node| self.state.nodes.contains_key(&node));
         let next = match self.renewed_claims(&ended).filter(|_| has_node && !(rolls && self.must_reschedule(&ended))) {
             Some(volumes) => Task { volumes, ..next },
@@ -338,6 +349,7 @@ impl Draft<'_> {
                 Task { node: None, predecessor: None, volumes: Default::default(), status, ..next }
             }
         };
+
         self.events.insert(Event::Task(ended.id));
         self.state.drop_task(ended.id);
         self.put_task(next);

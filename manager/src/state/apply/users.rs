@@ -48,6 +48,7 @@ impl Draft<'_> {
         if users.by_name.get(&name).is_some_and(|existing| !existing.is_expired(self.now)) {
             return Err(ApplyError::AlreadyExists { kind: KIND, name });
         }
+
         users.ca = Some(Arc::new(ca.clone()));
         users.by_name.insert(name, Arc::new(user.clone()));
         let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();

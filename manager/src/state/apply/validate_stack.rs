@@ -16,15 +16,19 @@ pub(super) fn check_members(stack: &Stack) -> Result<(), ApplyError> {
     for network in &stack.networks {
         owned("network", &network.name, network.stack.as_deref())?;
     }
+
     for secret in stack.secrets.iter().filter(|it| !is_external_copy(stack, it.stack.as_deref())) {
         owned("secret", &secret.name, secret.stack.as_deref())?;
     }
+
     for config in stack.configs.iter().filter(|it| !is_external_copy(stack, it.stack.as_deref())) {
         owned("config", &config.name, config.stack.as_deref())?;
     }
+
     for service in &stack.services {
         owned("service", &service.name, service.stack.as_ref().map(|member| member.stack.as_str()))?;
     }
+
     check_unique("network", stack.networks.iter().map(|network| network.name.as_str()))?;
     check_unique("secret", stack.secrets.iter().map(|secret| secret.name.as_str()))?;
     check_unique("config", stack.configs.iter().map(|config| config.name.as_str()))?;
@@ -71,6 +75,7 @@ impl Draft<'_> {
                 return Err(ApplyError::Duplicate { kind: "service key", name: key.to_owned() });
             }
         }
+
         // Repeatedly drop the services with no remaining dependencies. Whatever is left contains a cycle.
         loop {
             let first_of = |service: &Service| {
@@ -137,16 +142,19 @@ mod tests {
         let network = model::NetworkSpec { stack: theirs.clone(), ..network("blog_default", &[]) };
         let text = deploy_error(Stack { networks: vec![network], ..stack([]) });
         assert_eq!(text, "network blog_default is declared in stack shop, but does not belong to it");
+
         let secret = model::SecretSpec { stack: None, ..secret("key", "x") };
         assert!(
             deploy_error(Stack { secrets: vec![secret], ..stack([]) })
                 .starts_with("secret key is declared in stack shop")
         );
+
         let config = model::ConfigSpec { stack: theirs, ..config("conf", "x") };
         assert!(
             deploy_error(Stack { configs: vec![config], ..stack([]) })
                 .starts_with("config conf is declared in stack shop")
         );
+
         let service = ServiceSpec { stack: None, ..service("web") };
         assert!(deploy_error(stack([service])).starts_with("service shop-web is declared in stack shop"));
     }
@@ -186,6 +194,7 @@ mod tests {
             text
         );
         assert!(deploy_error(stack([depending_on("a", &["a"])])).contains("through a"));
+
         let mut world = TestCluster::new(1);
         world.up(stack([depending_on("a", &["b"])])).unwrap();
         assert_eq!(world.up(stack([depending_on("b", &["a"])])).unwrap_err().to_string(), text);

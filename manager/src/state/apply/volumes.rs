@@ -35,6 +35,7 @@ impl Draft<'_> {
                 continue;
             };
             let has_started = status.container.as_ref().is_some_and(|container| container.started_at.is_set());
+
             // The last report of an earlier task must not bring back an identity that was given up.
             let abandoned = self.state.volumes.abandoned(name, node).and_then(|it| it.id).filter(|_| !task.is_live());
             if let Some(id) = status.volumes.get(name).filter(|id| Some(**id) != abandoned) {
@@ -161,6 +162,7 @@ impl Draft<'_> {
         if state.move_of(&volume.name, volume.node).is_some_and(|it| it.phase >= model::MovePhase::Releasing) {
             return;
         }
+
         // Records from a backup miss later moves. If older files remain, the operator must choose instead.
         let remains = |node: &&Node| !state.has_left(node) && node.description.volumes.contains(&volume.name);
         let older_files = state.nodes.get(&volume.node).filter(remains).map(|node| node.id);
@@ -170,14 +172,17 @@ impl Draft<'_> {
             let is_free = node.id == volume.node || state.volumes.get(&volume.name, node.id).is_none();
             (!state.has_left(node) && is_free && (data.id == Some(id) || is_moved)).then_some(id)
         };
+
         let copies = state.nodes.values().filter_map(|node| Some((node, id_on(node)?)));
         let newest = copies.reduce(|one, other| if other.1.supersedes(one.1) { other } else { one });
         let Some((home, id)) = newest else { return };
+
         // If the volume is named after its node, tasks on the new node would mount a volume with another name.
         let is_renamed = home.description.hostname != volume.hostname && volume.name.contains(&volume.hostname);
         if is_renamed || volume.name.contains(&volume.node.to_string()) {
             return;
         }
+
         let moved = ClusterVolume {
             node: home.id,
             hostname: home.description.hostname.clone(),
@@ -185,6 +190,7 @@ impl Draft<'_> {
             released_id: volume.released_id.and(Some(id)),
             ..volume.clone()
         };
+
         self.state.volumes.remove(&volume.name, volume.node);
         self.state.volumes.insert(moved);
     }

@@ -40,6 +40,7 @@ pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp
     if pair.chain.len().max(pair.key.reveal().len()) > PEM_MAX {
         return Err(CertificateError::TooLarge);
     }
+
     let leaf = CertificateDer::from_pem_slice(pair.chain.as_bytes()).map_err(|_| CertificateError::Certificate)?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(|_| CertificateError::Certificate)?;
     let key = PrivateKeyDer::from_pem_slice(pair.key.reveal()).map_err(|_| CertificateError::Key)?;
@@ -48,11 +49,13 @@ pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp
         rustls::Error::InconsistentKeys(_) => CertificateError::KeyMismatch,
         _ => CertificateError::Certificate,
     })?;
+
     let mut names = api::tls::dns_names(&leaf);
     if !names.iter().any(|name| covers(&name.to_ascii_lowercase(), host)) {
         names.truncate(10);
         return Err(CertificateError::WrongName { host: host.to_owned(), names: names.join(", ") });
     }
+
     let issuer = parsed.issuer().iter_organization().chain(parsed.issuer().iter_common_name());
     let issuer = Vec::from_iter(issuer.filter_map(|part| part.as_str().ok())).join(" ");
     let issuer = issuer.chars().filter(|character| !character.is_control()).take(100).collect();

@@ -70,6 +70,7 @@ impl TryFrom<wire::InitSwarm> for InitSwarm {
             availability: number,
             data_path_port: port,
         } = open;
+
         let port = if port == 0 { model::MESH_PORT.into() } else { port };
         let pools: Result<Vec<_>, api::Error> = address_pools.into_iter().map(TryInto::try_into).collect();
         Ok(Self {
@@ -323,6 +324,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             stale_tasks,
             orphans,
         } = apply;
+
         let recreate =
             control::Recreate::try_from(recreate).map_err(|_| CodecError::InvalidValue(recreate.to_string()))?;
         Ok(Self {
@@ -395,6 +397,7 @@ impl TryFrom<wire::State> for State {
             user_ca,
             certificates,
         } = state;
+
         check_format(format)?;
         let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
         let mut state = Self { version, cluster, ..Self::default() };
@@ -402,43 +405,55 @@ impl TryFrom<wire::State> for State {
             let node = model::Node::try_from(node)?;
             state.nodes.insert(node.id, node);
         }
+
         for service in services {
             state.put_service(service.try_into()?);
         }
+
         let mut specs = RevisionSpecs::default();
         for task in tasks {
             state.put_task(specs.decode(task)?);
         }
+
         for network in networks {
             state.put_network(network.try_into()?);
         }
+
         for secret in secrets {
             state.put_secret(secret.try_into()?);
         }
+
         for config in configs {
             state.put_config(config.try_into()?);
         }
+
         for volume_move in moves {
             state.moves.push_back(model::VolumeMove::try_from(volume_move)?.into());
         }
+
         for volume in abandoned_volumes {
             state.volumes.insert_abandoned(volume.try_into()?);
         }
+
         for volume in volumes {
             state.volumes.insert(volume.try_into()?);
         }
+
         state.certificates = certificates.unwrap_or_default().into();
         state.users.ca = user_ca.map(|ca| Arc::new(ca.into()));
         for user in users {
             state.users.by_name.insert(user.name.clone(), Arc::new(user.try_into()?));
         }
+
         for note in audit_log {
             state.audit_log.add(note.try_into()?);
         }
+
         for release in releases {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
         }
+
         state.backup_images = backup_images.into_iter().collect();
         if let Some(wire::Restore { at, unreported, unmounted, superseded, differences }) = restore {
             state.restore = crate::state::Restore {
@@ -449,6 +464,7 @@ impl TryFrom<wire::State> for State {
                 differences: differences.into_iter().collect(),
             };
         }
+
         requests.into_iter().for_each(|number| state.requests.add(number));
         Ok(state)
     }

@@ -86,6 +86,7 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
         commands.push(Command::from_wire(command, &mut specs)?);
         Ok::<_, CodecError>(commands)
     });
+
     // Check for unknown fields first. If a command failed to decode because a newer release wrote it, that is the more
     // useful error.
     if !is_complete || commands.is_err() {
@@ -145,11 +146,13 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         services: take(&mut rest.services),
         ..wire::State::default()
     };
+
     let mut bytes = before_tasks.encode_to_vec();
     let mut specs = RevisionSpecs::default();
     for task in state.tasks.in_order() {
         prost::encoding::message::encode(TASKS_FIELD, &specs.encode(task.clone()), &mut bytes);
     }
+
     bytes.extend(rest.encode_to_vec());
     bytes
 }
@@ -182,6 +185,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
         let field = &start[..start.len() - unread.len()];
         if number == TASKS_FIELD { tasks.push(field) } else { rest.extend_from_slice(field) }
     }
+
     let mut state = State::try_from(decode_fields(&rest)?)?;
     let mut specs = RevisionSpecs::default();
     for field in tasks {

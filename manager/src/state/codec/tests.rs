@@ -88,10 +88,12 @@ fn unsupported_formats_and_corrupt_records_are_rejected() {
     assert!(matches!(decode_entry(&entry.encode_to_vec()), Err(CodecError::Format { found: 2 })));
     let state = wire::State { format: 0, ..wire::State::default() };
     assert!(matches!(decode_state(&state.encode_to_vec()), Err(CodecError::Format { found: 0 })));
+
     let empty = [vec![1 << 3, 1], field(3, &[])].concat();
     assert!(matches!(decode_entry(&empty), Err(CodecError::Field(api::Error::Missing("command")))));
     let cut = encode_entry(&Entry::new(Timestamp(1), samples::commands()));
     assert!(matches!(decode_entry(&cut[..cut.len() - 1]), Err(CodecError::Decode(_))));
+
     let node = wire::RegisterNode { node: "nobody".into(), description: Some(Default::default()) };
     let command = wire::Command { command: Some(wire::command::Command::RegisterNode(node)) };
     let entry = wire::Entry { format: FORMAT, now: 1, commands: vec![command], ..wire::Entry::default() };

@@ -260,6 +260,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             stale_tasks,
             orphans,
         } = apply;
+
         Self {
             stack: Some(stack.into()),
             recreate: control::Recreate::from(recreate).into(),
@@ -327,6 +328,7 @@ impl From<State> for wire::State {
             certificates,
             index: _,
         } = state;
+
         let mut specs = RevisionSpecs::default();
         let releases = releases.into_iter().flat_map(|(_, releases)| releases);
         Self {

@@ -26,6 +26,7 @@ async fn main() -> Result<(), BoxError> {
     for writer in writers {
         written += writer.await??;
     }
+
     println!("{}", written / seconds);
     Ok(())
 }

@@ -36,6 +36,7 @@ fn compose_file() -> String {
             10_000 + at
         ));
     }
+
     text.push_str("volumes:\n");
     (0..SERVICES).for_each(|at| text.push_str(&format!("  d{at}: {{}}\n")));
     text

@@ -35,12 +35,14 @@ fn plan() -> NodePlan {
         isolate_containers: false,
         disable_masquerade: false,
     };
+
     let vip = |service| VipPlan {
         network: network.id,
         address: address(2 + service).into(),
         backends: (0..BACKENDS).map(|task| address(0x1000 + service * BACKENDS + task).into()).collect(),
         affinity: false,
     };
+
     let vips = (0..SERVICES).map(vip).collect();
     NodePlan { networks: vec![network], vips, ..NodePlan::empty(NodeKey::from_node_id(NodeId::from_random(1))) }
 }

@@ -127,6 +127,7 @@ fn run_dns_load(server: SocketAddr, name: &str, pace: &Pace, time: Duration) {
         }
         client.receive_responses();
     }
+
     let elapsed = start.elapsed().as_secs_f64();
     client.latencies.sort_unstable();
     let latencies = &client.latencies;

@@ -32,6 +32,7 @@ async fn main() -> Result<(), BoxError> {
     for _ in 0..requests.div_ceil(REQUESTS_PER_CONNECTION) {
         channels.push(connect(&Endpoint::Unix(socket.into())).await?);
     }
+
     let writes: JoinSet<_> = (0..requests).zip(channels.into_iter().cycle()).map(create_config).collect();
     let mut acknowledged = Vec::new();
     let mut errors = BTreeMap::<String, usize>::new();
@@ -50,6 +51,7 @@ async fn main() -> Result<(), BoxError> {
             }
         }
     }
+
     println!("{}", json!({ "acknowledged": acknowledged, "errors": errors, "not_retryable": not_retryable }));
     Ok(())
 }

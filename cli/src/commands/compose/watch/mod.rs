@@ -74,6 +74,7 @@ pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) 
         }
         watching.run(&mut client, &loaded, RebuildOptions { quiet: args.quiet, prune: args.prune }).await
     };
+
     tokio::select! {
         ended = work => ended,
         _ = interrupts.recv() => Err(Error::Exit(INTERRUPTED)),
@@ -105,6 +106,7 @@ impl WatchSession {
         let Self { rules, watcher, dry_run } = self;
         let first = initial_plan(&rules, watcher.known_paths());
         let (sender, mut changes) = mpsc::channel(QUEUE_CAPACITY);
+
         // The thread is never joined. It ends when the process exits, or at the first change after the receiver is
         // dropped.
         std::thread::spawn(move || send_changes(watcher, &sender));
@@ -115,6 +117,7 @@ impl WatchSession {
             }
             false => apply_plan(client, loaded, &rules, plan, rebuild_options).await,
         };
+
         act(first).await?;
         print_line("Watch enabled");
         let started_at = Instant::now();
@@ -163,10 +166,12 @@ async fn apply_plan(
         rebuild::rebuild(client, loaded, &plan.rebuild, rebuild_options).await?;
         print_line(&format!("service(s) {} successfully built", quoted(&plan.rebuild)));
     }
+
     for (service, copies) in &plan.sync {
         print_line(&format!("Syncing service {service:?} after {} changes were detected", copies.len()));
         sync::copy_files(client, project, service, copies).await?;
     }
+
     let restarts = plan.restarts();
     if !restarts.is_empty() {
         let session = reporter::session(client);
@@ -175,6 +180,7 @@ async fn apply_plan(
         Lifecycle::new(&session, project).restart(&view, graph).await?;
         print_line(&format!("service(s) {} restarted", quoted(&restarts)));
     }
+
     for trigger in plan.exec.iter().filter_map(|index| Some(&rules.get(*index)?.trigger)) {
         if let Some(hook) = &trigger.exec {
             sync::run_hook(client, project, &trigger.service, hook).await?;
@@ -215,6 +221,7 @@ fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
             "none of the services is configured for watch: add a `develop.watch` section to at least one".into(),
         ));
     }
+
     let builds = triggers.iter().filter(|trigger| trigger.action == Action::Rebuild);
     rebuild::check(loaded, &builds.map(|trigger| trigger.service.clone()).collect())?;
     let services: BTreeMap<&str, Service<'_>> =
@@ -231,9 +238,11 @@ fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
             );
             continue;
         }
+
         if !contexts.contains_key(service.name) {
             contexts.insert(service.name, load_ignore_context(service)?.map(Arc::new));
         }
+
         let context = contexts.get(service.name).cloned().flatten();
         rules.push(rule(trigger, context)?);
     }
@@ -264,6 +273,7 @@ fn load_ignore_context(service: &Service<'_>) -> Result<Option<Context>> {
     let dockerfile = directory.join(build("dockerfile").unwrap_or("Dockerfile"));
     let mut specific = dockerfile.into_os_string();
     specific.push(".dockerignore");
+
     for path in [PathBuf::from(specific), directory.join(".dockerignore")] {
         let read = compose_spec::Files::read(&LocalFiles, &path);
         let read = read.map_err(|error| Error::Compose(format!("{}: {}", path.display(), error.reason)))?;

@@ -39,6 +39,7 @@ pub async fn copy_files(client: &mut Client, project: &str, service: &str, copie
         .filter(|target| !present.iter().any(|(other, _)| is_inside(other, target)))
         .map(<[u8]>::to_vec)
         .collect();
+
     let present: Vec<_> = present.into_iter().map(|(target, path)| (path.clone(), target.clone())).collect();
     for container in containers(client, project, service, true).await? {
         copy::sync(client, &container.id, &deleted, &present).await?;
@@ -73,6 +74,7 @@ async fn exec(client: &mut Client, container: &Container, hook: &Hook) -> Result
         privileged: hook.privileged,
         ..ExecStart::default()
     };
+
     // Dropping this sender closes the process's standard input.
     let (inputs, requests) = mpsc::channel(1);
     let _ = inputs.try_send(ExecInput { input: Some(exec_input::Input::Start(start)) });

@@ -45,9 +45,11 @@ fn local_paths_map_to_container_paths() {
     assert_eq!(targets(sync(&["node_modules/", "!node_modules/mine"], &[]), "/p/src/node_modules/mine").len(), 1);
     assert!(targets(sync(&[], &["**/*.js"]), "/p/src/a/b.css").is_empty());
     assert_eq!(targets(sync(&[], &["**/*.js"]), "/p/src/a/b.js"), ["/app/a/b.js"]);
+
     for never in [".git/HEAD", "a/.git/index", "a/b.js~", ".b.js.swp", "4913", "a/.#b"] {
         assert!(targets(sync(&[], &[]), &format!("/p/src/{never}")).is_empty(), "{never}");
     }
+
     let mut file = sync(&[], &[]);
     file.is_file = true;
     file.trigger.target = Some("/etc/app.conf".into());
@@ -62,6 +64,7 @@ fn dockerignore_is_relative_to_build_context() {
         trigger.path = path.into();
         Rule::new(trigger, false, Some(Arc::new(context.clone()))).unwrap()
     };
+
     let rule = with("/p/src");
     assert!(!rule.matches(Path::new("/p/src/gen/x")));
     assert!(rule.excludes_dir(Path::new("/p/src/gen")));
@@ -79,10 +82,12 @@ fn actions_of_multiple_rules_are_combined() {
         rule(Action::Rebuild, &[], &["none"]),
         rule(Action::Restart, &[], &["none"]),
     ];
+
     let found = plan(&rules, &changed);
     assert_eq!(found.sync["web"].len(), 2);
     assert_eq!((found.restarts(), found.exec.len()), (vec!["web".to_owned()], 1));
     assert!(found.rebuild.is_empty());
+
     let built = plan(&[rule(Action::Rebuild, &[], &[]), rule(Action::Restart, &[], &[])], &changed);
     assert!(built.rebuild.contains("web"), "a rebuilt service needs no restart");
     assert!(built.restarts().is_empty(), "a rebuilt service needs no restart");
@@ -118,6 +123,7 @@ fn rules() -> impl Strategy<Value = Vec<Rule>> {
         Action::SyncRestart,
         Action::SyncExec,
     ]);
+
     let pattern = || prop::collection::vec("!?(\\*\\*/)?[ab*]{1,2}", 0..3);
     let one = (action, pattern(), pattern()).prop_map(|(action, ignore, include)| {
         let texts = |list: &[String]| list.iter().map(|text| text.clone().leak() as &str).collect::<Vec<_>>();
@@ -234,18 +240,21 @@ fn watcher_reports_saves_new_directories_and_removals() {
         fs::create_dir_all(dir.join("src/blind")).unwrap();
         fs::write(dir.join("src/a/f"), "").unwrap();
     });
+
     watched.write("src/a/f");
     assert_eq!(watched.changes(&["src/a/f"]), ["src/a/f"]);
     // Save by writing a new file and renaming it, as editors do.
     watched.write("src/a/f.new");
     sys::fs::rename(watched.path("src/a/f.new"), watched.path("src/a/f")).unwrap();
     watched.changes(&["src/a/f"]);
+
     // Create nested directories faster than inotify watches can be added to them.
     fs::create_dir_all(watched.path("src/n/e/w")).unwrap();
     watched.write("src/n/e/w/f");
     watched.write("src/blind/f");
     watched.write("outside");
     watched.write("src/z");
+
     let found = watched.changes(&["src/n/e/w/f", "src/z"]);
     assert!(!found.iter().any(|name| name.contains("blind/") || name.contains("outside")), "{found:?}");
     watched.write("src/n/e/w/g");
@@ -258,6 +267,7 @@ fn watcher_reports_saves_new_directories_and_removals() {
     watched.changes(&["src/m/e/h"]);
     watched.write("away/e/h");
     fs::remove_dir_all(watched.path("src/a")).unwrap();
+
     let found = watched.changes(&["src/a", "src/a/f"]);
     assert!(!found.iter().any(|name| name.contains("away")), "{found:?}");
 }
@@ -272,6 +282,7 @@ fn watcher_keeps_working_when_root_is_created_removed_or_replaced() {
     watched.write("conf/new");
     sys::fs::rename(watched.path("conf/new"), watched.path("conf/app.ini")).unwrap();
     assert_eq!(watched.changes(&["conf/app.ini"]), ["conf/app.ini"]);
+
     fs::create_dir(watched.path("later")).unwrap();
     fs::create_dir(watched.path("later/src")).unwrap();
     watched.write("later/src/f");
@@ -294,6 +305,7 @@ fn watcher_rescans_after_queue_overflow() {
         fs::write(dir.join("src/noise"), "").unwrap();
         fs::write(dir.join("src/din"), "").unwrap();
     });
+
     let noise = fs::File::create(watched.path("src/noise"));
     let din = fs::File::create(watched.path("src/din"));
     let noise = noise.unwrap();
@@ -304,6 +316,7 @@ fn watcher_rescans_after_queue_overflow() {
             rustix::fs::fchmod(file, rustix::fs::Mode::RWXU).unwrap();
         }
     }
+
     fs::remove_file(watched.path("src/a/gone")).unwrap();
     fs::create_dir(watched.path("src/new")).unwrap();
     watched.write("src/new/f");

@@ -171,6 +171,7 @@ impl FileWatcher {
             if !found.is_dir() || !(self.filter)(&path) {
                 continue;
             }
+
             // Add the watch before reading the directory, so that files created in the meantime produce events.
             if self.watch(&path, is_root)?
                 && let Ok(entries) = std::fs::read_dir(&path)

@@ -44,6 +44,7 @@ pub fn source(path: &str, follow: bool) -> Result<CopyInfo> {
         let name = (path.ends_with('/') && given_name != paths::base_name(&resolved)).then_some(given_name);
         (resolved, name)
     };
+
     let found = fs::symlink_metadata(&resolved).map_err(file_error("open", &path))?;
     Ok(CopyInfo { path: resolved, exists: true, is_dir: found.is_dir(), name })
 }

@@ -67,6 +67,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
         }
         _ => Client::connect(host).await?,
     };
+
     let bytes = match ends {
         (Some((name, path)), _) => {
             let (mut client, container) = locate::find(&local_client, name).await?;
@@ -109,6 +110,7 @@ pub async fn from_container(
             (source.path, source.name) = paths::rebase_resolved(&source.path, &String::from_utf8_lossy(&link));
         }
     }
+
     let request = CopyFromRequest { container: container.into(), path: source.path.clone().into_bytes() };
     let mut stream = client.files.copy_from(request).await?.into_inner();
     let first = stream.message().await?.and_then(|message| message.part);
@@ -116,6 +118,7 @@ pub async fn from_container(
         return Err(Error::Files("protocol error: the daemon sent no archive for the requested path".into()));
     };
     source.is_dir = is_dir(&stat);
+
     // Take the name from the requested path, not from `stat.name`. Otherwise the node that runs the container could
     // choose which local file is written.
     let in_archive = paths::base_name(&source.path);
@@ -123,6 +126,7 @@ pub async fn from_container(
     let Some(local_info) = local_info else {
         return to_stdout(chunks).await;
     };
+
     // The first path component in the archive is the source's name after resolving symlinks. The copy must use the name
     // that the user requested instead.
     let requested = source.name.take();
@@ -159,6 +163,7 @@ fn forward_chunks(mut stream: tonic::Streaming<api::files::CopyFromResponse>) ->
                 },
                 Err(status) => Err(io::Error::other(status.message().to_owned())),
             };
+
             let last = item.is_err();
             if sender.send(item).await.is_err() || last {
                 return;
@@ -207,6 +212,7 @@ pub async fn to_container(
         };
         (plan.directory, transfer::pack_local(&local_info.path, &name))
     };
+
     let header = CopyToHeader {
         container: container.into(),
         path: directory.into_bytes(),
@@ -237,6 +243,7 @@ pub async fn sync(
         keep_directories: true,
         chown_to_user: false,
     };
+
     let mut rest = remove;
     loop {
         let mut bytes = 0;
@@ -262,6 +269,7 @@ async fn stat_destination(client: &mut Client, container: &str, path: &str) -> R
         destination.path = String::from_utf8_lossy(link).into_owned();
         found = stat(client, container, &destination.path).await;
     }
+
     match found {
         Ok(stat) => {
             let kind = stat.mode & libc::S_IFMT;
@@ -322,6 +330,7 @@ async fn upload_archive(
         }
         Ok::<_, Error>(())
     };
+
     let mut call = Box::pin(client.files.copy_to(ReceiverStream::new(requests)));
     let reply = tokio::select! {
         reply = &mut call => reply?,
@@ -331,6 +340,7 @@ async fn upload_archive(
             call.await?
         }
     };
+
     let reply = reply.into_inner();
     warn_dropped(reply.dropped_attributes);
     Ok(reply.bytes)

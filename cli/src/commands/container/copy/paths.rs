@@ -43,6 +43,7 @@ pub fn plan(source: &CopyInfo, target: &CopyInfo) -> Result<ExtractPlan, CopyPat
         None => base_name(&source.path),
     };
     let rename = Some((if from == "/" { ".".into() } else { from }, base));
+
     match (target.exists, target.is_dir, source.is_dir) {
         (true, true, _) => Ok(ExtractPlan { directory: target.path.clone(), rename: None }),
         (true, false, true) => Err(CopyPathError::DirectoryToFile),
@@ -145,6 +146,7 @@ mod tests {
             ("/s/d/.", "dir", "/t/n", "none", Ok(("/t", Some((".", "n"))))),
             ("/", "dir", "/t/n", "none", Ok(("/t", Some((".", "n"))))),
         ];
+
         for (source, kind, target, target_kind, expected) in table {
             let found = plan(&info(source, kind), &info(target, target_kind));
             let expected = expected.map(|(directory, rename)| ExtractPlan {

@@ -72,6 +72,7 @@ pub async fn extract_local(
         resolve_mode: ResolveMode::NoSymlinks,
         rename: Some((requested.into_bytes(), name.into_bytes())),
     };
+
     let reader = ChunkReader { chunks, current: Vec::new(), position: 0 };
     let work = move || extract(reader, &Root::open(Path::new(&directory))?, b"", options);
     let done = tokio::task::spawn_blocking(work).await;

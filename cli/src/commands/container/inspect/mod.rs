@@ -60,6 +60,7 @@ mod tests {
             parse_mount("type=bind,source=/host,target=/c,bind-propagation=rslave", root),
             parse_mount("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root),
         ];
+
         let spec = ContainerSpec { mounts: mounts.map(Result::unwrap).to_vec(), ..ContainerSpec::default() };
         let object = json!(convert::host_config(&Container::default(), &spec));
         assert_eq!(object["Binds"], json!(["/host:/a:ro", "data:/b"]));

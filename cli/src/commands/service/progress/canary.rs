@@ -27,9 +27,11 @@ pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
                     task.status.state < TaskState::Running || task.status.state == TaskState::Running && is_unchecked;
                 task.node.is_some() && task.desired == TaskState::Running && is_early
             };
+
             let replicas = tasks().filter(|task| !task.is_canary()).count();
             return replicas >= service.spec.mode.slots().unwrap_or(0) as usize && !tasks().any(is_starting);
         }
+
         if !tasks().any(|task| task.spec_version == service.spec_version && task.desired == TaskState::Running) {
             pending.extend(view.services.iter().filter(|other| is_held_by(service, other) && seen.insert(other.id)));
         }

@@ -107,6 +107,7 @@ impl ConvergenceTracker {
         if view.version < self.since {
             return Convergence::Pending(None);
         }
+
         let mut combined = Convergence::Converged;
         let mut dependents = Convergence::Converged;
         let mut has_failed_canary = false;
@@ -123,6 +124,7 @@ impl ConvergenceTracker {
                 combined = combined.and(status);
             }
         }
+
         // The rollback of a canary pauses the updates that depend on it. Report the cause.
         if has_failed_canary { combined } else { combined.and(dependents) }
     }
@@ -244,6 +246,7 @@ impl ConvergenceTracker {
                 convergence => next.and(convergence),
             };
         }
+
         let done = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
         let live = tasks.iter().filter(|task| task.is_live()).count();
         let wanted = service.spec.mode.slots().map_or(live, |_| 0).max(self.min_tasks(service));
@@ -318,6 +321,7 @@ pub mod tests {
             finished_at: Timestamp::NEVER,
             attachments: Vec::new(),
         };
+
         Task {
             id: model::TaskId::from_random(slot.into()),
             meta: Meta::default(),
@@ -361,11 +365,13 @@ pub mod tests {
         assert_eq!(convergence_of(two(), vec![running(1)], false), Convergence::Pending(None));
         assert_eq!(convergence_of(two(), vec![running(1), running(2)], false), Convergence::Converged);
         assert_eq!(convergence_of(two(), vec![running(1), running(2), running(3)], false), Convergence::Pending(None));
+
         let rejected = task(2, TaskState::Rejected, None);
         assert_eq!(
             convergence_of(two(), vec![running(1), rejected], false),
             Convergence::failed("web.2: task failed".into())
         );
+
         let gone = Service { removing: true, ..two() };
         assert_eq!(
             convergence_of(gone, vec![running(1)], false),
@@ -447,6 +453,7 @@ pub mod tests {
             };
             assert_eq!(tracker(std::slice::from_ref(&node)), Convergence::Converged);
             assert_eq!(tracker(&[]), Convergence::Pending(None), "the list of nodes is unknown");
+
             node.spec.labels.insert("disk".into(), "tape".into());
             assert_eq!(tracker(std::slice::from_ref(&node)), Convergence::Pending(None));
             node.spec.availability = Availability::Drain;
@@ -493,6 +500,7 @@ pub mod tests {
                 Duration::ZERO,
             )
         };
+
         let Convergence::Failed(WaitError::RolledBack(words)) =
             view(UpdateState::RollbackCompleted, "rollback completed: web.1: it ended with code 3")
         else {
@@ -517,6 +525,7 @@ pub mod tests {
             ConvergenceTracker::new(5, Operation::Update).evaluate(&view, &ids, Duration::ZERO)
         };
         assert_eq!(evaluate(UpdateState::RollbackStarted, CanaryPhase::Failed), Convergence::Pending(None));
+
         let ended = evaluate(UpdateState::RollbackCompleted, CanaryPhase::Failed);
         assert!(matches!(ended, Convergence::Failed(WaitError::RolledBack(_))));
         let promoted = evaluate(UpdateState::Completed, CanaryPhase::Promoted);
@@ -533,6 +542,7 @@ pub mod tests {
             Convergence::Pending(None)
         );
         assert_eq!(convergence_of(job(), vec![done(1), done(2)], false), Convergence::Converged);
+
         let failed = task(2, TaskState::Failed, Some(7));
         assert!(matches!(
             convergence_of(job(), vec![done(1), failed], false),

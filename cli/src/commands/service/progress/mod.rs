@@ -63,6 +63,7 @@ pub async fn wait_for_services(
     if ids.is_empty() || !flags.should_wait() {
         return Ok(());
     }
+
     let mut view = ProjectState::default();
     let converging = converge(client, ids, (since, operation), flags.shows_progress(), &mut view);
     let Some(error) = flags.wait_for(converging).await else {
@@ -71,14 +72,17 @@ pub async fn wait_for_services(
         }
         return Ok(());
     };
+
     if flags.shows_progress() {
         let others = view.services.iter().filter(|service| !canary::is_reported_by(&error, service));
         others.for_each(|service| canary::report(service, since));
     }
+
     let mut names: Vec<String> = view.services.iter().map(|service| service.spec.name.clone()).collect();
     if names.is_empty() {
         names = ids.iter().map(ToString::to_string).collect();
     }
+
     let status_command = format!("orca service ps {}", names.join(" "));
     Err(error.into_error(&status_command, view.services.iter().find_map(|service| pending_reason(&view, service))))
 }
@@ -95,6 +99,7 @@ pub async fn wait_for_stack(
     if !flags.should_wait() {
         return Ok(());
     }
+
     let mut services = Vec::new();
     let first = async {
         services = reporter::session(client).watch(stack).await?.next().await?.services;
@@ -103,6 +108,7 @@ pub async fn wait_for_stack(
     if let Some(error) = flags.wait_for(first).await {
         return Err(error.into_error(&format!("orca stack ps {stack}"), None));
     }
+
     let ids: Vec<ServiceId> =
         services.iter().filter(|service| is_selected(service)).map(|service| service.id).collect();
     wait_for_services(client, &ids, since, operation, flags).await
@@ -136,17 +142,20 @@ async fn converge(
         if show_progress {
             report_progress(view, &mut progress, &mut reported);
         }
+
         let until = match tracker.evaluate(view, ids, start.elapsed()) {
             Convergence::Pending(until) => until,
             Convergence::Converged => break None,
             Convergence::Failed(error) => break Some(error),
         };
+
         let left = until.map(|until| until.saturating_sub(start.elapsed()));
         tokio::select! {
             next = watch.next() => *view = next?,
             () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
         }
     };
+
     if outcome.is_none() {
         let routed = view.services.iter().filter(|service| service.is_routed());
         let routed = routed.map(|service| service.spec.name.clone()).collect();
@@ -157,6 +166,7 @@ async fn converge(
             options::warn(&format!("service {} was scaled with its previous revision: {reason}", service.spec.name));
         }
     }
+
     if outcome.is_none() && view.services.iter().any(|service| !service.spec.ports.is_empty()) {
         let nodes = self::nodes(client).await;
         view.services
@@ -164,9 +174,11 @@ async fn converge(
             .flat_map(|service| explain::port_conflicts(service, &nodes))
             .for_each(|it| options::warn(&it));
     }
+
     if operation == Operation::Wait {
         return Ok(outcome);
     }
+
     Ok(match audit_events(client, since).await?.iter().find_map(|event| conflicting_change(event, ids, operation)) {
         Some(change) => Some(superseded_error(&change, outcome)),
         None => outcome,
@@ -282,6 +294,7 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
             None if service.stable().is_some() => continue,
             None => (prefix, (summary.clone(), summary)),
         };
+
         let line = format!("{prefix}: {}: {summary}", service.spec.name);
         if options::style() == Style::Tty {
             // Show the reason on the service's line, because task lines are truncated on a terminal.
@@ -292,6 +305,7 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
             changed.push((&service.spec.name, summary, line));
         }
     }
+
     let live: Vec<Task> = view.tasks.iter().filter(|task| task.is_live() && task.run.is_none()).cloned().collect();
     progress.update(&live, &view.waiting);
     for (name, summary, line) in changed {
@@ -343,6 +357,7 @@ mod tests {
             attributes: changed.map(|keys| ("changed".to_owned(), keys.to_owned())).into_iter().collect(),
             ..AuditEvent::default()
         };
+
         for (event, expected) in [
             (event(web, "ann", "update", Some("image")), Some("service web was changed again by ann")),
             (event(web, "ann", "remove", None), Some("service web was removed by ann")),
@@ -354,6 +369,7 @@ mod tests {
         ] {
             assert_eq!(conflicting_change(&event, &[web], Operation::Update).as_deref(), expected, "{event:?}");
         }
+
         let scaled =
             conflicting_change(&event(web, "ann", "update", Some("deploy.replicas")), &[web], Operation::Scale);
         assert_eq!(
@@ -361,6 +377,7 @@ mod tests {
             Some("service web was changed again by ann"),
             "a different replica count supersedes a scale operation"
         );
+
         let change = "service web was changed again by ann";
         for (outcome, result) in [
             (None, "the service converged to the newer change"),
@@ -380,6 +397,7 @@ mod tests {
             completed_at: Timestamp(7),
             ..UpdateStatus::started(UpdateState::RollbackCompleted, Timestamp(1))
         };
+
         // The change produced version 5, and an allocator has modified the service since.
         let meta = Meta { version: 6, ..Meta::default() };
         let mut service = Service::new(id, meta, ServiceSpec::default(), false);
@@ -390,6 +408,7 @@ mod tests {
             attributes: [("updatestate.old".into(), old.into()), ("updatestate.new".into(), new.into())].into(),
             ..AuditEvent::default()
         };
+
         for (events, is_past) in [
             (vec![], true),
             (vec![event("updating", "completed")], true),

@@ -64,6 +64,7 @@ impl TaskProgress {
             self.exits += new;
             self.serving_since = None;
         }
+
         let status = &task.status;
         match status.state {
             TaskState::Rejected | TaskState::Failed => {
@@ -79,16 +80,19 @@ impl TaskProgress {
             }
             _ => {}
         }
+
         match status.container.as_ref().map(|container| (container.phase, container.health)) {
             Some((ContainerPhase::Running, Health::Unhealthy)) => self.unhealthy = true,
             Some((_, Health::Healthy)) => self.unhealthy = false,
             _ => {}
         }
+
         let problem = self.problem(task, criteria);
         self.failing_since = if problem.is_some() || self.exits > 0 { self.failing_since.or(Some(now)) } else { None };
         if status.is_serving() {
             return self.observe_serving(task, criteria, now);
         }
+
         self.serving_since = None;
         let Some((timeout, why)) = problem else { return Convergence::Pending(None) };
         let until = self.failing_since.unwrap_or(now) + timeout;
@@ -108,6 +112,7 @@ impl TaskProgress {
         if until > now && !is_healthy && !already_monitored {
             return Convergence::Pending(Some(until));
         }
+
         // Do not reset the exit count of a task that runs to completion, because such a task succeeds only by
         // completing.
         if !criteria.runs_to_completion {
@@ -125,11 +130,13 @@ impl TaskProgress {
         if self.unhealthy && !criteria.runs_to_completion {
             return Some((criteria.monitor, "its health check fails".into()));
         }
+
         let is_starting = task.status.container.as_ref().is_some_and(|container| container.health == Health::Starting);
         if is_starting && !task.spec.required_ports.is_empty() && self.exits < MAX_EXITS {
             let deadline = criteria.progress_deadline;
             return Some((deadline, format!("does not serve after {deadline:?}: {}", task.status.message)));
         }
+
         let message =
             format!("{}, {} times in a row; the container is still being restarted", exit_reason(task), self.exits);
         // If a run-to-completion task has a restart limit, the managers mark it as failed after the last attempt.
@@ -206,6 +213,7 @@ mod tests {
         let run = |health| task_in(Running, health, 0);
         let ended = |count| task_in(Restarting, Unchecked, count);
         let again = |count| task_in(Running, Unchecked, count);
+
         for (case, observations, results) in [
             ("a passing health check converges immediately", vec![(0, run(Starting)), (9, run(Healthy))], "? +"),
             (
@@ -259,11 +267,13 @@ mod tests {
         let ended = |count| task_in(ContainerPhase::Restarting, Health::None, count);
         let observations = [(0, run(0)), (20, ended(1)), (40, run(1)), (79, run(4)), (80, ended(5))];
         assert_eq!(evaluate(criteria, &observations), "1 ? 45 84 -");
+
         let bounded = |count| {
             let mut task = ended(count);
             std::sync::Arc::make_mut(&mut task.spec).container.restart.max_attempts = Some(8);
             task
         };
+
         let observations = [(0, bounded(0)), (20, bounded(5)), (90, bounded(8)), (91, bounded(9))];
         assert_eq!(
             evaluate(criteria, &observations),

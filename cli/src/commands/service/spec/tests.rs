@@ -60,6 +60,7 @@ fn restart_health_and_update_flags_set_spec() {
             (restart.delay, restart.window) = (Some(seconds(1)), Some(seconds(2)));
         },
     );
+
     let health = "--health-cmd true --health-interval 1s --health-timeout 2s --health-retries 3 --health-start-period 4s \
                   --health-start-interval 5s";
     assert_sets(health, |service| {
@@ -69,11 +70,13 @@ fn restart_health_and_update_flags_set_spec() {
         service.container.healthcheck =
             Some(Healthcheck { test, interval, timeout, retries, start_period, start_interval });
     });
+
     let flags = |prefix: &str| {
         ["delay 1s", "monitor 2s", "parallelism 3", "order start-first", "failure-action continue"]
             .map(|flag| format!("--{prefix}-{flag} "))
             .concat()
     };
+
     let delay = seconds(1);
     let monitor = seconds(2);
     let order = UpdateOrder::StartFirst;

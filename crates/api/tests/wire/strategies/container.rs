@@ -43,6 +43,7 @@ fn mount_source() -> impl Strategy<Value = MountSource> {
     let propagation = one_of(&[Rprivate, Private, Rshared, Shared, Rslave, Slave]);
     let recursive = one_of(&[Recursive::Enabled, Recursive::Disabled, Recursive::Writable, Recursive::Readonly]);
     let relabel = one_of(&[None, Some(Relabel::Shared), Some(Relabel::Private)]);
+
     prop_oneof![
         (maybe(text()), any::<bool>(), maybe(text()), volume_spec())
             .prop_map(|(name, no_copy, subpath, spec)| MountSource::Volume { name, no_copy, subpath, spec }),

@@ -58,6 +58,7 @@ pub(super) fn check(input: LintInput<'_>) -> Result<Vec<Finding>, BTreeSet<usize
         let triggers: Vec<Instruction> =
             triggers.iter().filter_map(|text| parse_trigger(text, stage.span).ok()).collect();
         let is_replaced = stage.name.as_ref().is_some_and(|name| input.options.contexts.contains(name));
+
         if !is_replaced {
             let instructions: Vec<&Instruction> = triggers.iter().chain(&stage.instructions).collect();
             check_repeated(&instructions, &mut report);
@@ -75,6 +76,7 @@ fn check_repeated(instructions: &[&Instruction], report: &mut Report<'_>) {
         |kind| matches!(kind, Kind::Entrypoint(_)),
         |kind| matches!(kind, Kind::Healthcheck(_)),
     ];
+
     for is_kind in is_kind {
         let current: Vec<&&Instruction> = instructions.iter().filter(|current| is_kind(&current.kind)).collect();
         for pair in current.windows(2) {
@@ -127,15 +129,18 @@ impl StageState {
             }),
             _ => {}
         }
+
         let (keyword, set): (_, Vec<&String>) = match &current.kind {
             Kind::Env(pairs) => ("ENV", pairs.iter().map(|(name, _)| name).collect()),
             Kind::Arg(args) => ("ARG", args.iter().map(|arg| &arg.name).collect()),
             _ => ("", Vec::new()),
         };
+
         for name in set.into_iter().filter(|name| is_secret(name)) {
             let message = format!("Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})");
             report.add("SecretsUsedInArgOrEnv", span, message);
         }
+
         for name in self.apply(input, &current.kind) {
             let names = self.config.env.iter().filter_map(|entry| entry.split('=').next());
             let known: Vec<&str> = names.chain(self.scope.values().map(|(name, _)| name)).collect();
@@ -178,6 +183,7 @@ impl StageState {
         if let Kind::Arg(args) = kind {
             drop(self.scope.declare(args, given, &input.graph.global, &config, escape));
         }
+
         unknown.retain(|name| !self.scope.names().any(|declared| declared == name));
         unknown
     }

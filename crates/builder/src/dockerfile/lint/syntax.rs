@@ -16,6 +16,7 @@ pub(super) fn check(input: LintInput<'_>) -> Vec<Finding> {
     let mut found: Vec<Finding> = file.empty_continuations.iter().map(gap).collect();
     found.extend(check_casing(file));
     let defaults = global_scope(file, &Options { args: BTreeMap::new(), ..options.clone() }).ok();
+
     for (at, stage) in file.stages.iter().enumerate() {
         found.extend(check_stage_name(file, at));
         found.extend(check_undeclared_args(file, &graph.global, stage));
@@ -47,6 +48,7 @@ fn check_casing(file: &Dockerfile) -> Vec<Finding> {
         .iter()
         .flat_map(|stage| &stage.instructions)
         .map(|instruction| (instruction.span, instruction.text.as_str()));
+
     let words: Vec<(Span, &str)> =
         stages.chain(others).map(|(span, text)| (span, lexer::split_keyword(text).0)).collect();
     let count = |has_case: fn(&str) -> bool| words.iter().filter(|(_, word)| has_case(word)).count();
@@ -73,6 +75,7 @@ fn check_stage_name(file: &Dockerfile, at: usize) -> Vec<Finding> {
     if (is_lower(from) && !is_lower(keyword)) || (is_upper(from) && !is_upper(keyword)) {
         add("FromAsCasing", format!("'{keyword}' and '{from}' keywords' casing do not match"));
     }
+
     let name = name.to_ascii_lowercase();
     if matches!(name.as_str(), "context" | "scratch") {
         add("ReservedStageName", format!("Stage name should not use the same name as reserved stage {name:?}"));
@@ -105,6 +108,7 @@ fn check_platform(stage: &Stage) -> Option<Finding> {
         let message = format!("Setting platform to predefined {text} {reason}");
         return Some(Finding::new("RedundantTargetPlatform", stage.span, message));
     }
+
     let platform: Platform = text.parse().ok().filter(|_| !text.contains('$'))?;
     let name = stage.name.as_deref().unwrap_or_default();
     // Assume that a constant platform is intentional if the stage name contains its OS or architecture.

@@ -68,6 +68,7 @@ fn patterns_match_docker_behavior() {
     ] {
         assert_eq!(ignored(rules, &[path]), [expected], "{rules:?} on {path}");
     }
+
     assert!(IgnoreRules::parse("ok\n[a").unwrap_err().contains("line 2"));
     assert!(IgnoreRules::parse("!").is_err());
     assert!(IgnoreRules::parse("a\\").is_err());

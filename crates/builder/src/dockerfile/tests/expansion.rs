@@ -58,6 +58,7 @@ fn invalid_expansions_are_rejected() {
         let reason = expanded(text).unwrap_err();
         assert!(reason.contains(part), "{text} gave {reason}");
     }
+
     let deep = "${a:-".repeat(40) + &"}".repeat(40);
     assert!(expanded(&deep).unwrap_err().contains("nest deeper"));
 }
@@ -109,6 +110,7 @@ fn variable_growth_is_limited() {
     let copies = |word: &str| (0..99).fold(large.clone(), |text, number| format!("{text}{word}{number}=$A\n"));
     let replaced = "ARG A=xxxxxxxx\n".to_owned() + &"ARG A=${A//x/$A$A}\n".repeat(40);
     let lines = ["ARG B", "ENV B", "LABEL B", "VOLUME /", "WORKDIR b"].map(copies);
+
     for text in [doubling("ARG"), doubling("ENV"), replaced].iter().chain(&lines) {
         let file = Dockerfile::parse(&format!("FROM a\n{text}")).unwrap();
         let mut scope = Scope::default();

@@ -60,11 +60,13 @@ fn parses_heredocs_in_run_and_copy() {
         (run.command.clone(), run.heredocs[0].content.as_str()),
         (Command::Shell("<<EOF".into()), "echo $x\n  EOF\n")
     );
+
     let Kind::Copy(copy) = kinds[1] else { panic!() };
     assert_eq!((copy.sources.len(), copy.destination.as_str()), (0, "/dir/"));
     let files: Vec<_> =
         copy.heredocs.iter().map(|item| (item.name.as_str(), item.expand, item.content.as_str())).collect();
     assert_eq!(files, [("a.txt", false, "line\n"), ("b.txt", true, "$v\n")]);
+
     let Kind::Run(run) = kinds[2] else { panic!() };
     assert_eq!((run.heredocs.len(), run.heredocs[0].content.as_str()), (1, ""));
     let Kind::Run(run) = kinds[3] else { panic!() };
@@ -93,14 +95,17 @@ fn parses_copy_and_run_flags() {
     );
     assert_eq!(copy(r#"COPY ["a b", "/c d"]"#).sources, ["a b"]);
     assert_eq!(copy("ADD --checksum=sha256:0 --unpack=false https://x/y /z").unpack, Some(false));
+
     let Kind::Run(run) = only("RUN --mount=type=cache,target=/c --network=none [\"a\", \"b\"]") else { panic!() };
     assert_eq!((run.mounts.len(), run.network.as_deref()), (1, Some("none")));
     assert_eq!(run.command, Command::Exec(vec!["a".into(), "b".into()]));
+
     // Quotes are stripped from flag values.
     let item = copy(r#"COPY --from="one" --exclude='a b' a b"#);
     assert_eq!((item.from.as_deref(), item.exclude), (Some("one"), vec!["a b".into()]));
     let Kind::Run(run) = only(r#"RUN --mount="type=cache,target=/$V" x"#) else { panic!() };
     assert_eq!(run.mounts, ["type=cache,target=/$V"]);
+
     let Kind::Run(run) = only("RUN --mount=type=secret,id=x,env=Y [ -f a ]") else { panic!() };
     assert_eq!(run.command, Command::Shell("[ -f a ]".into()));
 }
@@ -141,6 +146,7 @@ fn parse_errors_report_line_and_reason() {
         assert_eq!(error.span.first, line, "{text:?}: {error}");
         assert!(error.message.contains(part), "{text:?} gave {error}");
     }
+
     let error = Dockerfile::parse("FROM a\nRUM b\n").unwrap_err();
     assert_eq!(error.to_string(), "dockerfile parse error on line 2: unknown instruction: RUM (did you mean RUN?)");
 }

@@ -93,6 +93,7 @@ fn rules_use_docker_names_and_messages() {
     ] {
         assert_eq!(lint_all(text, &[]).unwrap(), [expected], "{text}");
     }
+
     let image = "ARG V\nFROM busybox:latest$V\nFROM busybox:$V-x\n";
     let invalid =
         "InvalidDefaultArgInFrom: Default value for ARG busybox:$V-x results in empty or invalid base image name";
@@ -112,6 +113,7 @@ fn clean_dockerfiles_and_skipped_rules_produce_no_findings() {
     ] {
         assert_eq!(lint_all(text, &[]), Ok(Vec::new()), "{text}");
     }
+
     let wrong = |text: &str| LintConfig::parse(text).unwrap_err();
     assert!(wrong("skip").contains("\"skip\""));
     assert!(wrong("error=maybe").contains("error=maybe"));

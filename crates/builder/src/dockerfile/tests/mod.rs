@@ -59,12 +59,14 @@ fn applies_expose_volume_user_workdir_and_stopsignal() {
         "STOPSIGNAL SIGQUIT",
         "ONBUILD RUN make",
     ]);
+
     let ports: Vec<&str> = config.exposed_ports.keys().map(String::as_str).collect();
     assert_eq!(ports, ["53/udp", "80/tcp", "8000/tcp", "8001/tcp", "8002/tcp"]);
     assert_eq!(config.volumes.keys().collect::<Vec<_>>(), ["/a", "/b", "/c d"]);
     assert_eq!((config.user.as_str(), config.working_dir.as_str()), ("www:data", "/srv/web"));
     assert_eq!(config.stop_signal.as_deref(), Some("SIGQUIT"));
     assert_eq!(config.on_build, ["RUN make"]);
+
     let config = changed(&["ENV PORTS=\"1 2/udp\"", "EXPOSE $PORTS 127.0.0.1:8080:3"]);
     assert_eq!(config.exposed_ports.keys().collect::<Vec<_>>(), ["1/tcp", "2/udp", "3/tcp"]);
 }

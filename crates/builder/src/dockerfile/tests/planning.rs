@@ -120,11 +120,13 @@ fn global_args_apply_when_redeclared_in_stage() {
             scope.declare(args, &options.args, &graph.global, &config, '\\').unwrap();
         }
     }
+
     let values: Vec<_> = scope.values().collect();
     assert_eq!(values, [("B", "1-2"), ("C", "c1-2"), ("TARGETARCH", "amd64"), ("D", "given"), ("E", "given")]);
     // If ARG and ENV set the same name, the later instruction wins.
     config.set_env("B", "env");
     assert_eq!(scope.value(&config, "B").as_deref(), Some("1-2"));
+
     scope.unset_overridden(|name| name == "B");
     assert_eq!((scope.value(&config, "B").as_deref(), scope.values().count()), (Some("env"), 4));
     assert_eq!(scope.value(&config, "A"), None);

@@ -45,6 +45,7 @@ impl BlobStore for ClientImage {
             }
             Ok(())
         })?;
+
         file.rewind().map_err(Error::file("read", "a blob"))?;
         Ok(Box::new(file))
     }
@@ -110,6 +111,7 @@ async fn write_blob(client: &Client, store: &str, digest: Digest, mut blob: Box<
             offset += length;
         }
     };
+
     let confirm = async {
         let metadata = vec![(STORE_KEY, store.to_owned())];
         let writes = ReceiverStream::new(writes).boxed();

@@ -129,6 +129,7 @@ impl Transfer {
             }
             files.push(TarFile { entry, offset });
         }
+
         let spool = spool(&client.fetcher.temp_dir)?;
         let context = BuildContext::Archive { spool: spool.try_clone().map_err(store_error)?, files };
         Ok(Transfer { requests, packets, context, spool, missing })

@@ -34,6 +34,7 @@ impl Client {
         let stats = stats.into_iter().map(Some).chain([None]).map(|stat| Packet { stat, ..Packet::default() });
         let (sender, packets) = mpsc::channel(4);
         let packets = stream::iter(stats).chain(ReceiverStream::new(packets)).boxed();
+
         // The second header states that all platforms come in one transfer, which `mode=delete` requires.
         let metadata = vec![(EXPORTER_KEY, exporter.to_string()), ("buildkit-exporter-multi-platform", "1".to_owned())];
         self.fetcher.run(async move {
@@ -49,6 +50,7 @@ impl Client {
                     }
                 }
             }
+
             let _ = sender.send(Packet { kind: PacketKind::Finish.into(), ..Packet::default() }).await;
             drop(sender);
             while requests.message().await?.is_some() {}
@@ -113,6 +115,7 @@ mod tests {
             ("a/", ContextKind::Directory),
             ("a/x", ContextKind::HardLink("a.b".into())),
         ];
+
         let (indexes, stats) = listing(&files.map(|(path, kind)| TarFile {
             entry: ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() },
             offset: 0,

@@ -20,6 +20,7 @@ pub fn to_entry(stat: Stat) -> Option<ContextEntry> {
         _ if stat.target.is_empty() => ContextKind::File(stat.size),
         _ => ContextKind::HardLink(stat.target),
     };
+
     let bits = MODE_BITS.iter().filter(|(go, _)| stat.mode & go != 0);
     let mode = bits.fold(stat.mode & 0o777, |mode, (_, unix)| mode | unix);
     let xattrs = stat.xattrs.into_iter().map(|(name, value)| (name.into_bytes(), value)).collect();
@@ -35,6 +36,7 @@ pub fn from_entry(path: Vec<u8>, entry: &ContextEntry) -> Stat {
         ContextKind::Symlink(target) => (SYMLINK, 0, target.clone()),
         ContextKind::HardLink(target) => (0, 0, target.clone()),
     };
+
     let bits = MODE_BITS.iter().filter(|(_, unix)| entry.mode & unix != 0);
     let mode = bits.fold(kind | (entry.mode & 0o777), |mode, (go, _)| mode | go);
     let xattrs =

@@ -38,6 +38,7 @@ impl Server {
         {
             std::fs::write(directory.path().join(name), content).unwrap();
         }
+
         let refuse = tower::service_fn(|_: axum::http::Uri| async {
             Err::<TokioIo<TcpStream>, _>(std::io::Error::other("refused"))
         });
@@ -48,6 +49,7 @@ impl Server {
             app: App::new(Connection::new(channel, false), Context::default(), Principal::new("ann", Role::Viewer)),
             sessions: Arc::default(),
         };
+
         let links = dashboard.links();
         tokio::spawn(dashboard.serve());
         Self { address: links.origin.trim_start_matches("http://").parse().unwrap(), links, directory }

@@ -24,12 +24,14 @@ async fn every_api_path_requires_a_session() {
     let routes: Vec<&str> =
         include_str!("../../routes.rs").split('"').filter(|text| text.starts_with("/api/")).collect();
     assert!(routes.contains(&"/api/live"));
+
     for path in routes.into_iter().chain(["/api", "/api/", "/api/unknown", "/api/sign-in", "/api/sign-out"]) {
         for method in ["GET", "HEAD", "POST", "DELETE", "OPTIONS"] {
             assert_eq!(server.anonymous().status(method, path).await, 401, "{method} {path}");
             assert_eq!(server.anonymous().without("origin").status(method, path).await, 401, "{method} {path}");
         }
     }
+
     assert_eq!(server.anonymous().live().await.err(), Some(401));
     assert_eq!(server.signed_in().await.status("GET", "/api/unknown").await, 404);
 }
@@ -105,6 +107,7 @@ async fn other_origins_are_rejected_even_with_a_session() {
     let foreign =
         ["http://evil.test", "http://127.0.0.1:81", "null", &https].map(|origin| client.with("origin", origin));
     assert_eq!(foreign[1].status("GET", "/api/session").await, 403);
+
     for page in foreign.into_iter().chain([client.without("origin")]) {
         assert_eq!(page.status("POST", "/api/sign-out").await, 403);
         assert_eq!(page.live().await.err(), Some(403));
@@ -129,6 +132,7 @@ fn tls_allows_the_names_in_the_certificate() {
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = Tls { config: Arc::new(config.with_single_cert(vec![certificate.clone()], key).unwrap()), certificate };
     assert_eq!(tls.authority(([0, 0, 0, 0], 8443).into()), "orca.test:8443");
+
     let verify = |host: &str| {
         let request = Request::builder().header("host", host).header("origin", format!("https://{host}"));
         Origin::verify(&request.body(Body::empty()).unwrap(), Some(&tls))
@@ -213,6 +217,7 @@ async fn signing_out_closes_the_sockets_of_that_session() {
     let mut other_socket = other.live().await.unwrap();
     assert_eq!(client.status("POST", "/api/sign-out").await, 200);
     assert_eq!(client.status("GET", "/api/session").await, 401);
+
     let code = loop {
         if let Message::Close(Some(frame)) = socket.next().await.unwrap().unwrap() {
             break u16::from(frame.code);

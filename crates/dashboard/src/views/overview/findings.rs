@@ -35,6 +35,7 @@ pub fn quorum(snapshot: &Snapshot) -> Option<Finding<'static>> {
         1 => (Warning, "A manager is unreachable", repair),
         _ => (Warning, "Several managers are unreachable", repair),
     };
+
     let count =
         format!("{reachable} of {total} managers can be reached, and {needed} are needed to change the cluster.");
     Some(Finding { severity, target: Target::Quorum, title: title.into(), notes: vec![count, advice] })
@@ -47,6 +48,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
     if snapshot.local_node == Some(node.id) && !snapshot.local_error.is_empty() {
         notes.push(format!("Its daemon reports: {}.", snapshot.local_error));
     }
+
     let (severity, what) = match node.state {
         NodeState::Down if node.spec.availability == Availability::Drain => (Info, "is drained and down"),
         NodeState::Down => (Critical, "is down"),
@@ -110,16 +112,19 @@ pub fn certificate<'a>(host: &'a str, status: &CertificateStatus, now: Timestamp
         _ if status.next_attempt > now || status.expires_at.since(now) > EXPIRY_WARNING => return None,
         _ => (Warning, expiry(status.expires_at, now)),
     };
+
     let mut notes = Vec::from_iter(has_failed.then(|| format!("Error: {}.", status.error)));
     if status.expires_at <= now {
         notes.push("HTTPS fails until the host has a valid certificate.".into());
     }
+
     if status.source == CertificateSource::Secrets {
         notes.push("Orca does not renew a certificate from secrets. Replace the secrets and deploy again.".into());
     } else if status.next_attempt > now {
         let wait = human::duration(status.next_attempt.since(now)).to_lowercase();
         notes.push(format!("The next attempt is in {wait}. To try now, run `orca route renew {host}`."));
     }
+
     Some(Finding {
         severity,
         target: Target::Certificate(host),

@@ -56,6 +56,7 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
     let active = || services.iter().filter(|service| service.health >= Health::Healthy);
     let managers = snapshot.nodes().filter(|node| node.manager.is_some());
     let found = most_urgent_first(snapshot, &services);
+
     Overview {
         swarm: snapshot.is_swarm,
         leader: snapshot.leader.and_then(|id| snapshot.node(id)).map(Node::name),

@@ -75,6 +75,7 @@ impl Finding<'_> {
             Target::Node(node) => ("node", node.id.to_string(), explainer.node(node)),
             Target::Service(it) => ("service", it.spec.name.clone(), explainer.service(it, &evidence(snapshot, it))),
         };
+
         let why = Explanation { notes, ..explanation }.into();
         Problem { key: format!("{kind}/{target}"), severity, kind, target, title, why }
     }

@@ -34,6 +34,7 @@ fn lost_manager_is_listed_before_its_effects() {
     snapshot.state.put_node(full);
     snapshot.state.put_node(Node { state: NodeState::Down, ..node(2) });
     snapshot.unreachable.insert(node_id(2));
+
     let expected =
         ["The quorum is at risk", "Node n2 is down", "Node n3 is low on disk space", "Service web1 is degraded"];
     assert_eq!(titles(&snapshot), expected);
@@ -73,11 +74,13 @@ fn reports_a_rollback_unless_a_user_requested_it() {
     let event = AuditEvent { id: service(1).id.to_string(), attributes, ..AuditEvent::default() };
     snapshot.state.push_event(event.clone());
     assert_eq!(titles(&snapshot), ["The update of web1 failed and was rolled back"]);
+
     let mut crashed = running_task(1, 3);
     (crashed.desired, crashed.status.state) = (model::TaskState::Shutdown, model::TaskState::Shutdown);
     crashed.status.container.as_mut().unwrap().restart_count = 1;
     snapshot.state.put_task(crashed, None);
     assert!(overview(&snapshot).problems[0].why.items[0].text.contains("restarted 1 time"));
+
     snapshot.state.push_event(AuditEvent { actor: "ann".into(), ..event });
     assert!(titles(&snapshot).is_empty());
 }

@@ -55,6 +55,7 @@ impl NodeSummary {
         let reservations = tasks.iter().filter_map(|task| task.reservations());
         let (nano_cpus, memory) =
             reservations.fold((0.0, 0.0), |sum, it| (sum.0 + it.nano_cpus as f64, sum.1 + it.memory as f64));
+
         Self {
             id: node.id.to_string(),
             name: node.name(),

@@ -42,6 +42,7 @@ impl ServiceSummary {
             true => schedule_health(service, &replicas),
             false => service_health(service, &replicas),
         };
+
         Self {
             id: service.id.to_string(),
             name: spec.name.clone(),

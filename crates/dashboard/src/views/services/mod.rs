@@ -83,6 +83,7 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
     let is_current = |task: &&Task| task.is_live() && (task.run.is_none() || !task.status.state.is_terminal());
     let mut current: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
     current.sort_by_cached_key(|task| !task_health(snapshot, task).0.needs_attention());
+
     // No node serves a VIP on the default bridge.
     let bridge = snapshot.networks().find(|network| network.spec.name == "bridge").map(|it| it.id);
     let vips = service.endpoint.vips.iter().filter(|vip| Some(vip.network) != bridge);

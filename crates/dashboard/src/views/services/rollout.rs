@@ -40,6 +40,7 @@ impl Rollout {
         let is_updated = |task: &&&Task| {
             !is_outdated(service, task) && matches!(task_health(snapshot, task).0, Health::Healthy | Health::Complete)
         };
+
         Some(Self {
             state: update.state,
             message: update.message.clone(),

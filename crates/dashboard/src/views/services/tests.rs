@@ -58,6 +58,7 @@ fn rejected_canary_keeps_its_evidence_but_not_its_criteria() {
         snapshot.state.put_task(canary_task(), None);
         view(&snapshot)["canary"].take()
     };
+
     let observing = canary(UpdateState::Updating, CanaryPhase::Observing);
     assert_eq!(observing["trial"]["ready"], 1);
     assert_eq!(observing["trial"]["maxErrorRate"], 0.01);
@@ -92,11 +93,13 @@ fn run_links_to_its_failed_task() {
     job.spec.schedule = serde_json::from_value(schedule).unwrap();
     job.runs.history = Vec::from([1, 2].map(|number| JobRun { number, ..JobRun::default() }));
     snapshot.state.put_service(job);
+
     for (slot, state) in [(1, TaskState::Complete), (2, TaskState::Failed), (3, TaskState::Complete)] {
         let mut task = Task { run: Some(2), ..running_task(1, slot) };
         task.status.state = state;
         snapshot.state.put_task(task, None);
     }
+
     let schedule = &view(&snapshot)["schedule"];
     assert_eq!(schedule["runs"][0]["task"], running_task(1, 2).id.to_string());
     assert_eq!(schedule["runs"][1]["task"], Value::Null);

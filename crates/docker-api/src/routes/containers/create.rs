@@ -25,16 +25,19 @@ pub async fn create(
     if !body.image.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) && !body.image.starts_with("sha256:") {
         body.image.parse::<image::Reference>().map_err(ApiError::bad_request)?;
     }
+
     apply_old_defaults(&mut body.host_config, version);
     if let Some(platform) = query.get("platform").filter(|_| version >= ApiVersion(41)) {
         check_platform(&body.image, &find_image(&mut engine, &body.image).await?, platform)?;
     }
+
     // In the model, any entrypoint discards the image's command. In Docker, an empty list does not.
     if body.entrypoint.as_ref().is_some_and(Vec::is_empty) && body.cmd.as_ref().is_none_or(Vec::is_empty) {
         let image = find_image(&mut engine, &body.image).await?;
         let config: Value = serde_json::from_str(&image.config_json).unwrap_or_default();
         body.cmd = serde_json::from_value(config["config"]["Cmd"].clone()).ok();
     }
+
     let mut warnings = Vec::new();
     let mut request = parse::container_create(body, &mut warnings)?;
     let name = query.get("name").unwrap_or_default().to_owned();
@@ -49,6 +52,7 @@ pub async fn create(
             Err(status) => Err(explain_name_conflict(&mut engine, &name, status).await),
         }
     });
+
     let created = created.await?;
     warnings.extend(created.warnings);
     Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: created.id, warnings })))

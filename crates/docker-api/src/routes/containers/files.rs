@@ -98,6 +98,7 @@ pub async fn extract(engine: Engine, Name(name): Name, query: Query, body: Body)
         replace: !query.flag("noOverwriteDirNonDir"),
         ..CopyToHeader::default()
     });
+
     // A truncated body becomes a message without a part, which fails the RPC.
     let chunks = body.into_data_stream().map(|chunk| chunk.ok().map(|chunk| Upload::Chunk(chunk.into())));
     let requests = stream::iter([Some(header)]).chain(chunks).map(|part| CopyToRequest { part });
@@ -119,6 +120,7 @@ pub async fn commit(
         pause: query.get("pause").is_none() || query.flag("pause"),
         config_json: config.map(parse::commit_config),
     };
+
     let id = uninterrupted(async move { Ok(engine.files.commit(request).await?.into_inner().id) }).await?;
     Ok((StatusCode::CREATED, Json(ContainerCommitResponse { id })))
 }

@@ -18,9 +18,11 @@ pub async fn start(mut engine: Engine, Name(name): Name, query: Query, body: Bod
             "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
         ));
     }
+
     if query.get("checkpoint").is_some() {
         return Err(ApiError::not_implemented("checkpoints are not supported: start the container without one"));
     }
+
     let container = inspect(&mut engine, &name).await?;
     if lifecycle::resume_schedule(&mut engine, &container).await? {
         return Ok(StatusCode::NOT_MODIFIED);

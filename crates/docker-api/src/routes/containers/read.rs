@@ -32,6 +32,7 @@ pub async fn inspect(
         let request = InspectContainerRequest { container: container.id, size: true };
         container = engine.node.inspect_container(request).await?.into_inner();
     }
+
     // The image may have been removed by force.
     let image = engine.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
     let mut inspect =

@@ -17,12 +17,14 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
         engine.node.remove_link(RemoveLinkRequest { link: name }).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
+
     let force = query.flag("force");
     let volumes = query.flag("v");
     let container = containers::inspect(&mut engine, &name).await?;
     if !force {
         check_stopped(&container)?;
     }
+
     if project_of_replica(&container).is_some() {
         uninterrupted(async move { Ok(compose_owned::remove(&mut engine, &[&container], volumes).await?) }).await?;
     } else {

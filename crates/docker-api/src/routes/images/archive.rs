@@ -67,6 +67,7 @@ pub async fn import(mut engine: Engine, source: &str, query: &Query, body: Body)
             address => Some(format!("http://{address}")),
         },
     };
+
     let requests = requests(Part::Header(header), body, Part::Chunk, |part| ImportImageRequest { part });
     let id = engine.node.import_image(requests).await?.into_inner().id;
     Ok(progress_lines(stream::iter([JsonMessage::status(id)])))

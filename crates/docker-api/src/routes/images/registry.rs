@@ -24,6 +24,7 @@ pub async fn search(
     if limit > MAX_RESULTS {
         return Err(ApiError::bad_request(format!("limit {limit} is outside the range of [1, {MAX_RESULTS}]")));
     }
+
     let term = query.get("term").ok_or_else(|| ApiError::bad_request("a search needs the parameter term"))?.into();
     let request = SearchRequest { term, limit, credentials: registry_auth::from_headers(&headers) };
     let mut results = engine.images.search(request).await?.into_inner().results;

@@ -22,6 +22,7 @@ pub async fn pull(mut engine: Engine, name: &str, query: &Query, headers: &Heade
         all_tags: name.tag().is_none() && name.digest().is_none(),
         credentials: registry_auth::from_headers(headers),
     };
+
     let events = engine.images.pull(request).await?.into_inner();
     respond(events, Transfer::Pull { name: name.familiar(), changed: false }).await.map_err(|status| {
         match status.code() {

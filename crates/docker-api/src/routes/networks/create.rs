@@ -40,6 +40,7 @@ fn check_supported(body: &NetworkCreateRequest) -> Result<()> {
     if PREDEFINED.contains(&name) || name == "default" {
         return Err(ApiError::forbidden(format!("operation is not permitted on predefined {name} network")));
     }
+
     let reason = if body.ingress {
         "Ingress is not supported: the routing mesh needs no ingress network"
     } else if body.config_only || !body.config_from.network.is_empty() {
@@ -65,6 +66,7 @@ fn request(body: NetworkCreateRequest) -> CreateRequest {
         ipam_options: body.ipam.options,
         ..CreateRequest::default()
     };
+
     let given = |text: String| Some(text).filter(|text| !text.is_empty());
     for IpamConfig { subnet, ip_range, gateway, auxiliary_addresses } in body.ipam.config {
         request.subnets.extend(given(subnet));

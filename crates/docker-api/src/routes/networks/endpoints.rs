@@ -27,6 +27,7 @@ pub async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<N
     if !is_connected {
         return Err(change_error(status));
     }
+
     if is_up(&container) && network != "none" {
         // Clients match this text.
         let name = container.name;

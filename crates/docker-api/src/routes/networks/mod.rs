@@ -72,6 +72,7 @@ async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<J
         let other = all.find(|other| networks::name(other) == name && convert::network_scope(other) == scope);
         network = other.ok_or_else(|| not_found(&name))?;
     }
+
     let mut object = convert::network(&network).ok_or_else(|| not_found(&name))?;
     if query.flag("verbose") && network.stack.is_some() {
         networks::add_services(&mut engine, &mut network).await?;

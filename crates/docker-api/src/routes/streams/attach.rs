@@ -60,6 +60,7 @@ async fn open(mut engine: Engine, container: Container, query: &Query, all_strea
     if matches!(params::phase(&container), ContainerPhase::Paused | ContainerPhase::Restarting) {
         params::require_running(&container, "attach")?;
     }
+
     let [stdin, stdout, stderr] = ["stdin", "stdout", "stderr"].map(|key| all_streams || query.flag(key));
     if !query.flag("stream") {
         let request = LogsRequest { container: container.id, stdout, stderr, ..LogsRequest::default() };
@@ -67,6 +68,7 @@ async fn open(mut engine: Engine, container: Container, query: &Query, all_strea
         let output = if has_output { past_output(engine, request).await? } else { stream::empty().boxed() };
         return Ok(Stdio { stdin: None, detach_keys: None, output });
     }
+
     let stdin = stdin && container.spec.as_ref().is_some_and(|spec| spec.open_stdin);
     let detach_keys = params::has_terminal(&container).then_some(keys);
     let logs = query.flag("logs");

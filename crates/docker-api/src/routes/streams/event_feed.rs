@@ -70,6 +70,7 @@ impl Feeds {
                 return Ok(Subscription { events: sender.subscribe(), _feed: feed });
             }
         }
+
         let local = engine.node.events(EventsRequest::default()).await?.into_inner();
         let (sender, events) = broadcast::channel(BACKLOG);
         let feed = Arc::new(Feed {
@@ -77,6 +78,7 @@ impl Feeds {
             sender: sender.downgrade(),
             task: tokio::spawn(run(engine.clone(), local, clock::now(), sender)).abort_handle(),
         });
+
         feeds.push(Arc::downgrade(&feed));
         Ok(Subscription { events, _feed: feed })
     }

@@ -27,9 +27,11 @@ pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, quer
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(ApiError::bad_request("`since` time cannot be after `until` time"));
     }
+
     let filters = filters(&query)?;
     let subscription = feeds.subscribe(&mut engine).await?;
     let now = clock::now();
+
     // As in Docker, `until` alone starts at the oldest event.
     let past = match since.or(until.map(|_| 0)).filter(|since| *since <= now.0) {
         Some(since) => Some(History::open(engine, since, until.unwrap_or(now.0).min(now.0)).await?),
@@ -106,6 +108,7 @@ impl Reader {
                 return Some(Ok(line));
             }
         }
+
         self.past = None;
         loop {
             let time_left = self.until.map_or(Duration::MAX, |until| until.since(clock::now()));

@@ -25,6 +25,7 @@ pub async fn create(
     let keys = params::detach_keys(&config.detach_keys)?;
     let (mut engine, container) = engine.locate(&name).await?;
     params::require_running(&container, "exec")?;
+
     let request = request(container.id.clone(), &config)?;
     let id = engine.node.create_exec(request.clone()).await?.into_inner().id;
     let user = request.user.clone().or(container.spec.and_then(|spec| spec.user)).unwrap_or_default();
@@ -40,6 +41,7 @@ pub async fn create(
         detach_keys: if config.detach_keys.is_empty() { String::new() } else { BASE64_STANDARD.encode(keys.bytes()) },
         ..ExecInspect::default()
     };
+
     table.insert(Exec::new(engine.caller().clone(), ExecStart { id: id.clone(), ..request }, state, keys))?;
     Ok((StatusCode::CREATED, Json(ExecCreateResponse { id })))
 }

@@ -79,6 +79,7 @@ impl Process {
             detach_keys: self.request.tty.then(|| self.exec.detach_keys.clone()),
             output: Abortable::new(ReceiverStream::new(chunks), detached).boxed(),
         };
+
         let inputs = input_messages(inputs, &self.request, detach);
         tokio::spawn(async move {
             match self.launch(inputs).await {

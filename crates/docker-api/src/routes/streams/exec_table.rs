@@ -58,6 +58,7 @@ impl ExecTable {
         if exec.bytes > TABLE_BYTES / 4 {
             return Err(ApiError::bad_request("the command and environment of the exec are too large"));
         }
+
         let mut execs = self.0.lock();
         let mut bytes = execs.iter().map(|exec| exec.bytes).sum::<usize>() + exec.bytes;
         for _ in 0..execs.len() {
@@ -68,9 +69,11 @@ impl ExecTable {
                 bytes -= oldest.bytes;
             }
         }
+
         if bytes > TABLE_BYTES {
             return Err(ApiError::unavailable("too many execs are running: retry when some have exited"));
         }
+
         execs.push_back(Arc::new(exec));
         Ok(())
     }

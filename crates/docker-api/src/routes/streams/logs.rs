@@ -30,6 +30,7 @@ pub fn request(query: &Query) -> Result<LogsRequest> {
     if !query.flag("stdout") && !query.flag("stderr") {
         return Err(ApiError::bad_request("Bad parameters: you must choose at least one stream"));
     }
+
     Ok(LogsRequest {
         container: String::new(),
         follow: query.flag("follow"),

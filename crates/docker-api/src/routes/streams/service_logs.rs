@@ -79,6 +79,7 @@ impl Reader {
                 },
             }
         }
+
         let failure = self.failure.take().filter(|_| !self.request.follow || !self.mux.is_complete())?;
         Some(logs::encode_error(format!("incomplete log stream: {failure}"), self.target.framing))
     }
@@ -98,6 +99,7 @@ impl Reader {
                 task.service, task.id
             ));
         }
+
         // All lines of a container that starts later are new.
         self.request.tail = None;
     }
@@ -109,6 +111,7 @@ impl Reader {
             if self.request.timestamps {
                 parts.extend([line.time(), b" "]);
             }
+
             if let Some(details) = self.details.get(*index).filter(|_| self.request.details) {
                 // Only for an admin, the text begins with the container's own attributes, if it has any, and a space.
                 let separator = match self.engine.caller().role {
@@ -118,6 +121,7 @@ impl Reader {
                 };
                 parts.extend([details.as_bytes(), separator.as_bytes()]);
             }
+
             parts.push(line.text());
             self.target.framing.append(&mut buffer, Channel::of(line.stderr), &parts);
         }

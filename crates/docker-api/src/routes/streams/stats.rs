@@ -15,6 +15,7 @@ pub async fn stats(engine: Engine, Name(name): Name, version: ApiVersion, query:
     if is_stream && is_one_shot {
         return Err(ApiError::bad_request("cannot have stream=true and one-shot=true"));
     }
+
     let (mut engine, container) = engine.locate(&name).await?;
     let is_running = container.status.is_some_and(|status| status.pid.is_some());
     let request = StatsRequest { containers: vec![container.id], details: true, ..StatsRequest::default() };
@@ -29,6 +30,7 @@ pub async fn stats(engine: Engine, Name(name): Name, version: ApiVersion, query:
     if is_stream {
         return Ok(json_lines(samples.scan((), |_, sample| ready(sample.ok()))));
     }
+
     // Clients compute the CPU load from two samples.
     let sample = samples.skip(usize::from(is_running && !is_one_shot)).next().await;
     let sample = sample.ok_or_else(|| ApiError::unavailable("the container's node stopped sending statistics"))?;

@@ -103,6 +103,7 @@ impl Stdio {
             }
             std::future::pending().await
         };
+
         let written = tokio::select! {
             written = copy_output(output, &mut writer, framing) => written,
             never = input => never,
@@ -119,10 +120,12 @@ async fn copy_input(mut reader: impl AsyncRead + Unpin, stdin: mpsc::Sender<Inpu
         if buffer.capacity() < INPUT_BYTES / 4 {
             buffer.reserve(INPUT_BYTES);
         }
+
         let Ok(1..) = reader.read_buf(&mut buffer).await else { break Input::End };
         let read = buffer.split().freeze();
         let scanned = keys.as_mut().map(|keys| keys.feed(&read));
         let (data, is_detached) = scanned.map_or((read, false), |(data, is_detached)| (data.into(), is_detached));
+
         // Keep reading after the process has exited, because a client may read only when it has written everything.
         let _ = stdin.send(Input::Data(data)).await;
         if is_detached {

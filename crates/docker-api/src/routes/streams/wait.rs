@@ -16,6 +16,7 @@ pub async fn wait(mut engine: Engine, Name(name): Name, version: ApiVersion, que
         Some("removed") => WaitCondition::Removed,
         Some(other) => return Err(ApiError::bad_request(format!("invalid condition: {other:?}"))),
     };
+
     let request = |container| WaitContainerRequest { container, condition: condition.into() };
     let subscription = match engine.node.subscribe_wait(request(name.clone())).await {
         Err(status) if status.code() == Code::NotFound => {

@@ -81,6 +81,7 @@ async fn bridge(connection: RawStream, payload: DuplexStream, sends_text: bool) 
         }
         let _ = writer.shutdown().await;
     };
+
     let send = async {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(length @ 1..) = reader.read(&mut buffer).await {
@@ -94,6 +95,7 @@ async fn bridge(connection: RawStream, payload: DuplexStream, sends_text: bool) 
         }
         let _ = sink.close().await;
     };
+
     tokio::pin!(receive, send);
     let _ = tokio::select! {
         () = &mut receive => tokio::time::timeout(CLOSE_TIMEOUT, send).await,

@@ -25,23 +25,27 @@ pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpe
     if state::expected_version(&query, "swarm")? != cluster.meta.version {
         return Err(state::out_of_sequence());
     }
+
     let spec = cluster_spec(&given, cluster.spec)?;
     let external = external_ca(&given.ca_config)?;
     if spec != cluster.spec {
         let request = UpdateClusterRequest { spec: Some(spec.into()), ..UpdateClusterRequest::default() };
         engine.control.update_cluster(request).await.map_err(rejected)?;
     }
+
     let current = external_ca(&convert::cluster_info(&cluster, false).spec.ca_config)?;
     let is_forced = spec.recorded.force_rotate != cluster.spec.recorded.force_rotate;
     let new_external = external.filter(|wanted| Some(wanted) != current.as_ref());
     if let Some(request) = new_external.or_else(|| is_forced.then(RotateCaRequest::default)) {
         engine.control.rotate_ca(request).await.map_err(rejected)?;
     }
+
     for (flag, role) in [("rotateWorkerToken", NodeRole::Worker), ("rotateManagerToken", NodeRole::Manager)] {
         if query.flag(flag) {
             token(&mut engine, role, true).await?;
         }
     }
+
     let autolock = given.encryption_config.auto_lock_managers;
     change_key(&mut engine, if autolock { UnlockKeyChange::On } else { UnlockKeyChange::Off }).await?;
     if autolock && query.flag("rotateManagerUnlockKey") {

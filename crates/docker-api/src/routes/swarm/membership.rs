@@ -26,6 +26,7 @@ pub async fn init(mut engine: Engine, Json(given): Json<SwarmInitRequest>) -> Re
     if is_member && !given.force_new_cluster {
         return Err(ApiError::unavailable(ALREADY_MEMBER));
     }
+
     let rotation = external_ca(&given.spec.ca_config)?;
     let pools = address_pools(&given.default_addr_pool, given.subnet_size)?;
     let request = InitRequest {
@@ -38,16 +39,19 @@ pub async fn init(mut engine: Engine, Json(given): Json<SwarmInitRequest>) -> Re
         address_pools: pools.into_iter().map(Into::into).collect(),
         force_new_cluster: is_member,
     };
+
     let node = engine.swarm.init(request).await.map_err(rejected)?.into_inner().node;
     if given.auto_lock_managers || given.spec.encryption_config.auto_lock_managers {
         change_key(&mut engine, UnlockKeyChange::On).await?;
     }
+
     if let Some(rotation) = rotation {
         engine.control.rotate_ca(rotation).await.map_err(|status| {
             let reason = status.message();
             ApiError::internal(format!("the swarm was initialized, but still uses its internal CA: {reason}"))
         })?;
     }
+
     // The swarm exists whether or not it settles in time.
     let _ = tokio::time::timeout(SETTLE_TIMEOUT, settled(&mut engine, &node)).await;
     Ok(Json(node))
@@ -74,6 +78,7 @@ pub async fn join(mut engine: Engine, Json(given): Json<SwarmJoinRequest>) -> Re
     if given.remote_addrs.is_empty() {
         return Err(ApiError::bad_request("at least 1 RemoteAddr is required to join"));
     }
+
     let request = JoinRequest {
         token: given.join_token,
         managers: given.remote_addrs,

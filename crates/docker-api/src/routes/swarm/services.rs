@@ -63,11 +63,13 @@ pub async fn create(
     if given.name.is_empty() {
         given.name = generate_name(&services, &given.task_template.container_spec.image);
     }
+
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
     warnings.extend(prepare_image(&mut engine, &mut spec, None, &headers).await);
     let request = CreateServiceRequest { spec: Some(spec.into()) };
     let created = engine.control.create_service(request).await.map_err(rejected)?.into_inner();
     warnings.extend(created.warnings);
+
     let id = created.id;
     // The service exists even if no address or port is left for it.
     let _ = tokio::time::timeout(ALLOCATION_TIMEOUT, allocated(&mut engine, id.clone())).await;
@@ -111,6 +113,7 @@ pub async fn update(
     if !matches!(query.get("registryAuthFrom"), None | Some("spec" | "previous-spec")) {
         return Err(ApiError::bad_request("unsupported registryAuthFrom value: expected spec or previous-spec"));
     }
+
     let (request, mut warnings) = match query.get("rollback") {
         Some("previous") => (rollback_request(&current), Vec::new()),
         None | Some("none") => {
@@ -121,6 +124,7 @@ pub async fn update(
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
+
     warnings.extend(engine.control.update_service(request).await.map_err(rejected)?.into_inner().warnings);
     Ok(Json(ServiceUpdateResponse { warnings }))
 }
@@ -153,6 +157,7 @@ async fn accept(
     if given.attachments().len() > MAX_NETWORKS {
         return Err(ApiError::bad_request(format!("a service can have at most {MAX_NETWORKS} networks")));
     }
+
     let networks = state::networks(engine).await?;
     let attached = current.map_or(&[][..], |spec| spec.network.attachments());
     given.task_template.networks = given.attachments().to_vec();
@@ -161,6 +166,7 @@ async fn accept(
             attachment.target = resolve_network(engine, &attachment.target, &networks).await?;
         }
     }
+
     let mut warnings = Vec::new();
     Ok((round_trip::accept(&given, current, &networks, &mut warnings)?, warnings))
 }
@@ -170,11 +176,13 @@ async fn resolve_network(engine: &mut Engine, target: &str, networks: &[Network]
     if PREDEFINED.contains(&target) {
         return Ok(target.to_owned());
     }
+
     let error = match select::object("network", networks, target, |it| (it.id.to_string(), it.spec.name.as_str())) {
         Ok(network) => return Ok(network.id.to_string()),
         Err(error) => error,
     };
     let local = networks::find(engine, target, |_| ()).await.ok().and_then(|found| found.network);
+
     match local.ok_or(error)?.name {
         name if PREDEFINED.contains(&name.as_str()) => Ok(name),
         name => Err(ApiError::forbidden(format!(

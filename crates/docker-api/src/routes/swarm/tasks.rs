@@ -28,6 +28,7 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
         nodes: nodes.iter().map(ToString::to_string).collect(),
         ..Default::default()
     };
+
     // An empty list would select every task.
     let tasks = if services.is_empty() { Vec::new() } else { state::tasks(&mut engine, request).await? };
     let networks = state::networks(&mut engine).await?;
@@ -58,6 +59,7 @@ fn json_array(tasks: impl Iterator<Item = Task> + Send + 'static) -> Response {
         }
         Ok::<_, serde_json::Error>(bytes)
     });
+
     let text = |text: &str| futures::stream::iter([Ok(text.as_bytes().to_vec())]);
     let body = Body::from_stream(text("[").chain(batches).chain(text("]\n")));
     ([(CONTENT_TYPE, "application/json")], body).into_response()

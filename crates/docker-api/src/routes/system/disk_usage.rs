@@ -19,6 +19,7 @@ pub async fn disk_usage(mut engine: Engine, version: ApiVersion, query: Query) -
     if let Some(kind) = kinds.iter().find(|kind| !KINDS.contains(kind)) {
         return Err(ApiError::bad_request(format!("unknown object type: {kind}; use one of {}", KINDS.join(", "))));
     }
+
     let wants = |kind| kinds.is_empty() || kinds.contains(&kind);
     let mut usage = DiskUsage::default();
     if wants("image") {
@@ -27,17 +28,20 @@ pub async fn disk_usage(mut engine: Engine, version: ApiVersion, query: Query) -
         usage.layers_size = layers.size();
         usage.images = Some(all.into_iter().map(|image| images::summary(image, Some(&layers), version)).collect());
     }
+
     if wants("container") {
         let request = ListContainersRequest { all: true, size: true, ..Default::default() };
         let all = engine.node.list_containers(request).await?.into_inner().containers;
         let now = clock::now();
         usage.containers = Some(all.into_iter().map(|container| convert::container_summary(container, now)).collect());
     }
+
     if wants("volume") {
         let request = ListVolumesRequest { size: true, ..Default::default() };
         let all = engine.node.list_volumes(request).await?.into_inner().volumes;
         usage.volumes = Some(all.iter().map(volume).collect());
     }
+
     if wants("build-cache") {
         let all = unless_denied(engine.builder.list_build_cache(ListBuildCacheRequest {}).await)?.entries;
         usage.build_cache = Some(all.into_iter().map(cache_entry).collect());

@@ -69,6 +69,7 @@ async fn version(mut engine: Engine) -> Result<Json<SystemVersion>> {
         git_commit: Some(String::new()),
         ..convert::system_version(&node, &ApiVersion::CURRENT.to_string())
     };
+
     version.components = components(&version);
     Ok(Json(version))
 }
@@ -83,6 +84,7 @@ fn components(version: &SystemVersion) -> Vec<ComponentVersion> {
         ("MinAPIVersion", &version.min_api_version),
         ("Os", &version.os),
     ];
+
     let details = details.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
     vec![
         ComponentVersion { name: "Engine".into(), version: version.version.clone(), details },

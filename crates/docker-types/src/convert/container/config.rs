@@ -19,6 +19,7 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
         from_spec.clone().or_else(|| Some(image_config.get(key)?.as_str()?.to_owned())).unwrap_or_default()
     };
     let attach = container.attach_config.clone().unwrap_or_default();
+
     ContainerConfig {
         hostname: spec.hostname.clone().unwrap_or_else(|| container.id.chars().take(12).collect()),
         domainname: spec.domainname.clone().unwrap_or_default(),

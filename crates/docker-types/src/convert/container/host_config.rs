@@ -80,6 +80,7 @@ fn resources(spec: &ContainerSpec) -> Resources {
         path_in_container: device.target.clone(),
         cgroup_permissions: device.permissions.clone(),
     };
+
     Resources {
         cpu_shares: limits.cpu_shares.unwrap_or(0),
         memory: limits.memory.unwrap_or(0),
@@ -187,6 +188,7 @@ pub(super) fn network_mode(container: &Container) -> String {
     if let Some(name) = summary::addressless_network(container) {
         return name.into();
     }
+
     match container.network.as_ref().and_then(|network| network.mode.as_ref()) {
         Some(Mode::Container(other) | Mode::Service(other)) => format!("container:{other}"),
         Some(Mode::Networks(list)) => match list.attachments.first() {
@@ -223,11 +225,13 @@ fn security(spec: &ContainerSpec) -> Vec<String> {
         SeccompProfile::Unconfined => Some("seccomp=unconfined".to_owned()),
         SeccompProfile::Custom(profile) => Some(format!("seccomp={profile}")),
     };
+
     let privileges = options.no_new_privileges.then(|| "no-new-privileges".to_owned());
     let paths = options.systempaths_unconfined.then(|| "systempaths=unconfined".to_owned());
     let paths = paths.into_iter().chain(options.writable_cgroups.then(|| "writable-cgroups=true".to_owned()));
     let apparmor = options.apparmor.iter().map(|profile| format!("apparmor={profile}"));
     let labels = options.labels.iter().map(|label| format!("label={label}"));
+
     // Docker lists this option for every container that shares the host's privileges, processes or IPC objects.
     let is_unconfined = spec.privileged || spec.pid == model::PidMode::Host || spec.ipc == model::IpcMode::Host;
     let labels = labels.chain((is_unconfined && options.labels.is_empty()).then(|| "label=disable".to_owned()));

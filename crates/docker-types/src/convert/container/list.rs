@@ -19,6 +19,7 @@ pub fn container_summaries(containers: Vec<Container>, now: Timestamp) -> Vec<Co
             links_by_short_id.entry(target.clone()).or_default().push(format!("/{}/{alias}", parent.name));
         }
     }
+
     let with_links = |container| {
         let mut entry = container_summary(container, now);
         entry.names.extend(entry.id.get(..12).and_then(|id| links_by_short_id.remove(id)).unwrap_or_default());
@@ -34,6 +35,7 @@ pub fn container_summary(container: Container, now: Timestamp) -> ContainerSumma
     for endpoint in settings.networks.0.values_mut() {
         (endpoint.links, endpoint.aliases, endpoint.dns_names) = (None, None, None);
     }
+
     // One undecodable spec must not hide all containers.
     let spec = container.spec.and_then(|spec| ContainerSpec::try_from(spec).ok()).unwrap_or_default();
     let status = container.status.unwrap_or_default();

@@ -63,6 +63,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         config: config::container_config(container, &spec, image),
         network_settings: network::network_settings(container),
     };
+
     verbatim::restore(&mut inspect, container);
     Ok(inspect)
 }
@@ -89,6 +90,7 @@ fn state(container: &Container) -> ContainerState {
         exit_code: run.exit_code,
         output: run.output.clone(),
     };
+
     ContainerState {
         status: summary::state(&status).into(),
         running: summary::is_up(container),

@@ -24,6 +24,7 @@ pub fn network_settings(container: &Container) -> NetworkSettings {
         network_id: container.mode_network_id.clone(),
         ..Default::default()
     });
+
     NetworkSettings {
         sandbox_id: if is_up { container.id.clone() } else { String::new() },
         sandbox_key: sandbox_key(container),
@@ -113,6 +114,7 @@ fn dns_names(container: &Container, attachment: &NamedAttachment) -> Vec<String>
     if [BRIDGE, "host", "none"].contains(&attachment.network.as_str()) {
         return Vec::new();
     }
+
     let short = container.id.chars().take(12).collect();
     let hostname = container.spec.as_ref().and_then(|spec| spec.hostname.clone());
     let all = [container.name.clone()].into_iter().chain(attachment.aliases.iter().cloned()).chain([short]);

@@ -27,6 +27,7 @@ fn go_file_mode(mode: u32) -> u32 {
         0o140_000 => 1 << 24,               // socket
         _ => 0,
     };
+
     let setuid_and_setgid = (mode & 0o6000) << 12;
     let sticky = (mode & 0o1000) << 11;
     kind | setuid_and_setgid | sticky | (mode & 0o777)

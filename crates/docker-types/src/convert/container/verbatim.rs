@@ -28,6 +28,7 @@ fn restore_config(config: &mut ContainerConfig, sent: &VerbatimContainer) {
     if let Some(env) = &mut config.env {
         env.sort_by_key(|entry| order.get(entry.split('=').next().unwrap_or_default()).copied().unwrap_or(usize::MAX));
     }
+
     // An anonymous volume in `Mounts` is not repeated in `Volumes`.
     let mounted: BTreeSet<&String> =
         sent.host_config.mounts.iter().filter(|it| it.source.is_empty()).map(|it| &it.target).collect();
@@ -36,9 +37,11 @@ fn restore_config(config: &mut ContainerConfig, sent: &VerbatimContainer) {
     if sent.empty_entrypoint {
         config.entrypoint = Some(Inheritable::Own(Vec::new()));
     }
+
     for path in &sent.volumes {
         config.volumes.get_or_insert_default().insert(path.clone(), Value::Object(Map::new()));
     }
+
     config.network_disabled = sent.network_disabled;
     config.mac_address.clone_from(&sent.mac_address);
 }
@@ -58,12 +61,14 @@ fn host_config(derived: HostConfig, sent: HostConfig) -> HostConfig {
     let is_resolved =
         matches!(sent.network_mode.as_str(), "" | "default") || sent.network_mode.starts_with("container:");
     let mut security_opt = sent.security_opt;
+
     // Docker adds `label=disable` to the options of a privileged container.
     if !security_opt.iter().flatten().any(|option| option.starts_with("label")) {
         for option in derived.security_opt.iter().flatten().filter(|option| option.starts_with("label")) {
             security_opt.get_or_insert_default().push(option.clone());
         }
     }
+
     HostConfig {
         binds: sent.binds,
         network_mode: if is_resolved { derived.network_mode } else { sent.network_mode },

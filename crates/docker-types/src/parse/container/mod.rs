@@ -53,6 +53,7 @@ pub fn container_create(
     if auto_remove && spec.restart.condition != RestartCondition::No {
         return Err("can't create 'AutoRemove' container with restart policy".into());
     }
+
     Ok(CreateContainerRequest {
         spec: Some(spec.into()),
         network: Some(network.into()),
@@ -79,6 +80,7 @@ fn attach_config(body: &ContainerCreate) -> Result<AttachConfig, ValueError> {
         network_disabled: body.network_disabled,
         mac_address: body.mac_address.clone(),
     };
+
     let [rows, columns] = body.host_config.console_size;
     Ok(AttachConfig {
         stdin: body.attach_stdin,
@@ -114,6 +116,7 @@ pub fn container_update(
         ("DeviceRequests", given.device_requests.and_then(non_zero).is_some()),
         ("Ulimits", given.ulimits.and_then(non_zero).is_some()),
     ]));
+
     Ok(UpdateContainerRequest {
         container,
         limits: Some(limits.into()),

@@ -21,6 +21,7 @@ pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<Networ
     if body.network_disabled {
         return Ok(NetworkMode::None);
     }
+
     let primary = name(&body.host_config.network_mode);
     let bare = AttachmentSpec { network: primary.into(), ..AttachmentSpec::default() };
     let endpoints = body.networking_config.endpoints_config.0.iter();
@@ -29,6 +30,7 @@ pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<Networ
     if specs.is_empty() {
         specs.push(bare.clone());
     }
+
     specs.sort_by_key(|spec| spec.network != primary);
     if let Some(first) = specs.first_mut() {
         first.mac_address = first.mac_address.or(optional("MAC address", &body.mac_address)?);
@@ -36,6 +38,7 @@ pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<Networ
             first.links.extend(parse_links(std::slice::from_ref(link)).map_err(invalid("Links"))?);
         }
     }
+
     let mode = match (primary, primary.strip_prefix("container:")) {
         ("none", _) => NetworkMode::None,
         ("host", _) => NetworkMode::Host,

@@ -21,6 +21,7 @@ pub fn limits(given: &Resources, warnings: &mut Vec<String>) -> Result<Limits, V
         ("IOMaximumIOps", given.io_maximum_iops != 0),
         ("IOMaximumBandwidth", given.io_maximum_bandwidth != 0),
     ]));
+
     Ok(Limits {
         nano_cpus: non_zero(given.nano_cpus),
         cpu_shares: non_zero(given.cpu_shares),
@@ -95,6 +96,7 @@ pub fn restart(policy: &RestartPolicy) -> Result<model::RestartPolicy, ValueErro
             return Err(format!("invalid restart policy: unknown policy '{name}'; use one of {known}").into());
         }
     };
+
     let max_attempts = non_zero(policy.maximum_retry_count);
     if max_attempts.is_some() && condition != RestartCondition::OnFailure {
         return Err("invalid restart policy: maximum retry count can only be used with 'on-failure'".into());

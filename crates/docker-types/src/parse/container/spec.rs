@@ -126,14 +126,17 @@ fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOpt
         };
         security.add(option, profile).map_err(invalid("SecurityOpt"))?;
     }
+
     let lists = [
         ("MaskedPaths", &host.masked_paths, &model::MASKED_PATHS[..]),
         ("ReadonlyPaths", &host.readonly_paths, &model::READ_ONLY_PATHS[..]),
     ];
+
     // Clients send `systempaths=unconfined` as two empty lists.
     if lists.iter().all(|(_, given, _)| given.as_ref().is_some_and(Vec::is_empty)) {
         return Ok(SecurityOptions { systempaths_unconfined: true, ..security });
     }
+
     for (field, given, defaults) in lists {
         let Some(given) = given else { continue };
         if let Some(path) = given.iter().find(|path| !defaults.contains(&path.as_str())) {
@@ -156,10 +159,12 @@ fn all_mounts<'a>(host: &HostConfig, volumes: impl Iterator<Item = &'a String>) 
     if let Some(repeated) = all.iter().find(|mount| !targets.insert(clean_container_path(&mount.target))) {
         return Err(format!("Duplicate mount point: {}", repeated.target).into());
     }
+
     for target in volumes.map(|path| clean_container_path(path)).filter(|path| targets.insert(path.clone())) {
         let target = mounts::checked_target(&target).map_err(invalid("Volumes"))?;
         all.push(Mount { target, read_only: false, source: mounts::volume_by_name(None)? });
     }
+
     for source in host.volumes_from.iter().flatten() {
         all.push(mounts::volumes_from(source).map_err(invalid("VolumesFrom"))?);
     }

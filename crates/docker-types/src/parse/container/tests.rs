@@ -29,10 +29,12 @@ fn inspect_returns_what_was_sent() {
         "PortBindings": {"80/tcp": [{"HostIp": "::1", "HostPort": "0"}]}, "MaskedPaths": [], "ReadonlyPaths": [],
         "RestartPolicy": {"Name": "on-failure", "MaximumRetryCount": 3}, "ConsoleSize": [24, 80],
     });
+
     let mut body = config.clone();
     body["HostConfig"] = host.clone();
     let CreateContainerRequest { spec, network, ports, attach_config, .. } = create(body).unwrap().0;
     assert!(!attach_config.as_ref().unwrap().verbatim.contains("secret"));
+
     let container = Container { spec, network, ports, attach_config, ..Container::default() };
     let shown = json!(container_inspect(&container, &Image::default()).unwrap());
     for (section, sent) in [("Config", config), ("HostConfig", host)] {

@@ -70,6 +70,7 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
     header.set_cksum();
     let mut out = Hashed(out, Hasher::new());
     out.write_all(&[padded(header.as_bytes()), padded(ANNOUNCEMENT)].concat()).map_err(failed)?;
+
     let mut tar = TarWriter::new(out);
     walk(
         root,
@@ -82,6 +83,7 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
                 Kind::HardLink(first) => drop(first.splice(..0, *b"./")),
                 _ => {}
             }
+
             entry.path.splice(..0, *b"./");
             translate_names(&mut entry, [("%", "%25"), ("=", "%3D")]);
             tar.entry(&entry)?;
@@ -89,6 +91,7 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
             tar.content(&entry.path, &mut Content::open(node, &entry.path, OFlags::RDONLY)?.file, size)
         },
     )?;
+
     validate()?;
     let (mut out, digest) = tar.finish()?.finish();
     Ok(out.write_all(&digest).and_then(|()| out.flush()).map_err(failed)?)
@@ -111,12 +114,14 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
     if head.starts_with(b"\xfd7zXZ\0") || head.starts_with(b"BZh") && head.get(4..10) == Some(b"1AY&SY") {
         return Err(Error::archive("it is compressed with xz or bzip2: decompress it first"));
     }
+
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX };
     let mut tar = TarReader::new(Hashed(head.as_slice().chain(source), Hasher::new()), limits);
     let root = open_root(root)?;
     let mut budget = DiskBudget::default();
     let mut buffer = vec![0; HOLE];
     let disk = Content::open(&root, b"the files", OFlags::RDONLY)?;
+
     while let Some(mut entry) = tar.next_entry()? {
         disk.reserve(4096, &mut budget)?;
         translate_names(&mut entry, [("%25", "%"), ("%3D", "=")]);
@@ -127,9 +132,11 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
                 "its ACL is stored only as text: create the archive with `tar --xattrs` instead of `--acls`",
             ));
         }
+
         if let Kind::HardLink(first) = &mut entry.kind {
             *first = components(first)?.join(&b'/');
         }
+
         let node = place(&root, &components(&entry.path)?, &entry.kind).map_err(|error| parent_error(&entry, error))?;
         if let Kind::File(size) = entry.kind {
             let content = Content::open(&node, &entry.path, OFlags::WRONLY)?;
@@ -142,19 +149,23 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
                 }
             }
         }
+
         if !matches!(entry, Entry { kind: Kind::HardLink(_), .. }) {
             set_metadata(node, &entry)?;
         }
     }
+
     let has_entries = tar.entries() > 0;
     let mut source = tar.into_inner();
     if next(&mut source, 1)? != [0; BLOCK] {
         return Err(Error::archive("it is truncated or corrupt: its end-of-archive marker is missing"));
     }
+
     let (mut source, digest) = source.finish();
     if head.ends_with(&padded(ANNOUNCEMENT)) && next(&mut source, 1)? != digest {
         return Err(Error::archive("its checksum does not match: it was damaged or changed after the export"));
     }
+
     // Zeroed blocks look like the end of the archive. Reading on also checks the checksum of a compression format.
     loop {
         match next(&mut source, 128)? {
@@ -194,12 +205,14 @@ fn place(root: &Node, parts: &[&[u8]], kind: &Kind) -> Result<Node, Errno> {
         }
         opened => opened,
     }?;
+
     let name = c_string(name).map_err(|_| Errno::INVAL)?;
     match parent.child(&name)? {
         Some(old) if old.kind() == FileType::Directory && *kind == Kind::Directory => return Ok(old),
         Some(_) => remove_at(&parent.fd, &name)?,
         None => {}
     }
+
     let node = create(root, &parent, &name, kind)?;
     // The entry of the parent usually comes first.
     set_mtime(&parent, mtime(&parent)).map(|()| node)

@@ -78,6 +78,7 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
     let gid = Gid::from_raw(entry.gid);
     let path = node.proc_path();
     rustix::fs::chownat(&node.fd, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH).map_err(failed)?;
+
     if node.kind() != FileType::Symlink {
         // A new file may have inherited an ACL from its directory.
         for (name, _) in &old.xattrs {
@@ -86,6 +87,7 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
                 removed => removed.map_err(failed)?,
             }
         }
+
         for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_data(name)) {
             let set = rustix::fs::setxattr(&path, name.as_slice(), value, XattrFlags::empty());
             set.map_err(|error| {
@@ -94,6 +96,7 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
         }
         rustix::fs::chmod(&path, Mode::from_raw_mode(entry.mode & 0o7777)).map_err(failed)?;
     }
+
     set_mtime(&node, entry.mtime).map_err(failed)?;
     Ok(true)
 }

@@ -136,6 +136,7 @@ impl Mirror {
         let mut parent =
             parent.ok_or_else(|| Error::entry(&entry.path, "it is out of order or leaves its directory"))?;
         self.has_changed |= parent.delete_before(Some(&name))?;
+
         let failed = |error: Errno| write_error(entry, error);
         let node = match self.reusable(&parent.node, &name, &entry.kind).map_err(failed)? {
             Some(node) => node,
@@ -146,6 +147,7 @@ impl Mirror {
                 create(&self.root, &parent.node, &name, &entry.kind).map_err(failed)?
             }
         };
+
         self.open.push(Directory { last: name, ..parent });
         Ok(node)
     }

@@ -76,14 +76,17 @@ impl Receiver {
                 }
                 files.push(Incoming::new(entry, node, size, stamp, &known)?);
             }
+
             files.iter().try_for_each(|file| connection.put(&[file.wants_digests.into()]))?;
             for file in files.iter_mut().filter(|file| file.wants_digests) {
                 file.compare(connection, &mut buffer)?;
             }
+
             for file in &files {
                 file.needed.iter().try_for_each(|range| connection.put_item(&[range.start, range.end]))?;
                 connection.put_end()?;
             }
+
             for mut file in files {
                 file.write(connection, &mut buffer, &mut mirror.budget)?;
                 mirror.has_changed |= set_metadata(file.node, &file.entry)? || file.differs;
@@ -156,6 +159,7 @@ impl Incoming {
             self.differs |= self.content.clear(end..offset, buffer)?;
             end = offset + length as u64;
             self.content.read(offset, &mut buffer[..length])?;
+
             if digest(&SHA256, &buffer[..length]).as_ref() != expected {
                 self.differs = true;
                 let is_full = self.needed.len() == RANGES_MAX;
@@ -165,6 +169,7 @@ impl Incoming {
                 }
             }
         }
+
         self.differs |= self.content.clear(end..self.size, buffer)?;
         Ok(())
     }

@@ -47,6 +47,7 @@ pub fn send(
     let unsynced = (has_stamps && writers == Writers::Running).then_some(disk);
     let mut batch = Batch { connection, files: Vec::new(), buffer: vec![0; CHUNK], unsynced };
     batch.connection.put_item(&[])?;
+
     walk(root, is_included, |entry, node| {
         let Kind::File(size) = entry.kind else { return batch.connection.put_entry(&entry, None) };
         if batch.files.len() == BATCH {
@@ -58,6 +59,7 @@ pub fn send(
             has_stamps && node.stat.st_dev == top.stat.st_dev && node.stat.st_ctime <= started_at - MIN_AGE;
         batch.connection.put_entry(&entry, stamp(&entry.path, &node.stat).filter(|_| is_settled))
     })?;
+
     batch.finish()?;
     connection.put_end()?;
     connection.flush()
@@ -99,6 +101,7 @@ impl<S: Read + Write> Batch<'_, S> {
             })?;
             connection.put_end()?;
         }
+
         let mut requests = vec![Vec::new(); files.len()];
         for ranges in &mut requests {
             while connection.has_item()? {
@@ -108,6 +111,7 @@ impl<S: Read + Write> Batch<'_, S> {
                 ranges.push(connection.number()?..connection.number()?);
             }
         }
+
         for ((file, size), ranges) in files.drain(..).zip(requests) {
             for range in ranges {
                 file.for_each_chunk(range.start..range.end.min(size), buffer, |offset, chunk| {

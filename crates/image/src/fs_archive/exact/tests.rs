@@ -100,6 +100,7 @@ fn damaged_archive_is_rejected() {
         let damaged = [&vec![0; zeroed], &bytes[zeroed..]].concat();
         assert!(import(&damaged[..], tempdir().unwrap().path()).unwrap_err().is_invalid(), "{zeroed}");
     }
+
     for at in (1024..bytes.len()).step_by(256) {
         let mut flipped = bytes.clone();
         flipped[at] ^= 1;
@@ -149,6 +150,7 @@ fn hostile_entries_cannot_leave_the_destination() {
         mtime: (1, 0),
         xattrs: Vec::new(),
     };
+
     let state = || shell(outside.path(), "stat -c '%a %h %s %y' . file; ls");
     let before = state();
     let attacks = [
@@ -159,6 +161,7 @@ fn hostile_entries_cannot_leave_the_destination() {
         entry("x", Kind::HardLink("link/file".into())),
         entry("", Kind::Symlink("..".into())),
     ];
+
     for attack in attacks {
         let mut sent = Vec::new();
         let mut tar = TarWriter::new(Vec::new());
@@ -167,6 +170,7 @@ fn hostile_entries_cannot_leave_the_destination() {
         for entry in [&entry("", Kind::Directory), &entry("link", Kind::Symlink("..".into())), &attack] {
             sender.put_entry(entry, None).and_then(|()| tar.entry(entry)).unwrap();
         }
+
         (0..3).try_for_each(|_| sender.put_end()).and_then(|()| sender.flush()).unwrap();
         let received = Receiver::new(copy.clone()).receive(&mut Connection::new(Halves(&sent[..], io::sink())));
         assert!(received.is_err(), "{attack:?}");
@@ -189,6 +193,7 @@ fn change() -> impl Strategy<Value = String> {
         "truncate -s 0 A && truncate -s 300k A",
         "chmod 700 A",
     ];
+
     (prop::sample::select(COMMANDS), "[abc]|a/[ab]", "[abc]|a/[ab]")
         .prop_map(|(command, a, b)| command.replace('A', &a).replace('B', &b))
 }

@@ -40,11 +40,13 @@ impl Walk<'_> {
         if !self.file(node, path)? {
             return Ok(());
         }
+
         check_depth(path, depth)?;
         let names = match node.names(path) {
             Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             names => names?,
         };
+
         for name in names {
             if depth == 0 && !(self.is_included)(name.to_bytes()) {
                 continue;
@@ -67,6 +69,7 @@ impl Walk<'_> {
             self.links_size += size(&first);
             self.links.insert(id, (first, names - 1));
         }
+
         if self.links_size > LINKS_MAX {
             return Err(Error::Rootfs {
                 path: String::from_utf8_lossy(path).into_owned(),
@@ -85,10 +88,12 @@ impl Walk<'_> {
                 reason: format!("a path that starts like this exceeds {} bytes; shorten or delete it", PATH_LIMIT - 3),
             });
         }
+
         let Some(mut entry) = describe(node, path).map_err(|error| read_error(path, error))? else { return Ok(false) };
         if let Some(first) = self.earlier_name(node, path)? {
             (entry.kind, entry.xattrs) = (Kind::HardLink(first), Vec::new());
         }
+
         let is_directory = entry.kind == Kind::Directory;
         (self.visit)(entry, node).map(|()| is_directory)
     }

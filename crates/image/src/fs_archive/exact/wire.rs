@@ -140,6 +140,7 @@ impl<S: Read + Write> Connection<S> {
         if xattrs.iter().map(xattr_size).sum::<usize>() > XATTRS_MAX {
             return Err(Error::entry(path, "it has more than 128 KiB of extended attributes"));
         }
+
         match kind {
             Kind::Directory => self.put_item(&[0]),
             Kind::File(size) => self.put_item(&[1, *size]),
@@ -149,6 +150,7 @@ impl<S: Read + Write> Connection<S> {
             Kind::CharDevice(major, minor) => self.put_item(&[5, (*major).into(), (*minor).into()]),
             Kind::BlockDevice(major, minor) => self.put_item(&[6, (*major).into(), (*minor).into()]),
         }?;
+
         self.put_bytes(path)?;
         self.put(&[(*mode).into(), (*uid).into(), (*gid).into(), mtime.0.cast_unsigned(), mtime.1.into()])?;
         for (name, value) in xattrs {
@@ -156,6 +158,7 @@ impl<S: Read + Write> Connection<S> {
             self.put_bytes(name)?;
             self.put_bytes(value)?;
         }
+
         self.put_end()?;
         self.put_bytes(stamp.as_ref().map_or(&[][..], |stamp| stamp))
     }
@@ -172,6 +175,7 @@ impl<S: Read + Write> Connection<S> {
             6 => Kind::BlockDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
             _ => return Err(malformed("unknown file type")),
         };
+
         let path = self.bytes(PATH_LIMIT)?;
         let mode = self.below(0o10000)?;
         let uid = self.below(u32::MAX)?;
@@ -184,6 +188,7 @@ impl<S: Read + Write> Connection<S> {
             room = room.checked_sub(xattr_size(&xattr)).ok_or_else(|| malformed("too many extended attributes"))?;
             xattrs.push(xattr);
         }
+
         let stamp = self.bytes(size_of::<Stamp>())?.try_into().ok();
         Ok((Entry { path, kind, mode, uid, gid, mtime, xattrs }, stamp))
     }

@@ -52,6 +52,7 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
         files.find(name).ok_or_else(|| Error::archive(format!("manifest.json references {name}, which is missing")))
     };
     let config_file = file(&saved.config)?;
+
     // The config file is usually named after its digest. If the name is a digest, it must match.
     let stem = saved.config.rsplit('/').next().unwrap_or_default().trim_end_matches(".json");
     if let Ok(expected) = crate::digest::Digest::from_hex(stem) {
@@ -63,6 +64,7 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
             config_file.blob.size,
         )?;
     }
+
     let config = ImageConfig::parse(&saved.config, &files.read(config_file)?)?;
     let names = saved.names()?;
     if let Some(platform) = platform.filter(|platform| !platform.can_run(&config.platform())) {
@@ -73,10 +75,12 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
             available: vec![config.platform().to_string()],
         });
     }
+
     let layers: Result<Vec<Descriptor>> = saved.layers.iter().map(|name| Ok(file(name)?.layer_descriptor())).collect();
     let manifest =
         Manifest::new(Descriptor::new(MEDIA_CONFIG, config_file.blob.digest, config_file.blob.size), layers?);
     let bytes = to_json("image manifest", &manifest)?;
+
     // Parse the manifest again to enforce the usual manifest limits.
     let manifest = Manifest::parse("manifest.json", &bytes)?;
     files.verify_image(bytes, &manifest, &config, names)

@@ -60,6 +60,7 @@ pub(super) fn images(files: &ArchiveFiles, platform: &Platform) -> Result<Vec<Ar
         }
         candidates.push(pick(files, name, leaves, platform)?);
     }
+
     name_from_docker(files, &mut candidates)?;
     Ok(candidates)
 }
@@ -97,14 +98,17 @@ fn flatten(files: &ArchiveFiles, descriptor: &Descriptor, depth: usize, leaves: 
     if descriptor.is_attestation() {
         return Ok(());
     }
+
     if descriptor.is_manifest() {
         leaves.push(descriptor.clone());
         return Ok(());
     }
+
     // The OCI specification says that an unknown media type is not an error.
     if !descriptor.is_index() {
         return Ok(());
     }
+
     let bytes = files.read(files.blob(descriptor)?)?;
     let index = Index::parse(&format!("index {}", descriptor.digest), &bytes)?;
     index.manifests.iter().try_for_each(|nested| flatten(files, nested, depth + 1, leaves))
@@ -124,6 +128,7 @@ fn pick(
             available.push(declared.to_string());
             continue;
         }
+
         let bytes = files.read(files.blob(&leaf)?)?;
         let manifest = Manifest::parse(&format!("manifest {}", leaf.digest), &bytes)?;
         if !manifest.is_image() {
@@ -132,17 +137,20 @@ fn pick(
                 leaf.digest, manifest.config.media_type
             )));
         }
+
         let config = files.read(files.blob(&manifest.config)?)?;
         let config = ImageConfig::parse(&format!("config {}", manifest.config.digest), &config)?;
         if !platform.can_run(&config.platform()) {
             available.push(config.platform().to_string());
             continue;
         }
+
         for layer in &manifest.layers {
             files.blob(layer)?;
         }
         return files.verify_image(bytes, &manifest, &config, name.into_iter().collect());
     }
+
     available.sort();
     available.dedup();
     let image = name.map_or_else(|| "the archive".to_owned(), |name| name.familiar());
@@ -154,12 +162,14 @@ fn name_from_docker(files: &ArchiveFiles, candidates: &mut [ArchiveImage]) -> Re
     if !files.has("manifest.json") || candidates.iter().all(|candidate| !candidate.names.is_empty()) {
         return Ok(());
     }
+
     for saved in docker::saved_images(files)? {
         let id = saved.id(files);
         if let Some(candidate) = candidates.iter_mut().find(|candidate| Some(candidate.id) == id) {
             candidate.names.extend(saved.names()?);
         }
     }
+
     for candidate in candidates {
         candidate.names.sort();
         candidate.names.dedup();

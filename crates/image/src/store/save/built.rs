@@ -30,11 +30,13 @@ impl Store {
             self.content.put(bytes)?;
             Ok::<_, Error>(descriptor)
         };
+
         for image in images {
             add_blob(&image.manifest.config.media_type, &to_json("image config", &image.config)?)?;
             let manifest = add_blob(MEDIA_MANIFEST, &to_json("image manifest", &image.manifest)?)?;
             saved.push(ImageToSave { image: image.clone(), manifest, tags: tags.clone() });
         }
+
         let platform = |saved: &ImageToSave| Descriptor {
             platform: Some(saved.image.config.platform()),
             ..saved.manifest.clone()
@@ -47,6 +49,7 @@ impl Store {
                 (index.digest, with_name_annotations(&entry, &tags))
             }
         };
+
         blobs.extend(images.iter().flat_map(|image| &image.manifest.layers).map(|layer| (layer.digest, layer.size)));
         let docker = saved.first().map(ImageToSave::docker_entry).into_iter().collect();
         let written = self.write_archive(&mut tar::Builder::new(writer), entries, docker, &blobs);
@@ -77,12 +80,14 @@ mod tests {
                 ImageConfig { os: "linux".into(), architecture: architecture.into(), ..ImageConfig::default() };
             images.push(Store::assemble(&config, &[layer]).unwrap());
         }
+
         let names = ["app:1".parse().unwrap()];
         let mut archive = Vec::new();
         let digest = store.save_built(&images, &names, &mut archive).unwrap();
         let index = Index::parse("the index", &store.document(&digest).unwrap()).unwrap();
         assert_eq!(index.manifests.len(), 2);
         assert_eq!(store.list().unwrap(), [], "saving must not add images to the store");
+
         for (image, platform) in images.iter().zip(["linux/amd64", "linux/arm64"]) {
             let other = Store::open(&dir.path().join(platform.replace('/', "-"))).unwrap();
             let loaded = other.load(&archive[..], &platform.parse::<Platform>().unwrap(), 1).unwrap();

@@ -30,6 +30,7 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
         low = _mm256_add_epi64(low, _mm256_and_si256(words, half));
         high = _mm256_add_epi64(high, _mm256_srli_epi64::<32>(words));
     }
+
     let all = _mm256_add_epi64(low, high);
     let first = _mm256_extract_epi64::<0>(all) + _mm256_extract_epi64::<1>(all);
     (first + _mm256_extract_epi64::<2>(all) + _mm256_extract_epi64::<3>(all)) as u64
@@ -47,6 +48,7 @@ fn sum_words(bytes: &[u8], start: u64) -> u64 {
             carries += u64::from(carry);
         }
     }
+
     let halves = |word: u64| (word & 0xffff_ffff) + (word >> 32);
     let (words, rest) = rest.as_chunks::<8>();
     let words: u64 = words.iter().map(|word| halves(u64::from_ne_bytes(*word))).sum();

@@ -71,6 +71,7 @@ impl Coalescer {
         };
         let sequence = flow.sequence(packet);
         let same = |index: &usize| self.items.get(*index).is_some_and(|item| item.is_same_flow(buffer, packet, flow));
+
         if let Some(at) = self.open.iter().rposition(same) {
             let index = self.open[at];
             if self.items[index].try_merge(buffer, range.clone(), flow, sequence, &mut self.spare) {
@@ -81,6 +82,7 @@ impl Coalescer {
             }
             self.open.remove(at);
         }
+
         self.add(range, Some(flow), sequence.wrapping_add(flow.payload as u32));
         if flow.can_merge && !flow.has_psh(packet) {
             if self.open.len() >= MAX_OPEN_FLOWS {
@@ -137,16 +139,19 @@ impl Flow {
             first if first >> 4 == 6 => (true, *packet.get(6)?, 40, 40 + usize::from(big_endian(packet, 4)?)),
             _ => return None,
         };
+
         let udp = protocol == UDP;
         let (min_header, header) = match protocol {
             TCP => (20, usize::from(packet.get(transport + 12)? >> 4) * 4),
             UDP => (UDP_HEADER, UDP_HEADER),
             _ => return None,
         };
+
         let headers = transport + header;
         if header < min_header || headers > length || length != packet.len() {
             return None;
         }
+
         let payload = length - headers;
         let is_plain = if udp {
             // Without a checksum, the integrity of the merged data cannot be verified.
@@ -155,6 +160,7 @@ impl Flow {
         } else {
             packet.get(transport + 13)? & !PSH == ACK
         };
+
         let can_merge = is_plain && payload > 0 && headers <= MAX_HEADERS_LEN;
         Some(Self { is_ipv6, udp, transport, headers, payload, can_merge })
     }
@@ -205,15 +211,18 @@ impl PacketGroup {
             && self.parts.len().max(1) < MAX_SEGMENTS
             && (flow.udp || sequence == self.next_sequence)
             && has_same_headers(first, packet, flow);
+
         if !fits || !flow.has_valid_checksum(packet) || !self.checksum_verified && !first_flow.has_valid_checksum(first)
         {
             return false;
         }
+
         self.checksum_verified = true;
         if self.parts.is_empty() {
             self.parts = spare.pop().unwrap_or_default();
             self.parts.push(self.first.start + first_flow.headers..self.first.end);
         }
+
         self.parts.push(range.start + flow.headers..range.end);
         self.length += flow.payload;
         self.next_sequence = self.next_sequence.wrapping_add(flow.payload as u32);
@@ -237,6 +246,7 @@ impl PacketGroup {
             (false, true) => GSO_TCP6,
             (false, false) => GSO_TCP4,
         };
+
         let offload = Offload {
             flags: NEEDS_CHECKSUM,
             kind,
@@ -245,6 +255,7 @@ impl PacketGroup {
             checksum_start: transport as u16,
             checksum_offset: offset as u16,
         };
+
         head[..VNET_HEADER_LEN].copy_from_slice(&offload.write());
         let merged = &mut head[VNET_HEADER_LEN..VNET_HEADER_LEN + headers];
         merged.copy_from_slice(&buffer[self.first.start..self.first.start + headers]);
@@ -254,6 +265,7 @@ impl PacketGroup {
         } else if self.has_psh {
             merged[transport + 13] |= PSH;
         }
+
         // Store only the pseudo-header sum. The kernel or the NIC completes the checksum.
         let pseudo = checksum::pseudo_header(&merged[address_range(is_ipv6)], protocol, self.length - transport);
         let partial = checksum::fold(pseudo).to_ne_bytes();

@@ -21,10 +21,12 @@ pub fn strip_ethernet(buffer: &mut [u8], length: usize) -> Option<ConntrackZone>
     if kind != IPV4 && kind != IPV6 {
         return None;
     }
+
     offload.header_length = offload.header_length.saturating_sub(ETHERNET_HEADER_LEN as u16);
     if offload.flags & NEEDS_CHECKSUM != 0 {
         offload.checksum_start = offload.checksum_start.checked_sub(ETHERNET_HEADER_LEN as u16)?;
     }
+
     buffer.get_mut(ETHERNET_HEADER_LEN..ETHERNET_HEADER_LEN + VNET_HEADER_LEN)?.copy_from_slice(&offload.write());
     Some(zone)
 }

@@ -37,11 +37,13 @@ pub fn split(buffer: &mut [u8], length: usize, mtu: usize, mut each: impl FnMut(
         with_padding(packet, 0, length, mtu, &mut each);
         return Ok(());
     }
+
     let layout = segment_layout(&packet[..length], offload).ok_or(Malformed)?;
     let mut headers = [0; MAX_HEADERS_LEN];
     headers[..layout.headers].copy_from_slice(&packet[..layout.headers]);
     let payload = length - layout.headers;
     let count = payload.div_ceil(layout.size).max(1);
+
     for index in 0..count {
         // The headers of this segment overwrite data that was already passed to `each`.
         let start = index * layout.size;
@@ -91,11 +93,13 @@ fn segment_layout(packet: &[u8], offload: Offload) -> Option<SegmentLayout> {
         }
         _ => return None,
     };
+
     let (length, offset) = match offload.kind {
         GSO_UDP => (UDP_HEADER, UDP_CHECKSUM),
         GSO_TCP4 | GSO_TCP6 => (usize::from(packet.get(transport + 12)? >> 4) * 4, TCP_CHECKSUM),
         _ => return None,
     };
+
     let headers = transport + length;
     let fits = length >= if udp { UDP_HEADER } else { 20 } && headers <= packet.len().min(MAX_HEADERS_LEN);
     let has_partial_checksum = offload.flags & NEEDS_CHECKSUM != 0 && usize::from(offload.checksum_offset) == offset;
@@ -116,6 +120,7 @@ fn fix_segment_headers(segment: &mut [u8], layout: SegmentLayout, index: usize, 
         let id = u16::from_be_bytes([segment[4], segment[5]]).wrapping_add(index as u16);
         segment[4..6].copy_from_slice(&id.to_be_bytes());
     }
+
     set_length(segment, is_ipv6, transport, length);
     let checksum_field = if udp {
         segment[transport + 4..transport + 6].copy_from_slice(&((length - transport) as u16).to_be_bytes());
@@ -130,6 +135,7 @@ fn fix_segment_headers(segment: &mut [u8], layout: SegmentLayout, index: usize, 
         *flags &= if index == 0 { 0xff } else { !CWR };
         TCP_CHECKSUM
     };
+
     let protocol = if udp { UDP } else { TCP };
     let pseudo = checksum::pseudo_header(&segment[address_range(is_ipv6)], protocol, length - transport);
     segment[transport + checksum_field..transport + checksum_field + 2].fill(0);

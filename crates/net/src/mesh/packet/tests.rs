@@ -21,6 +21,7 @@ fn packet(is_ipv6: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) ->
         (packet[8], packet[9]) = (64, if udp { UDP } else { TCP });
         packet[12..20].copy_from_slice(&[10, 0, 0, 1, 10, 0, 0, 65]);
     }
+
     set_length(&mut packet, is_ipv6, transport, length);
     packet[transport..transport + 4].copy_from_slice(&[0x9c, 0x40, 0, 80]);
     if udp {
@@ -30,6 +31,7 @@ fn packet(is_ipv6: bool, udp: bool, sequence: u32, flags: u8, payload: &[u8]) ->
         (packet[transport + 12], packet[transport + 13]) = (8 << 4, flags);
         packet[transport + 20..transport + 32].copy_from_slice(&[1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8]);
     }
+
     packet.extend(payload);
     let offset = transport + if udp { UDP_CHECKSUM } else { TCP_CHECKSUM };
     let protocol = if udp { UDP } else { TCP };
@@ -48,6 +50,7 @@ fn coalesced(packets: &[Vec<u8>]) -> Vec<Vec<u8>> {
         coalescer.push(&buffer, at..at + packet.len());
         at += packet.len();
     }
+
     let mut writes = Vec::new();
     coalescer.finish(&buffer, |head, parts| {
         let rest = parts.iter().flat_map(|part| &buffer[part.clone()]);
@@ -160,14 +163,17 @@ fn incompatible_packets_are_not_coalesced() {
     assert_eq!(count(&[at(0, 0x10), at(101, 0x10)]), 2, "gap in the sequence numbers");
     assert_eq!(count(&[at(0, 0x18), at(100, 0x10)]), 2, "the first packet has PSH set");
     assert_eq!(count(&[at(0, 0x10), at(100, 0x11)]), 2, "the second packet has FIN set");
+
     let mut broken = at(100, 0x10);
     *broken.last_mut().unwrap() ^= 1;
     assert_eq!(count(&[at(0, 0x10), broken]), 2, "a packet with an invalid checksum is not merged");
+
     // A packet of another flow does not interrupt coalescing, but a bare ACK of the same flow does.
     let other = packet(true, false, 0, 0x10, &[1; 10]);
     assert_eq!(count(&[at(0, 0x10), other, at(100, 0x10)]), 2);
     let bare = packet(false, false, 100, 0x10, &[]);
     assert_eq!(count(&[at(0, 0x10), bare, at(100, 0x10)]), 3);
+
     // A shorter packet ends the group.
     let short = packet(false, false, 100, 0x10, &[7; 50]);
     assert_eq!(count(&[at(0, 0x10), short, at(150, 0x10)]), 2);

@@ -45,6 +45,7 @@ fn write_outer_headers(length: usize, from: Ipv6Addr, to: Ipv6Addr, buffer: &mut
     buffer.extend(PORT.to_be_bytes());
     buffer.extend(PORT.to_be_bytes());
     buffer.extend(udp_length.to_be_bytes());
+
     // The tunnel already authenticates every packet, so the UDP checksum is left at zero (RFC 6935).
     buffer.extend([0, 0]);
 }

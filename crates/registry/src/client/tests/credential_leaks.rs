@@ -77,6 +77,7 @@ async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
         Some("Bearer TOKEN") => content(&image, request),
         _ => challenge(realm),
     });
+
     pull(settings(), place(&registry, password())).await.unwrap();
     assert_eq!(tokens.requests()[0].authorization, password().basic());
     let token_requests = tokens.requests().len();
@@ -93,6 +94,7 @@ async fn challenge_from_redirect_target_is_ignored() {
     let to = target.address;
     let registry = Server::start(move |request| redirect(to, request));
     let registries = Registries::new(settings());
+
     for credentials in [password(), Credentials::IdentityToken("CANARY".into())] {
         let place = place(&registry, credentials.clone());
         let digest = Digest::sha256(b"");
@@ -105,12 +107,14 @@ async fn challenge_from_redirect_target_is_ignored() {
             repository.start_upload(&digest, None).await.err(),
             registries.login(place.reference.domain(), credentials).await.err(),
         ];
+
         for error in errors {
             let is_refused =
                 matches!(&error, Some(Error::ForeignChallenge { target, .. }) if *target == to.to_string());
             assert!(is_refused, "{error:?}");
         }
     }
+
     assert_anonymous(&target);
     assert!(thief.requests().is_empty());
 }
@@ -124,6 +128,7 @@ async fn password_is_not_sent_after_token_service_redirects() {
     let registry = Server::start(move |_| challenge(realm));
     let error = pull(settings(), place(&registry, password())).await.unwrap_err();
     assert!(error.contains(&format!("redirected the request to {to}")), "{error}");
+
     // A 307 redirect asks the client to resend the body, which contains the refresh token.
     let error = pull(settings(), place(&registry, Credentials::IdentityToken("CANARY".into()))).await.unwrap_err();
     assert!(error.contains("307"), "{error}");
@@ -144,11 +149,13 @@ async fn https_registry_cannot_use_plain_http_token_service() {
         let url = Url::parse(registry).unwrap();
         Auth::new(Some(password())).authorize(&http, &url, &headers, "").await
     };
+
     let error = answer("https://10.0.0.2/v2/", tokens.address.to_string()).await.unwrap_err();
     assert!(matches!(error, Error::Redirect { reason: "it downgrades from https to http", .. }), "{error}");
     let error = answer("https://10.0.0.1/v2/", "tokens.invalid".into()).await.unwrap_err();
     assert!(matches!(error, Error::PlainRealm { .. }), "{error}");
     assert!(tokens.requests().is_empty());
+
     // Both hosts count as insecure: the registry by configuration, the token service because it is on loopback.
     let header = answer("https://10.0.0.1/v2/", tokens.address.to_string()).await.unwrap();
     assert_eq!(header.as_deref(), Some("Bearer TOKEN"));
@@ -169,6 +176,7 @@ async fn upload_location_on_another_host_gets_no_credentials() {
     };
     repository.put_blob(&url, &blob, 0, empty()).await.unwrap();
     assert!(repository.upload_status(&url, 1).await.is_none());
+
     repository.cancel_upload(&url).await;
     assert_eq!(storage.requests().len(), 3);
     assert_anonymous(&storage);
@@ -196,6 +204,7 @@ async fn foreign_layer_urls_are_not_contacted() {
     let layer = Digest::sha256(&plain.layer).to_string();
     let manifest = manifest.to_string().into_bytes();
     let image = Arc::new(Image { manifest, config: plain.config.clone(), layer: plain.layer.clone() });
+
     for has_layer in [true, false] {
         let image = Arc::clone(&image);
         let layer = layer.clone();
@@ -239,6 +248,7 @@ async fn copy_between_registries_shares_no_credentials_and_mounts_nothing() {
         "POST" => response(202, "Location: /v2/app/blobs/uploads/1", b""),
         _ => json(201, ""),
     });
+
     let to = RemoteRef { credentials: None, ..place(&target, password()) };
     let from = CopyEndpoint::Registry(place(&source, password()));
     let to = CopyEndpoint::Registry(to);

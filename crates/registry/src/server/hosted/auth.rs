@@ -67,11 +67,13 @@ impl Authenticator {
         if uri.path() == TOKEN_PATH {
             return Err(self.issue_token(method, uri, headers).await);
         }
+
         let auth_header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (scheme, token) = auth_header.split_once(' ').unwrap_or_default();
         if scheme.eq_ignore_ascii_case("basic") {
             return self.users.authenticate(headers).await.map(|_| Principal::User);
         }
+
         let required = required_scope(method, uri.path());
         let claims =
             self.tokens.verify(token.trim(), SystemTime::now()).filter(|_| scheme.eq_ignore_ascii_case("bearer"));
@@ -91,16 +93,19 @@ impl Authenticator {
             let message = "the token endpoint only supports GET with basic authentication";
             return response::error(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", message);
         }
+
         let (user, allowed) = match self.users.authenticate(headers).await {
             Ok(user) => (user, ALL_ACTIONS),
             Err(_) if self.public && !headers.contains_key(header::AUTHORIZATION) => (String::new(), &ALL_ACTIONS[..1]),
             Err(rejection) => return rejection,
         };
+
         let query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
         let scopes = query.filter(|(key, _)| key == "scope").map(|(_, scope)| scope.into_owned());
         let scopes: Vec<String> =
             scopes.flat_map(|scopes| scopes.split(' ').map(str::to_owned).collect::<Vec<_>>()).collect();
         let access = scopes.iter().filter_map(|scope| Access::parse(scope, allowed)).collect();
+
         match self.tokens.issue(&user, access, SystemTime::now()) {
             Ok(token) => response::json_document(
                 StatusCode::OK,
@@ -123,6 +128,7 @@ fn required_scope(method: &Method, path: &str) -> Option<(String, &'static str)>
         | Route::Uploads { name }
         | Route::Upload { name, .. } => name,
     };
+
     Some((
         name,
         match method.as_str() {
@@ -158,6 +164,7 @@ fn challenge(headers: &HeaderMap, is_tls: bool, required: Option<&(String, &'sta
             name => format!(",scope=\"repository:{name}:{actions}\""),
         }
     });
+
     let asked =
         format!("Bearer realm=\"{scheme}://{host}{TOKEN_PATH}\",service=\"{SERVICE}\"{}", scope.unwrap_or_default());
     let response = response::error(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "authentication required");
@@ -216,6 +223,7 @@ mod tests {
             rejection.headers()[header::WWW_AUTHENTICATE],
             "Bearer realm=\"https://r.example:5000/token\",service=\"orca-registry\",scope=\"repository:a/b:pull,push\""
         );
+
         let ana = format!("Basic {}", STANDARD.encode("ana:secret"));
         let scope = "service=x&scope=repository%3Aa%2Fb%3Apull%2Cpush&scope=repository:c:pull";
         let granted = token(&private, scope, &ana).await.unwrap();
@@ -231,6 +239,7 @@ mod tests {
         ] {
             assert_eq!(send(&private, method, path, &granted).await.is_ok(), is_allowed, "{method} {path}");
         }
+
         assert!(send(&private, "GET", "/v2/a/tags/list", &ana).await.is_ok(), "basic authentication also works");
         // Mounting a blob requires pull access to the source repository.
         for (from, authorization, is_mounted) in
@@ -241,6 +250,7 @@ mod tests {
             assert!(private.authorize(&mut request, true).await.is_ok());
             assert_eq!(request.uri().query().is_some(), is_mounted, "{from}");
         }
+
         assert_eq!(token(&private, scope, "").await, None);
         assert_eq!(token(&private, scope, "Basic eDp5").await, None);
         let anonymous = token(&open, scope, "").await.unwrap();

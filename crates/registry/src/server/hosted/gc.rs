@@ -57,6 +57,7 @@ impl Registry {
             let now = self.uploads.oldest_start(&name).map_or(policy.now, |started| started.min(policy.now));
             self.collect_repository(&self.repository(&name), GcPolicy { now, ..policy }, &mut live)?;
         }
+
         let mut removed = 0;
         for digest in self.content.list()?.into_iter().filter(|digest| !live.contains(digest)) {
             self.content.remove(&digest)?;
@@ -78,6 +79,7 @@ impl Registry {
                 roots.push(digest);
             }
         }
+
         let reachable = reachable_manifests(&manifests, roots);
         for (digest, refs) in manifests.iter().filter(|(digest, _)| !reachable.contains(digest)) {
             if let Some(subject) = &refs.subject {
@@ -85,6 +87,7 @@ impl Registry {
             }
             repository.unlink(LinkKind::Manifests, digest)?;
         }
+
         let referenced = reachable.iter().filter_map(|digest| manifests.get(digest)).flat_map(|refs| &refs.blobs);
         let referenced: BTreeSet<&Digest> = referenced.collect();
         for (digest, since) in repository.links(LinkKind::Blobs)? {
@@ -94,6 +97,7 @@ impl Registry {
                 repository.unlink(LinkKind::Blobs, &digest)?;
             }
         }
+
         live.extend(reachable);
         Ok(())
     }
@@ -106,6 +110,7 @@ fn reachable_manifests(manifests: &BTreeMap<Digest, ManifestRefs>, mut roots: Ve
     for (digest, refs) in manifests {
         refs.subject.iter().for_each(|subject| referrers.entry(*subject).or_default().push(*digest));
     }
+
     let mut reachable = BTreeSet::new();
     while let Some(digest) = roots.pop() {
         let Some(refs) = manifests.get(&digest) else { continue };

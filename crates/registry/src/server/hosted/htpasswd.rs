@@ -66,6 +66,7 @@ impl Users {
         if let Some(is_valid) = self.cached_result(&digest) {
             return if is_valid { Ok(user) } else { Err(unauthorized()) };
         }
+
         // The semaphore is never closed.
         let permit = self.hash_permits.clone().acquire_owned().await;
         let hashes = Arc::clone(&self.hashes);
@@ -75,12 +76,14 @@ impl Users {
             let _turn = permit;
             hashes.verify(&name, |hash| bcrypt::verify(&password, hash).unwrap_or(false))
         });
+
         let is_valid = matches!(verified.await, Ok(true));
         let mut cache = self.cache.lock();
         let entries = if is_valid { &mut cache.valid } else { &mut cache.invalid };
         if entries.len() >= CACHE_MAX {
             entries.clear();
         }
+
         entries.insert(digest);
         if is_valid { Ok(user) } else { Err(unauthorized()) }
     }
@@ -129,11 +132,13 @@ mod tests {
         let basic = |text: &str| headers(&format!("Basic {}", STANDARD.encode(text)));
         assert!(users.authenticate(&basic("ana:secret")).await.is_ok());
         assert!(users.authenticate(&basic("ana:secret")).await.is_ok(), "cached result");
+
         for wrong in [basic("ana:Secret"), basic("bob:secret"), basic("ana"), headers("Bearer x"), HeaderMap::new()] {
             let response = users.authenticate(&wrong).await.unwrap_err();
             assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
             assert!(response.headers().contains_key(header::WWW_AUTHENTICATE));
         }
+
         let must_hash = ["ana:secret", "ana:Secret", "ana:new"].map(|text| users.must_hash(&basic(text)));
         assert_eq!(must_hash, [false, false, true]);
         assert!(users.authenticate(&basic("ana:Secret")).await.is_err(), "cached result");
@@ -151,6 +156,7 @@ mod tests {
         let value = format!("Basic {}", STANDARD.encode("ana:guess"));
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+
         runtime.block_on(async {
             // Occupies the only thread, so the hash cannot finish early.
             let (release, released) = std::sync::mpsc::channel::<()>();

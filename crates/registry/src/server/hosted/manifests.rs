@@ -109,6 +109,7 @@ impl Registry {
             Err(error) => return Ok(invalid(&error.to_string())),
         };
         let content_type = content_type.and_then(|content_type| content_type.split(';').next()).map(str::trim);
+
         if let (Some(declared), Some(content_type)) = (&document.media_type, content_type)
             && declared != content_type
         {
@@ -116,21 +117,25 @@ impl Registry {
                 "Content-Type {content_type:?} does not match the manifest's mediaType {declared:?}"
             )));
         }
+
         let digest = Digest::sha256(bytes);
         if matches!(requested, TagOrDigest::Digest(requested) if *requested != digest) {
             let message = format!("digest mismatch: the manifest's digest is {digest}");
             return Ok(response::error(StatusCode::BAD_REQUEST, "DIGEST_INVALID", &message));
         }
+
         let repository = self.repository(name);
         let has_blob = |digest: &Digest| repository.has(LinkKind::Blobs, digest) && self.content.contains(digest);
         let missing = document.required_blobs().find(|digest| !has_blob(digest));
         let children = document.manifests.iter().map(|child| &child.digest);
         let missing =
             missing.or_else(|| children.into_iter().find(|child| !repository.has(LinkKind::Manifests, child)));
+
         if let Some(missing) = missing {
             let message = format!("the manifest references {missing}, which is not in repository {name}");
             return Ok(response::error(StatusCode::NOT_FOUND, "MANIFEST_BLOB_UNKNOWN", &message));
         }
+
         self.content.put(bytes)?;
         repository.link(LinkKind::Manifests, &digest)?;
         if let Some(subject) = &document.subject {
@@ -139,6 +144,7 @@ impl Registry {
         if let TagOrDigest::Tag(tag) = requested {
             repository.set_tag(tag, &digest)?;
         }
+
         let response = with_header(response::from_status(StatusCode::CREATED), DIGEST_HEADER, &digest.to_string());
         let response = with_header(response, header::LOCATION, &format!("/v2/{name}/manifests/{digest}"));
         Ok(match document.subject {
@@ -158,13 +164,16 @@ impl Registry {
             TagOrDigest::Digest(digest) if repository.has(LinkKind::Manifests, digest) => digest,
             _ => return Ok(response::manifest_unknown()),
         };
+
         for tag in repository.tags()?.into_iter().filter(|tag| repository.resolve_tag(tag).as_ref() == Some(digest)) {
             repository.remove_tag(&tag)?;
         }
+
         let document = self.content.read(digest, image::manifest::DOCUMENT_LIMIT);
         if let Some(subject) = document.ok().and_then(|bytes| Document::parse(&bytes).ok()?.subject) {
             repository.remove_referrer(&subject.digest, digest)?;
         }
+
         repository.unlink(LinkKind::Manifests, digest)?;
         Ok(response::from_status(StatusCode::ACCEPTED))
     }
@@ -180,6 +189,7 @@ impl Registry {
             if requested.as_deref().is_some_and(|requested| document.artifact_type() != Some(requested)) {
                 continue;
             }
+
             let mut descriptor = json!({
                 "mediaType": image::manifest::declared_media_type(&bytes),
                 "digest": digest.to_string(),
@@ -193,6 +203,7 @@ impl Registry {
             }
             manifests.push(descriptor);
         }
+
         let index = json!({ "schemaVersion": 2, "mediaType": MEDIA_INDEX, "manifests": manifests });
         let response = with_header(response::json_document(StatusCode::OK, &index), header::CONTENT_TYPE, MEDIA_INDEX);
         Ok(if requested.is_some() { with_header(response, FILTERS, "artifactType") } else { response })

@@ -74,12 +74,14 @@ impl Registry {
             }
             result => result.map_err(open_error)?,
         }
+
         let repositories = dir.join("repositories");
         fs::create_dir_all(&repositories).map_err(open_error)?;
         let lock =
             File::options().create(true).truncate(false).write(true).open(dir.join("lock")).map_err(open_error)?;
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| Error::StoreBusy { path: dir.to_owned() })?;
+
         let staging = dir.join("staging");
         remove_tree(&staging)?;
         let content = Arc::new(ContentStore::open(dir, &staging)?);
@@ -125,6 +127,7 @@ impl Registry {
                 let message = format!("the manifest did not arrive within {} s", MANIFEST_TIMEOUT.as_secs());
                 return response::error(StatusCode::REQUEST_TIMEOUT, "MANIFEST_INVALID", &message);
             };
+
             match collected {
                 Ok(collected) => document = collected.to_bytes().to_vec(),
                 Err(_) => {
@@ -133,6 +136,7 @@ impl Registry {
                 }
             }
         }
+
         let result = tokio::task::spawn_blocking(move || {
             let query = parts.uri.query().map(str::to_owned);
             self.dispatch(&parts.method, route, query.as_deref(), &parts.headers, &document)
@@ -186,9 +190,11 @@ impl Registry {
                     let _shared = self.gc_lock.read();
                     repository.renew(LinkKind::Blobs, &digest);
                 }
+
                 if !repository.has(LinkKind::Blobs, &digest) {
                     return Ok(response::blob_unknown());
                 }
+
                 match self.content.file(&digest) {
                     Ok((file, size)) => Ok(response::blob(method, headers, file, size, &digest)),
                     Err(Error::NoSuchBlob(_)) => Ok(response::blob_unknown()),
@@ -216,6 +222,7 @@ fn page(path: &str, key: &str, mut value: serde_json::Value, names: Vec<String>,
     let next = shown.last().filter(|_| rest.next().is_some());
     let link = next.map(|last| format!("<{path}?last={last}&n={limit}>; rel=\"next\""));
     value[key] = json!(shown);
+
     let mut response = response::json_document(StatusCode::OK, &value);
     if let Some(link) = link.and_then(|link| HeaderValue::from_str(&link).ok()) {
         response.headers_mut().insert(header::LINK, link);

@@ -157,6 +157,7 @@ pub fn list_repositories(root: &Path) -> Result<Vec<String>> {
             pending.push(name);
         }
     }
+
     found.sort();
     Ok(found)
 }

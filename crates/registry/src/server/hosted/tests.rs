@@ -49,6 +49,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
     header.set_size(5);
     header.set_mode(0o644);
     archive.append_data(&mut header, "hello", &b"hello"[..]).unwrap();
+
     let options = image::store::ImportOptions {
         name: Some(name.parse().unwrap()),
         config: image::manifest::RunConfig::default(),
@@ -57,6 +58,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
         source: "-".into(),
         now: 1,
     };
+
     store.import(archive.into_inner().unwrap().as_slice(), &options).unwrap();
     Arc::new(store)
 }
@@ -93,18 +95,21 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
         images: Vec::new(),
         credentials: None::<Credentials>,
     };
+
     all.push(&from, push, &reporter()).await.unwrap();
     let to = Arc::new(Store::open(&dir.path().join("b")).unwrap());
     let pull =
         PullRequest { reference: name.clone(), all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
     all.pull(&to, &Unpacker::InProcess, pull, &reporter()).await.unwrap();
     assert_eq!(from.get(&name.to_string()).unwrap().id, to.get(&name.to_string()).unwrap().id);
+
     // A copy within one registry mounts the blobs instead of uploading them.
     let place = |text: String| RemoteRef { reference: text.parse().unwrap(), credentials: None };
     let copy = format!("{address}/other/copy:2");
     all.copy(&CopyEndpoint::Registry(place(name.to_string())), &CopyEndpoint::Registry(place(copy.clone())), None)
         .await
         .unwrap();
+
     let digest = all.manifest(&place(copy)).await.unwrap().descriptor.digest;
     let catalog = http_request(address, "GET /v2/_catalog?n=1\n", "").await;
     assert!(catalog.contains(r#"{"repositories":["other/copy"]}"#));
@@ -113,6 +118,7 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
     assert!(
         http_request(address, "GET /v2/team/app/tags/list\n", "").await.contains(r#"{"name":"team/app","tags":["1"]}"#)
     );
+
     // Deleting the image from one repository does not affect the other.
     let blobs = registry.content.list().unwrap().len();
     assert_eq!(blobs, 3);
@@ -122,6 +128,7 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
             .starts_with("HTTP/1.1 202")
     );
     assert!(http_request(address, "GET /v2/team/app/manifests/1\n", "").await.starts_with("HTTP/1.1 404"));
+
     let rules = GcPolicy { grace: GC_GRACE_PERIOD, untagged: None, now: SystemTime::now() + 2 * GC_GRACE_PERIOD };
     assert_eq!(registry.collect_garbage(rules).unwrap(), 0);
     assert!(
@@ -129,10 +136,12 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
             .await
             .starts_with("HTTP/1.1 202")
     );
+
     // Blobs within the grace period are retained. Only the deleted manifest is collected.
     assert_eq!(registry.collect_garbage(GcPolicy { grace: 3 * GC_GRACE_PERIOD, ..rules }).unwrap(), 1);
     assert_eq!(registry.collect_garbage(rules).unwrap(), 2);
     assert!(registry.content.list().unwrap().is_empty());
+
     // If the source repository no longer has a blob, the push reuses the upload session that the failed mount started.
     let reference: Reference = format!("{address}/team/again:1").parse().unwrap();
     from.tag(&name.to_string(), &reference, 2).unwrap();
@@ -158,15 +167,18 @@ async fn uploads_resume_and_digest_mismatch_is_rejected() {
     let started = http_request(address, "POST /v2/a/blobs/uploads/\n", "").await;
     assert!(started.starts_with("HTTP/1.1 202"), "{started}");
     assert!(started.contains("range: 0-0"), "{started}");
+
     let upload = location(&started);
     let first = http_request(address, &format!("PATCH {upload}\nContent-Range: 0-4\r\n"), "hello").await;
     assert!(first.starts_with("HTTP/1.1 202"), "{first}");
     assert!(first.contains("range: 0-4"), "{first}");
+
     // A non-contiguous chunk is rejected, and the response reports the current offset.
     let gap = http_request(address, &format!("PATCH {upload}\nContent-Range: 7-9\r\n"), "xyz").await;
     assert!(gap.starts_with("HTTP/1.1 416"), "{gap}");
     assert!(gap.contains("range: 0-4"), "{gap}");
     assert!(http_request(address, &format!("GET {upload}\n"), "").await.contains("range: 0-4"));
+
     let wrong_repository = upload.replacen("/v2/a/", "/v2/b/", 1);
     assert!(http_request(address, &format!("PATCH {wrong_repository}\n"), "x").await.starts_with("HTTP/1.1 404"));
     let digest = Digest::sha256(b"hello world");
@@ -181,16 +193,19 @@ async fn uploads_resume_and_digest_mismatch_is_rejected() {
         http_request(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"),
         "the blob belongs to another repository"
     );
+
     // A monolithic upload whose content does not match its digest.
     let mismatch = http_request(address, &format!("POST /v2/a/blobs/uploads/?digest={digest}\n"), "lie").await;
     assert!(mismatch.starts_with("HTTP/1.1 400"), "{mismatch}");
     assert!(mismatch.contains("DIGEST_INVALID"), "{mismatch}");
+
     let mounted = http_request(address, &format!("POST /v2/b/blobs/uploads/?mount={digest}&from=a\n"), "").await;
     assert!(mounted.starts_with("HTTP/1.1 201"), "{mounted}");
     // Deleting the blob from one repository does not affect the other.
     assert!(http_request(address, &format!("DELETE /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 202"));
     assert!(http_request(address, &format!("GET /v2/b/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 404"));
     assert!(http_request(address, &format!("GET /v2/a/blobs/{digest}\n"), "").await.starts_with("HTTP/1.1 200"));
+
     let escape = http_request(address, &format!("POST /v2/b/blobs/uploads/?mount={digest}&from=..%2Fa\n"), "").await;
     assert!(escape.starts_with("HTTP/1.1 202"), "{escape}");
     assert!(http_request(address, &format!("DELETE {}\n", location(&escape)), "").await.starts_with("HTTP/1.1 204"));
@@ -208,16 +223,19 @@ async fn gc_retains_layers_of_push_in_progress() {
         let whole = format!("POST /v2/a/blobs/uploads/?digest={digest}\n");
         assert!(http_request(address, &whole, layer).await.starts_with("HTTP/1.1 201"));
     }
+
     let slow = location(&http_request(address, "POST /v2/a/blobs/uploads/\n", "").await);
     let late = GcPolicy { grace: GC_GRACE_PERIOD, untagged: None, now: SystemTime::now() + 2 * GC_GRACE_PERIOD };
     assert_eq!(registry.collect_garbage(late).unwrap(), 0, "an upload to the same repository is in progress");
     assert!(http_request(address, &format!("DELETE {slow}\n"), "").await.starts_with("HTTP/1.1 204"));
+
     // A `HEAD` request restarts a layer's grace period, because the client will then skip uploading the layer.
     let link = |digest: &Digest| dir.path().join("repositories/a/_blobs").join(digest.hex());
     for (_, digest) in [first, found] {
         let link = std::fs::File::options().append(true).open(link(&digest)).unwrap();
         link.set_modified(SystemTime::now() - 2 * GC_GRACE_PERIOD).unwrap();
     }
+
     assert!(http_request(address, &format!("HEAD /v2/a/blobs/{}\n", found.1), "").await.starts_with("HTTP/1.1 200"));
     assert_eq!(registry.collect_garbage(GcPolicy { now: SystemTime::now(), ..late }).unwrap(), 1);
     assert_eq!(registry.content.list().unwrap(), [found.1]);
@@ -242,17 +260,20 @@ async fn manifests_are_validated_and_tags_and_referrers_are_listed() {
             .starts_with("HTTP/1.1 201")
     );
     assert!(http_request(address, &put("1"), &manifest).await.starts_with("HTTP/1.1 201"));
+
     // Tags are paginated, and each page links to the next.
     assert!(http_request(address, &put("2"), &manifest).await.starts_with("HTTP/1.1 201"));
     let page = http_request(address, "GET /v2/a/tags/list?n=1\n", "").await;
     assert!(page.contains(r#""tags":["1"]"#), "{page}");
     assert!(page.contains("link: </v2/a/tags/list?last=1&n=1>"), "{page}");
     assert!(http_request(address, "GET /v2/a/tags/list?last=1&n=1\n", "").await.contains(r#""tags":["2"]"#));
+
     let other = Digest::sha256(b"other");
     assert!(http_request(address, &put(&other.to_string()), &manifest).await.contains("DIGEST_INVALID"));
     for bad in ["", "{}", r#"{"schemaVersion":1}"#, r#"{"schemaVersion":2,"mediaType":"x/y"}"#] {
         assert!(http_request(address, &put("1"), bad).await.contains("MANIFEST_INVALID"), "{bad}");
     }
+
     // Push a signature that refers to the manifest.
     let subject = Digest::sha256(manifest.as_bytes());
     let referrer = format!(
@@ -261,6 +282,7 @@ async fn manifests_are_validated_and_tags_and_referrers_are_listed() {
     );
     let pushed = http_request(address, &put(&Digest::sha256(referrer.as_bytes()).to_string()), &referrer).await;
     assert!(pushed.contains(&format!("oci-subject: {subject}")), "{pushed}");
+
     let listed = |filter: &str| format!("GET /v2/a/referrers/{subject}{filter}\n");
     let all = http_request(address, &listed(""), "").await;
     assert!(all.contains(r#""artifactType":"x/signature""#), "{all}");
@@ -300,12 +322,14 @@ async fn untagged_manifests_are_collected_only_if_enabled() {
         assert!(response.starts_with("HTTP/1.1 201"), "{response}");
         digest
     };
+
     let referrer = |digest: &Digest| format!(r#","subject":{{"mediaType":"x/y","digest":"{digest}","size":1}}"#);
     let first = put(Some("latest"), "first", "").await;
     put(None, "signature of the first", &referrer(&first)).await;
     let part = put(None, "part", "").await;
     let parts = format!(r#","manifests":[{{"mediaType":"x/y","digest":"{part}","size":1}}]"#);
     put(Some("index"), "index", &parts).await;
+
     let second = put(Some("latest"), "second", "").await;
     put(None, "signature of the second", &referrer(&second)).await;
     let blobs = || registry.content.list().unwrap().len();
@@ -316,6 +340,7 @@ async fn untagged_manifests_are_collected_only_if_enabled() {
         (0, 12),
         "clients may still refer to the manifest by digest"
     );
+
     let days = GcPolicy { untagged: Some(3 * GC_GRACE_PERIOD), ..rules };
     assert_eq!(registry.collect_garbage(days).unwrap(), 0, "the manifest was untagged too recently");
     let short = GcPolicy { untagged: Some(GC_GRACE_PERIOD), ..rules };

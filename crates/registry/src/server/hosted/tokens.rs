@@ -115,10 +115,12 @@ mod tests {
             None,
             "a token signed with another key must be rejected"
         );
+
         let unsigned = format!("{}.", token.rsplit_once('.').unwrap().0);
         for forged in ["", ".", "a.b.c", &unsigned, &token.replacen('e', "f", 1), &format!("{token}A")] {
             assert_eq!(tokens.verify(forged, now), None, "{forged}");
         }
+
         for bad in ["", "repository", "repository:x"] {
             assert_eq!(Access::parse(bad, &["pull"]), None, "{bad}");
         }

@@ -32,6 +32,7 @@ impl Registry {
         {
             return Ok(created(name, &digest));
         }
+
         // Without a successful mount, fall back to a normal upload.
         let monolithic = route::query_param(query, "digest").map(|_| digest_param(query)).transpose()?;
         let id = self.uploads.start(name, &self.content)?;

@@ -30,6 +30,7 @@ pub fn get_or_insert(
     if let Some(value) = fs::read(&path).unwrap_or_default().strip_prefix(entry.as_slice()) {
         return Ok(value.to_vec());
     }
+
     let value = compute()?;
     entry.extend(&value);
     if entry.len() <= ENTRY_BYTES_MAX {

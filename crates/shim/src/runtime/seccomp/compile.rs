@@ -19,11 +19,13 @@ pub fn to_bpf(profile: &LinuxSeccomp) -> io::Result<Vec<u8>> {
     for name in profile.architectures().iter().flatten().map(ToString::to_string) {
         name.parse().and_then(|architecture| context.add_arch(architecture)).map_err(within(&name))?;
     }
+
     for rule in profile.syscalls().iter().flatten() {
         for name in rule.names() {
             add_rule(&mut context, name, rule, default).map_err(within(name))?;
         }
     }
+
     // libseccomp 2.5 can export only to a file.
     let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
     context.export_bpf(&file).map_err(io::Error::other)?;
@@ -67,6 +69,7 @@ fn condition(arg: &LinuxSeccompArg) -> ScmpArgCompare {
             (ScmpCompareOp::MaskedEqual(arg.value()), arg.value_two().unwrap_or(0))
         }
     };
+
     // libseccomp rejects any index above 5.
     ScmpArgCompare::new(u32::try_from(arg.index()).unwrap_or(u32::MAX), operator, operand)
 }

@@ -105,6 +105,7 @@ mod tests {
         let original: Vec<_> = bytes.as_chunks().0.iter().map(instruction).collect();
         let merged = merge(&original);
         assert!(merged.len() < original.len() / 2, "{} of {}", merged.len(), original.len());
+
         // The `AUDIT_ARCH_*` values of x86-64, x86 and AArch64, and an unknown one. x32 sets bit 30 of the number.
         for architecture in [0xc000_003e, 0x4000_0003, 0xc000_00b7, 0] {
             for number in (0..600).flat_map(|number| [number, number | (1 << 30)]).chain([u32::MAX]) {

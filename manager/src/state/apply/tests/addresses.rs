@@ -67,6 +67,7 @@ fn static_ip_stays_with_first_claimant_until_released_or_node_removed() {
     assert_eq!(claim_address(&mut world, 1, at(200), 1), Some(Granted));
     assert!(is_routed(&world, at(200)));
     assert!(AffectedNodes::between(&before, &world.state).contains(node(3)));
+
     world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
     assert_eq!(
         claim_address(&mut world, 2, at(200), 1),
@@ -74,6 +75,7 @@ fn static_ip_stays_with_first_claimant_until_released_or_node_removed() {
         "the container may still be running on the down node"
     );
     assert_eq!(claim_address(&mut world, 1, at(200), 2), Some(Granted), "a restarted daemon keeps its claim");
+
     report_claims(&mut world, 1, Vec::new());
     assert!(!is_routed(&world, at(200)));
     assert_eq!(claim_address(&mut world, 2, at(200), 2), Some(Granted));
@@ -89,14 +91,17 @@ fn static_ip_in_another_nodes_block_needs_that_nodes_approval() {
     let answer = |world: &TestCluster, status| vec![AddressClaim { status, ..claim_of(world, 1).unwrap() }];
     let yes = answer(&world, Granted);
     let no = answer(&world, Taken("container x".into()));
+
     for (number, response, is) in [(1, &yes, false), (3, &yes, false), (2, &yes, true), (2, &no, true)] {
         report_claims(&mut world, number, response.clone());
         assert_eq!(is_routed(&world, address), is, "{number}: {response:?}");
     }
+
     report_claims(&mut world, 1, Vec::new());
     assert_eq!(claim_address(&mut world, 1, address, 1), Some(Open));
     report_claims(&mut world, 2, yes);
     assert!(!is_routed(&world, address), "the address may have been allocated since that response");
+
     let no = answer(&world, Taken("container x".into()));
     report_claims(&mut world, 2, no);
     assert_eq!(claim_of(&world, 1).unwrap().status, Taken("container x on node host2".into()));
@@ -109,11 +114,13 @@ fn service_addresses_and_static_ip_claims_exclude_each_other() {
     let planned = crate::allocator::allocate(&world.state, &crate::dirty_set::DirtySet::everything());
     assert_eq!(claim_address(&mut world, 1, at(1), 1), Some(Granted));
     assert!(matches!(world.try_apply(planned), Err(ApplyError::Stale { .. })));
+
     world.converge();
     assert_eq!(world.service("web").endpoint.vips[0].address, at(2));
     for last in [2, 200] {
         assert_eq!(claim_address(&mut world, 2, at(last), 1), Some(Taken("service shop-web".into())));
     }
+
     let refused = world.up(web(Some(at(1)))).unwrap_err().to_string();
     assert_eq!(refused, "service shop-web: address 10.7.0.1 already belongs to container db on node host1");
 }
@@ -126,6 +133,7 @@ fn claimed_address_never_becomes_a_gateway() {
         [(1, 8), (2, 17)].map(|(number, last)| claim_address(&mut world, number, at(last), 1)),
         [Some(Granted), Some(Granted)]
     );
+
     world.converge();
     assert_eq!([8, 17].map(|last| front(&world).block_owner(at(last)).is_some()), [false, true]);
     assert!(!crate::allocator::can_lease(front(&world), node(3)));
@@ -145,6 +153,7 @@ fn static_ip_claims_are_limited_and_sent_only_to_affected_nodes() {
         let claim = |number| AddressClaim::new(network, address(number), node(who.into()), "db".into(), 1);
         report_claims(&mut world, who.into(), (0..1000).map(claim).collect());
     }
+
     assert_eq!(front(&world).claims.len(), 2048);
     let sent = &assignments(&world.state, node(3)).networks[&network];
     assert_eq!((sent.claims.len(), sent.fixed.len()), (48, 2048));

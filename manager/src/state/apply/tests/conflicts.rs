@@ -80,6 +80,7 @@ fn container_name_and_static_ip_must_be_unique() {
         deploy_error(&mut world, stack([named])),
         "service shop-web cannot have 2 replicas because it has a container_name"
     );
+
     let addressed = ServiceSpec { mode: replicas(2), ..fixed("web", "10.1.0.9") };
     let expected = "service shop-web cannot have 2 replicas because it has a fixed address";
     assert_eq!(deploy_error(&mut world, in_subnet("10.1.0.0/24", [addressed])), expected);
@@ -88,6 +89,7 @@ fn container_name_and_static_ip_must_be_unique() {
         deploy_error(&mut world, twice),
         "service shop-web: address 10.1.0.9 already belongs to service shop-api"
     );
+
     let outside = in_subnet("10.1.0.0/24", [fixed("web", "10.2.0.9")]);
     assert_eq!(
         deploy_error(&mut world, outside),
@@ -130,11 +132,13 @@ fn published_port_conflicts_are_rejected() {
         in_use(30_000),
         "an automatically allocated port conflicts too"
     );
+
     let both = publishing(vec![port(Some(30_000)), port(Some(8080))]);
     assert_eq!(deploy_error(&mut world, both), in_use(30_000), "the first conflicting port is reported");
     let ip = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
     let one = PortSpec { host_ip: ip(1), ..port(Some(8080)) };
     assert_eq!(deploy_error(&mut world, publishing(vec![one.clone()])), in_use(8080), "8080 is held on all addresses");
+
     let udp = PortSpec { protocol: Protocol::Udp, ..port(Some(8080)) };
     let two = PortSpec { host_ip: ip(2), ..port(Some(9090)) };
     world.up(publishing(vec![udp, PortSpec { host_ip: ip(1), ..port(Some(9090)) }, two])).unwrap();

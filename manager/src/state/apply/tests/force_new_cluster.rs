@@ -26,6 +26,7 @@ fn state() -> State {
         unlock_key: none(),
         next: None,
     };
+
     let mut cluster = Cluster::new(ClusterId::from_random(9), Meta::default(), Vec::new());
     cluster.identity = Some(identity);
     let mut state = State { cluster: Some(cluster.into()), ..State::default() };
@@ -53,10 +54,12 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
     state.cluster_mut().level = api::feature_level::LEVEL;
     force_new_cluster(&mut state, OWN).unwrap();
     assert_eq!(state.nodes.keys().copied().collect::<Vec<_>>(), [OWN, NodeId::from_random(4)]);
+
     let own = &state.nodes[&OWN];
     assert_eq!((own.manager.clone(), own.key.clone(), own.address.as_str()), (Some(member(77)), vec![7], "10.0.0.77"));
     let removed: Vec<NodeId> = state.cluster.as_ref().unwrap().removed.keys().copied().collect();
     assert_eq!(removed, [NodeId::from_random(2), NodeId::from_random(3)]);
+
     invariants::check(&state).unwrap();
     // The block never expires. Managers issue their own certificates, so the removed ones could re-form the old cluster
     // and revert the log.
@@ -64,6 +67,7 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
     let remove = Command::RemoveNode { node: NodeId::from_random(4), force: true, volumes: Default::default() };
     apply(&mut later, &Entry::new(Timestamp(i64::MAX - 1), vec![remove])).unwrap();
     assert_eq!(later.cluster.unwrap().removed.len(), 3);
+
     // Forcing a new cluster again loses nothing more. A removed manager can later become the seed manager.
     force_new_cluster(&mut state, OWN).unwrap();
     force_new_cluster(&mut state, NodeId::from_random(2)).unwrap();
@@ -85,17 +89,20 @@ fn removed_node_is_blocked_until_its_certificates_expire() {
         |number| Command::RemoveNode { node: NodeId::from_random(number), force: true, volumes: Default::default() };
     let cluster = state.cluster_mut();
     (cluster.level, cluster.spec) = (api::feature_level::LEVEL, spec(90 * day));
+
     for number in [2, 3] {
         state
             .nodes
             .modify(NodeId::from_random(number), |node| (node.manager, node.spec.role) = (None, NodeRole::Worker));
     }
+
     let mut at = |time, command| {
         apply(&mut state, &Entry::new(Timestamp(1).plus(time), vec![command])).unwrap();
         state.cluster.as_ref().unwrap().removed.contains_key(&NodeId::from_random(3))
     };
     at(hour, Command::UpdateCluster { spec: spec(hour) });
     at(2 * hour, remove(3));
+
     // Allow for a clock that is one day ahead.
     assert!(at(91 * day, remove(4)), "the node was unblocked while its certificate is valid");
     assert!(!at(93 * day, remove(2)), "the node is still blocked after its certificate expired");

@@ -46,6 +46,7 @@ fn network_create_requires_swarm_and_unique_name_and_subnet() {
     let front = create(&mut world, shared("front", &["10.7.0.0/24"])).unwrap();
     let back = create(&mut world, shared("back", &[])).unwrap();
     world.converge();
+
     // Unused networks are kept, and standalone containers on every node may join them.
     assert_eq!(world.state.networks[&front].leases.len(), 2);
     assert_eq!(world.state.networks[&back].subnets.len(), 1);
@@ -53,10 +54,12 @@ fn network_create_requires_swarm_and_unique_name_and_subnet() {
         let refused = create(&mut world, shared(name, &[])).unwrap_err().to_string();
         assert_eq!(refused, format!("network {name} already exists"));
     }
+
     let refused = create(&mut world, shared("other", &["10.7.0.128/25"])).unwrap_err().to_string();
     assert_eq!(refused, "network other: subnet 10.7.0.128/25 overlaps with 10.7.0.0/24 of network front");
     let refused = create(&mut world, network("shop_x", &[])).unwrap_err();
     assert!(matches!(refused, ApplyError::NotInStack { .. }));
+
     let subnets = [("10.8.0.0/16".parse().unwrap(), "device eth0".to_owned())].into();
     let description = model::NodeDescription { hostname: "host2".into(), subnets, ..description() };
     world.apply([Command::RegisterNode { node: node(2), description }]);
@@ -70,6 +73,7 @@ fn network_in_use_cannot_be_removed() {
     let front = create(&mut world, shared("front", &[])).unwrap();
     let withdraw = |world: &mut TestCluster, network| world.try_apply([Command::WithdrawNetwork { network }]).map(drop);
     let in_use = |by: &str| Err(ApplyError::NetworkInUse { network: "front".into(), users: by.into() });
+
     // One service in a stack and one standalone service.
     let web = ServiceSpec { network: NetworkMode::Networks(vec![on(NET), on("front")]), ..rolling("web", |_| ()) };
     world.up(Stack { external_networks: vec!["front".into()], ..stack([web]) }).unwrap();
@@ -79,6 +83,7 @@ fn network_in_use_cannot_be_removed() {
         network: NetworkMode::Networks(vec![on("front")]),
         ..service("alone")
     };
+
     let ids = crate::state::IdSource::new(world.ids.next_id());
     world.apply([Command::CreateService { spec: Box::new(alone), ids }]);
     world.converge();
@@ -86,19 +91,23 @@ fn network_in_use_cannot_be_removed() {
         [(world.service("web").id, "shop-web"), (world.state.service_named("alone").unwrap().id, "alone")];
     services.sort_unstable();
     assert_eq!(withdraw(&mut world, front), in_use(&services.map(|(_, name)| format!("service {name}")).join(", ")));
+
     let service = world.state.service_named("alone").unwrap();
     let (service, expected_version) = (service.id, service.meta.version);
     world.apply([Command::WithdrawService { service, expected_version }]);
+
     // A service's rollback target also keeps the network in use.
     world.update("web", |spec| spec.network = NetworkMode::Networks(vec![on(NET)]));
     world.finish();
     let refused = withdraw(&mut world, front).unwrap_err().to_string();
     assert!(refused.contains("service shop-web, which was on it before its last update"), "{refused}");
+
     let net = world.state.network_named(NET).unwrap().id;
     let refused = withdraw(&mut world, net).unwrap_err().to_string();
     assert!(refused.starts_with("network shop_default belongs to stack shop: use `orca down`"), "{refused}");
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.converge();
+
     let attached =
         |network| StandaloneEndpoint { network, names: vec!["db".into(), "abc".into()], addresses: Vec::new() };
     let register = |attached| {
@@ -107,6 +116,7 @@ fn network_in_use_cannot_be_removed() {
     };
     world.apply([register(vec![attached(front)])]);
     assert_eq!(withdraw(&mut world, front), in_use("container db on node host2"));
+
     world.apply([register(Vec::new())]);
     assert_eq!(withdraw(&mut world, front), Ok(()));
     assert!(matches!(withdraw(&mut world, front), Err(ApplyError::NotFound { .. })));

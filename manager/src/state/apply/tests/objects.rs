@@ -46,6 +46,7 @@ fn removing_object_fails_if_a_service_started_using_it() {
     for removal in removals.clone() {
         assert!(matches!(world.try_apply([removal]), Err(ApplyError::Stale { .. })));
     }
+
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     let service = world.service("web").clone();
     world.apply([Command::RemoveService { service: service.id, expected_version: service.meta.version }]);
@@ -62,6 +63,7 @@ fn apply_is_deterministic() {
     let up = world.apply_command(stack([service("web"), service("db")]), |_| ());
     entries.push(Entry::new(world.now, vec![up.clone()]));
     world.apply([up]);
+
     let plan = crate::leader::plan::plan(&world.state, world.now, &mut world.ids).plan;
     entries.push(Entry::new(world.now, plan.commands));
     let replay = || {
@@ -79,6 +81,7 @@ fn duplicate_wireguard_key_is_rejected() {
     for id in 1..=2 {
         world.state.nodes.modify(node(id), |it| it.key = vec![1]);
     }
+
     let register = |id, key| {
         let key = MeshKey::new([key; 32]);
         let address = [192, 0, 2, 1].into();
@@ -86,6 +89,7 @@ fn duplicate_wireguard_key_is_rejected() {
         let description = NodeDescription { hostname: format!("host{id}"), mesh, ..description() };
         Command::RegisterNode { node: node(id), description }
     };
+
     world.apply([register(1, 7)]);
     let refused = world.try_apply([register(2, 7)]).unwrap_err().to_string();
     assert!(refused.starts_with("node host2 has the same WireGuard key as node host1,"), "{refused}");

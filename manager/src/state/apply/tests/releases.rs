@@ -46,11 +46,13 @@ fn rollback_restores_earlier_release() {
         world.up(app(version)).unwrap();
         world.finish();
     }
+
     assert_eq!(numbers(&world), [(1, 0), (2, 0), (3, 0)], "an identical deploy creates no release");
     rollback(&mut world, 1).unwrap();
     let now = |image: &str, config: &str| (image.to_owned(), config.to_owned(), "three".to_owned());
     assert_eq!(running_values(&world), now("one", "one"), "a rollback does not undo a secret rotation");
     assert_eq!(numbers(&world).last(), Some(&(4, 1)));
+
     // Release 0 means the previous release, so repeating it toggles between two.
     rollback(&mut world, 0).unwrap();
     assert_eq!(running_values(&world), now("three", "three"));
@@ -66,11 +68,13 @@ fn retried_rollback_request_applies_once() {
         world.up(app(version)).unwrap();
         world.finish();
     }
+
     for request_id in [5, 5] {
         let rollback =
             Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(world.ids.next_id()) };
         apply(&mut world.state, &Entry { request_id, ..Entry::new(world.now, vec![rollback]) }).unwrap();
     }
+
     world.finish();
     assert_eq!(running_values(&world).0, "good");
 }
@@ -89,6 +93,7 @@ fn rollback_skips_old_migration_and_keeps_manual_scale() {
         world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
         world.finish();
     }
+
     world.update("web", |spec| spec.mode = replicas(4));
     world.finish();
     let ran = world.tasks("migrate").len();
@@ -114,11 +119,13 @@ fn rollback_retries_failed_tasks() {
                 spec.container.image = image.into();
                 spec
             });
+
             specs[0].mode = mode;
             specs[0].container.restart.condition = RestartCondition::OnFailure;
             world.up(stack(specs)).unwrap();
             world.reconcile();
             let task = world.live("first").into_iter().find(|task| task.spec.container.image == first).unwrap();
+
             if first == "two" && task.status.state != TaskState::Failed {
                 world.report(&task, TaskState::Failed, |_| ());
             } else if first == "one" && mode == job {
@@ -126,6 +133,7 @@ fn rollback_retries_failed_tasks() {
             }
             world.finish();
         }
+
         rollback(&mut world, 2).unwrap();
         let states: Vec<TaskState> = world.live("first").iter().map(|task| task.status.state).collect();
         assert_eq!(states, [TaskState::Running], "{mode:?}");
@@ -143,6 +151,7 @@ fn rollback_restores_removed_objects_and_removes_new_ones() {
     for _ in 0..3 {
         world.finish();
     }
+
     rollback(&mut world, 1).unwrap();
     let keys: Vec<&str> = world.state.services_of_stack(STACK).map(|service| service.spec.key()).collect();
     assert_eq!(keys, ["db", "web"]);
@@ -156,6 +165,7 @@ fn release_history_is_limited_and_deleted_with_the_stack() {
         world.up(app(&number.to_string())).unwrap();
         world.finish();
     }
+
     assert_eq!(numbers(&world), (3..=12).map(|number| (number, 0)).collect::<Vec<_>>());
     assert_eq!(world.state.configs.len(), 10);
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
@@ -163,6 +173,7 @@ fn release_history_is_limited_and_deleted_with_the_stack() {
     assert!(world.state.releases.is_empty());
     assert!(world.state.configs.is_empty());
     assert!(world.state.secrets.is_empty());
+
     // Projects created by `orca up` have no releases.
     world.up(stack([service("web")])).unwrap();
     assert!(world.state.releases.is_empty());

@@ -90,6 +90,7 @@ fn proxy_and_published_ports_exclude_each_other() {
     };
     world.up(edge(1)).unwrap();
     assert_rejected(world.up(blog("a.test:1")), "port 443");
+
     world.up(edge(0)).unwrap();
     world.up(blog("a.test:1")).unwrap();
     assert_rejected(world.up(edge(1)), "port 443");
@@ -133,6 +134,7 @@ fn secret_of_many_hosts_cannot_overflow_the_assignments() {
     };
     world.up(Stack { secrets: users(480_000), ..stack([web("host=a.test,path=/")]) }).unwrap();
     assert_rejected(world.up(Stack { secrets: users(480_000), ..stack([web("host=h")]) }), "exceed 16 MiB");
+
     let spec = Box::new(ServiceSpec { name: "solo".into(), stack: None, ..web("host=h") });
     assert_rejected(world.try_apply([Command::CreateService { spec, ids: IdSource::new(5) }]), "exceed 16 MiB");
     world.up(Stack { secrets: users(0), ..stack([web("host=h")]) }).unwrap();

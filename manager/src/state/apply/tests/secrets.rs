@@ -25,14 +25,17 @@ fn new_secret_data_creates_version_and_rollback_restores_old() {
     let first = world.state.secret_named("shop_key").unwrap().id;
     world.up(app("two")).unwrap();
     world.finish();
+
     let second = world.state.secret_named("shop_key").unwrap().id;
     assert_ne!(first, second);
     assert_eq!(secret_data(&world, "web"), b"two");
     assert!(world.state.secrets[&first].superseded, "the old version is kept for rollback");
+
     let web = world.service("web").clone();
     world.apply([Command::RollbackService { service: web.id, failed: None, expected_version: web.meta.version }]);
     world.finish();
     assert_eq!(secret_data(&world, "web"), b"one");
+
     // The name still refers to the newer version, so the next deployment uses it.
     world.up(app("two")).unwrap();
     world.finish();
@@ -47,12 +50,14 @@ fn unreferenced_secret_versions_are_garbage_collected() {
         world.up(app(value)).unwrap();
         world.finish();
     }
+
     let limit = |world: &mut TestCluster| {
         let spec = world.state.cluster.as_ref().unwrap().spec;
         world.apply([Command::UpdateCluster { spec: model::ClusterSpec { task_history: 0, ..spec } }]);
     };
     limit(&mut world);
     world.finish();
+
     let held: Vec<&[u8]> = world.state.secrets.values().map(|secret| secret.spec.data.reveal()).collect();
     assert_eq!(held.len(), 2, "expected the current version and the rollback target, found {}", held.len());
     assert!(held.contains(&&b"four"[..]));
@@ -69,6 +74,7 @@ fn label_change_does_not_create_new_secret_version() {
     world.up(labelled).unwrap();
     assert_eq!((world.state.secret_named("shop_key").unwrap().id, world.service("web").spec_version), before);
     assert_eq!(world.state.secrets.len(), 1);
+
     let mut template = app("one");
     template.secrets[0].template = true;
     world.up(template).unwrap();
@@ -146,17 +152,20 @@ fn configs_are_versioned_like_secrets() {
         web.container.configs = vec![config_file("shop_conf")];
         Stack { configs: vec![config("shop_conf", value)], ..stack([web]) }
     };
+
     let mut world = TestCluster::new(1);
     world.up(app("one")).unwrap();
     world.finish();
     world.up(app("two")).unwrap();
     world.finish();
+
     let named = world.state.config_named("shop_conf").unwrap();
     assert_eq!((named.spec.data.as_slice(), world.state.configs.len()), (&b"two"[..], 2));
     let spec =
         ConfigSpec { name: "own".into(), labels: Default::default(), stack: None, data: b"x".to_vec(), template: true };
     let command = Command::CreateConfig { spec: Box::new(spec), ids: world.ids };
     world.apply([command]);
+
     let own = world.state.config_named("own").unwrap().clone();
     world.apply([Command::WithdrawConfig { config: own.id, expected_version: own.meta.version }]);
     world.finish();

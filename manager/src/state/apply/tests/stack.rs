@@ -90,10 +90,12 @@ fn changed_secret_or_config_recreates_its_users() {
             ..stack([web, api, service("db")])
         }
     };
+
     let mut world = TestCluster::new(1);
     world.up(app("one")).unwrap();
     world.up(app("two")).unwrap();
     assert_eq!((version(&world, "web"), version(&world, "api"), version(&world, "db")), (2, 1, 1));
+
     let mut conf = app("two");
     conf.configs[0].data = b"other".to_vec();
     world.up(conf).unwrap();
@@ -112,6 +114,7 @@ fn subnet_change_also_recreates_services_omitted_from_the_deploy() {
     world.up(app("10.2.0.0/24", vec![service("web")])).unwrap();
     assert_eq!((version(&world, "web"), version(&world, "db")), (2, 2));
     assert!(world.state.network_named("shop_default").unwrap().leases.is_empty());
+
     world.converge();
     assert_eq!(world.task("db").spec_version, 2);
 }
@@ -122,11 +125,13 @@ fn orphans_are_removed_only_with_remove_orphans() {
     world.up(stack([service("web"), service("old")])).unwrap();
     world.up(stack([service("web")])).unwrap();
     assert!(!world.service("old").removing);
+
     let before = world.state.clone();
     let command = world.apply_command(stack([service("web")]), |apply| apply.remove_orphans = true);
     world.apply([command.clone()]);
     assert!(world.service("old").removing);
     assert!(!world.service("web").removing);
+
     let Command::ApplyStack(apply) = command else { unreachable!() };
     let removed =
         StackChanges { unchanged: vec!["web".into()], removed: vec!["old".into()], ..StackChanges::default() };
@@ -157,6 +162,7 @@ fn start_stopped_restarts_stopped_and_exited_tasks() {
     world.up(stack([service("web"), service("job")])).unwrap();
     assert!(world.task("web").intent.stopped);
     assert!(world.task("job").status.state == TaskState::Complete);
+
     world.up_with(stack([service("web"), service("job")]), |apply| apply.start_stopped = true).unwrap();
     assert!(!world.task("web").intent.stopped);
     assert_eq!((world.task("web").id, world.task("job").predecessor), (web.id, Some(job.id)));
@@ -171,19 +177,23 @@ fn pre_start_steps_run_once_and_are_removed_with_service() {
     let mut world = TestCluster::new(1);
     up(&mut world, vec![service("web"), step()]);
     world.converge();
+
     let failed = world.task("web-pre_start-0");
     world.exit(&failed, TaskState::Failed, 3);
     up(&mut world, vec![service("web"), step()]);
     assert_eq!(world.task("web-pre_start-0").predecessor, Some(failed.id), "a failed step is retried");
+
     world.converge();
     let passed = world.task("web-pre_start-0");
     world.exit(&passed, TaskState::Complete, 0);
     up(&mut world, vec![service("web"), step()]);
     assert_eq!(world.task("web-pre_start-0").id, passed.id, "a completed step does not run again");
+
     up(&mut world, vec![service("db")]);
     assert!(!world.service("web-pre_start-0").removing, "the deploy did not include the step's service");
     up(&mut world, vec![service("web")]);
     assert!(world.service("web-pre_start-0").removing, "the service no longer declares the step");
+
     up(&mut world, vec![service("web"), step()]);
     let keys = vec!["web".to_owned()];
     world.apply([Command::RemoveStack { stack: "shop".into(), services: keys }]);
@@ -203,12 +213,14 @@ fn dependents_with_restart_flag_restart_when_dependency_is_recreated() {
         api.depends_on.insert("db".into(), started);
         stack([db, web, api])
     };
+
     let mut world = TestCluster::new(1);
     world.up(app(service, "one")).unwrap();
     world.converge();
     world.up(app(service, "two")).unwrap();
     assert_eq!((version(&world, "db"), version(&world, "web"), version(&world, "api")), (2, 1, 1));
     assert_eq!((world.task("web").intent.restarts, world.task("api").intent.restarts), (1, 0));
+
     // With rolling updates, dependents are replaced one at a time and only after their dependency is available. The
     // same applies to a rollback.
     let several = |key: &str| ServiceSpec { mode: replicas(3), ..rolling(key, |_| ()) };
@@ -217,6 +229,7 @@ fn dependents_with_restart_flag_restart_when_dependency_is_recreated() {
     world.finish();
     world.up(app(several, "two")).unwrap();
     roll(&mut world, 2);
+
     let ids = world.ids;
     world.apply([Command::RollbackStack { stack: STACK.into(), release: 0, ids }]);
     roll(&mut world, 3);
@@ -229,6 +242,7 @@ fn roll(world: &mut TestCluster, next: u64) {
         let tasks = world.live(key).into_iter().filter(|task| versions.contains(&task.spec_version));
         tasks.filter(|task| task.status.is_serving()).count()
     };
+
     for _ in 0..200 {
         let before = world.state.version;
         world.reconcile();
@@ -267,6 +281,7 @@ fn redeploy_cancels_pending_service_removal() {
     let before = world.state.clone();
     let command = world.apply_command(stack([service("web")]), |_| ());
     world.apply([command.clone()]);
+
     let Command::ApplyStack(apply) = command else { unreachable!() };
     assert_eq!(changed_services(&before, &world.state, &apply).updated, ["web"]);
     assert!(!world.service("web").removing);
@@ -281,6 +296,7 @@ fn stack_changes_are_reported_by_service_key() {
     let before = world.state.clone();
     let mut web = service("web");
     web.container.image = "other".into();
+
     let command = world.apply_command(stack([web, service("db"), service("new")]), |_| ());
     world.apply([command.clone()]);
     let Command::ApplyStack(apply) = command else { unreachable!() };
@@ -306,6 +322,7 @@ fn no_recreate_keeps_networks_secrets_and_configs() {
             ..stack([web])
         }
     };
+
     let mut world = TestCluster::new(1);
     world.up(app("one", "10.1.0.0/24")).unwrap();
     world.converge();
@@ -313,6 +330,7 @@ fn no_recreate_keeps_networks_secrets_and_configs() {
     world.up_with(app("two", "10.2.0.0/24"), |apply| apply.recreate = Recreate::Never).unwrap();
     world.converge();
     assert_eq!(world.state, before);
+
     world.up(app("two", "10.2.0.0/24")).unwrap();
     assert_eq!(version(&world, "web"), 2);
     assert_eq!(world.state.secret_named("shop_key").unwrap().spec.data.reveal(), b"two");
@@ -329,12 +347,14 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
         web.ports = vec![port(Some(8080))];
         stack([web, db])
     };
+
     let mut world = TestCluster::new(1);
     world.up_with(app("one"), |apply| apply.no_start = true).unwrap();
     world.reconcile();
     assert!(world.task("web").intent.stopped);
     assert!(world.task("db").intent.stopped);
     assert_eq!(world.service("web").endpoint.ports, [], "ports are not published before the service starts");
+
     let ids = world.ids;
     let web = world.task("web");
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
@@ -343,11 +363,13 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
     assert!(world.service("db").create_only, "each service is started separately");
     assert_eq!(world.task("web").desired, TaskState::Running, "an explicit start does not wait for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
+
     world.up_with(app("one"), |apply| apply.start_stopped = true).unwrap();
     world.converge();
     assert!(!world.service("db").create_only);
     assert!(!world.task("db").intent.stopped);
     assert_eq!(world.task("web").status.state, TaskState::Running);
+
     // Running services keep running and keep their ports. Changed services are recreated but not started.
     world.up_with(app("two"), |apply| apply.no_start = true).unwrap();
     world.converge();
@@ -364,6 +386,7 @@ fn force_recreates_named_services_and_renews_anonymous_volumes() {
         spec.placement.node = Some(crate::test_fixture::node(1));
         spec
     };
+
     let shop = || stack([pinned("web"), pinned("db"), service("free")]);
     world.up(shop()).unwrap();
     world.converge();
@@ -373,6 +396,7 @@ fn force_recreates_named_services_and_renews_anonymous_volumes() {
         (Some(0), None),
         "an unpinned service does not inherit volumes"
     );
+
     let force = |apply: &mut ApplyStack| {
         apply.force = vec!["web".into()];
         apply.renew_volumes = true;
@@ -381,6 +405,7 @@ fn force_recreates_named_services_and_renews_anonymous_volumes() {
     world.converge();
     assert_eq!((version(&world, "web"), version(&world, "db")), (2, 1));
     assert_eq!((since(&world, "web"), since(&world, "db")), (Some(2), Some(0)));
+
     world.up_with(shop(), |apply| apply.force = vec!["web".into(), "db".into()]).unwrap();
     world.converge();
     assert_eq!((version(&world, "web"), version(&world, "db")), (3, 2));

@@ -30,6 +30,7 @@ fn stop_start_and_restart_update_live_task() {
         let intent = world.task("web").intent;
         seen.push((intent.stopped, intent.restarts));
     }
+
     assert_eq!(seen, [(true, 0), (false, 1), (false, 2), (true, 2), (false, 2)]);
     assert_eq!(world.task("web").id, id);
 }
@@ -69,6 +70,7 @@ fn stop_ignores_removed_task_and_rejects_unknown_task() {
         desired: TaskState::Remove,
         expected_version: task.meta.version,
     }]);
+
     request_action(&mut world, IntentAction::Stop);
     assert!(!world.task("web").intent.stopped);
     let unknown =
@@ -83,6 +85,7 @@ fn status_reports_that_are_outdated_or_from_another_node_are_ignored() {
     let other = if task.node == Some(node(1)) { node(2) } else { node(1) };
     let mut old = task.status.clone();
     old.message = "old news".into();
+
     let mut back = task.status.clone();
     (back.state, back.revision) = (TaskState::Preparing, back.revision + 5);
     let mut next = task.status.clone();
@@ -92,6 +95,7 @@ fn status_reports_that_are_outdated_or_from_another_node_are_ignored() {
     assert_eq!(world.apply([report(task.node.unwrap(), back.clone())]), [], "an earlier state");
     assert_eq!(world.apply([report(other, next.clone())]), [], "another node");
     assert_eq!(world.apply([report(task.node.unwrap(), next)]), [Event::Task(task.id)]);
+
     back.revision += 1;
     assert_eq!(world.apply([report(task.node.unwrap(), back.clone())]), [], "a terminal state is final");
     let gone = Command::ReportStatuses { node: node(1), reports: vec![(TaskId::from_random(9), back)] };
@@ -110,6 +114,7 @@ fn stale_commands_are_rejected() {
         Command::OrphanTask { task: task.id, expected_version },
         Command::AssignTask { task: task.id, node: node(1), expected_version },
     ];
+
     for command in stale {
         let refused = world.try_apply([command]).unwrap_err();
         let now = world.task("web").meta.version;
@@ -141,12 +146,14 @@ fn desired_state_never_goes_back_and_slot_has_one_live_task() {
     let task = world.task("web");
     let expected_version = task.meta.version;
     assert_eq!(world.apply([Command::SetDesired { task: task.id, desired: TaskState::Ready, expected_version }]), []);
+
     let twin = model::Task { id: TaskId::from_random(9), ..task.clone() };
     let expected_version = world.service("web").meta.version;
     assert!(matches!(
         world.try_apply([Command::CreateTask { task: Box::new(twin), expected_version }]),
         Err(ApplyError::AlreadyExists { .. })
     ));
+
     let again = Command::CreateTask { task: Box::new(task), expected_version };
     assert!(matches!(world.try_apply([again]), Err(ApplyError::AlreadyExists { kind: "task", .. })));
     let service = world.service("web").id;

@@ -210,6 +210,7 @@ pub fn state() -> State {
         State { version: 21, cluster: Some(Cluster::new(CLUSTER, meta(), vec![pool]).into()), ..State::default() };
     let node = Node::new(NODE, meta(), description(), NodeState::Ready);
     state.nodes.insert(NODE, node);
+
     let id = SERVICE;
     let meta = meta();
     state.put_service(Service {
@@ -220,6 +221,7 @@ pub fn state() -> State {
         endpoint: endpoint(),
         ..Service::new(id, meta, service_spec(), false)
     });
+
     state.put_task(task());
     let leases = [(NODE, vec![subnet("10.4.0.64/26")])].into();
     let id = NETWORK;
@@ -270,6 +272,7 @@ pub fn cluster_commands() -> Vec<Command> {
         availability: Availability::Pause,
         data_path_port: model::MESH_PORT,
     };
+
     let role = NodeRole::Manager;
     let availability = Availability::Drain;
     vec![
@@ -345,6 +348,7 @@ pub fn cluster_state() -> State {
         removed: [(NodeId::from_random(8), Timestamp(5))].into(),
         ..Cluster::new(CLUSTER, meta(), Vec::new())
     };
+
     state.cluster = Some(cluster.into());
     let node = Node::new(NODE, meta(), description(), NodeState::Down);
     let key = vec![4, 5, 6];
@@ -363,12 +367,14 @@ pub fn mesh_commands() -> Vec<Command> {
         mtu: None,
         stale_since: None,
     };
+
     let description = NodeDescription { mesh: Some(end), ..description() };
     let mut commands = cluster_commands();
     commands.truncate(1);
     if let Some(Command::InitSwarm(open)) = commands.first_mut() {
         open.data_path_port = 7_000;
     }
+
     commands.push(Command::RegisterNode { node: NODE, description });
     commands
 }
@@ -385,6 +391,7 @@ pub fn mesh_state() -> State {
         mtu: None,
         stale_since: None,
     };
+
     state.nodes.modify(NODE, |node| {
         node.description.mesh = Some(end);
     });
@@ -404,11 +411,13 @@ fn rolling_spec() -> ServiceSpec {
         progress_deadline: std::time::Duration::from_secs(6),
         order: UpdateOrder::StartFirst,
     };
+
     let rollback = UpdateConfig { failure_action: FailureAction::Continue, ..update };
     let mut spec = service_spec();
     spec.stack = None;
     spec.name = "lone".into();
     spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 3 };
+
     spec.placement = Placement {
         node: None,
         constraints: vec!["node.labels.disk!=tape".parse().unwrap()],
@@ -416,6 +425,7 @@ fn rolling_spec() -> ServiceSpec {
         max_replicas: 4,
         platforms: Vec::new(),
     };
+
     spec.container.resources.reservations.generic = [("gpu".to_owned(), 1)].into();
     ServiceSpec { kind: ServiceKind::Swarm(update), rollback: Some(rollback), force_update: 6, ..spec }
 }
@@ -492,6 +502,7 @@ pub fn service_state() -> State {
     let update = Some(update_status());
     state.put_service(Service { spec, previous, update, ..service });
     state.put_task(Task { pinned_node: Some(NODE), ..task() });
+
     state.nodes.modify(NODE, |node| {
         node.description.labels = labels();
         node.description.generic = [("gpu".to_owned(), 2)].into();
@@ -533,6 +544,7 @@ pub fn audit_log_state() -> State {
         name: "shop_web".into(),
         attributes: std::collections::BTreeMap::clone(&attributes),
     };
+
     state.audit_log.add(note("root@host1"));
     state.audit_log.add(note(""));
     let release = model::Release {
@@ -546,6 +558,7 @@ pub fn audit_log_state() -> State {
         networks: vec![model::NetworkSpec { name: "shop_default".into(), ..Default::default() }],
         keep_replicas: Vec::new(),
     };
+
     state.releases.insert("shop".into(), [std::sync::Arc::new(release)].into_iter().collect());
     state
 }

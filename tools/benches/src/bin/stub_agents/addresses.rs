@@ -16,6 +16,7 @@ pub fn attach(task: &Task, assigned: &Assignments, used: &BTreeSet<IpAddr>) -> O
         let address = allocate(&network.subnets, &network.blocks, used, spec.ipv4_address).ok()?;
         attachments.push(Attachment { network: network.id, addresses: vec![address] });
     }
+
     if attachments.is_empty() {
         let bridge = [IpSubnet::new(IpAddr::from([172, 17, 0, 0]), 16)?];
         let address = allocate(&bridge, &bridge, used, None).ok()?;

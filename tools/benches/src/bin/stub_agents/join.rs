@@ -45,6 +45,7 @@ pub async fn join(manager: SocketAddr, token: &JoinToken, number: u16) -> Result
         certificate_request: key.csr()?,
         ..Default::default()
     };
+
     let issued = request_certificate(manager, token, &request).await?;
     let certificate = api::identity::certificate(&issued.certificate)?;
     let node = api::identity::peer(&certificate).ok_or("the certificate has no node ID")?.node;

@@ -53,6 +53,7 @@ async fn run() -> Result<(), BoxError> {
     let count: u16 = count.parse()?;
     let numbers = first..first.checked_add(count).ok_or("FIRST + COUNT must be below 65,536")?;
     raise_file_limit(count)?;
+
     let mut input = BufReader::new(tokio::io::stdin()).lines();
     let token: JoinToken = input.next_line().await?.ok_or("stdin has no join token")?.trim().parse()?;
     let counters = SharedCounters::default();
@@ -63,6 +64,7 @@ async fn run() -> Result<(), BoxError> {
         }
         Ok::<_, BoxError>(())
     };
+
     tokio::select! {
         Err(error) = start_nodes(manager, &token, numbers, &counters) => Err(error),
         result = print_counters => result,

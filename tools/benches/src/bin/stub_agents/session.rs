@@ -81,6 +81,7 @@ impl Stub {
             ),
         )
         .await?;
+
         let mut incoming = protocol::open(channel, messages, &mut self.backoff).await?;
         let period = protocol::await_handshake(&mut incoming).await?;
         self.backoff.succeeded();
@@ -98,6 +99,7 @@ impl Stub {
         let managers = self.member.managers.clone();
         let mut steps = tokio::time::interval(STEP_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut has_work = false;
         loop {
             let message = tokio::select! {
@@ -109,6 +111,7 @@ impl Stub {
                     continue;
                 }
             };
+
             match message.message {
                 Some(FromManager::Assignments(assignments)) => {
                     let sequence = assignments.sequence;

@@ -33,6 +33,7 @@ impl Tasks {
         if is_full {
             self.assigned = Assignments::default();
         }
+
         self.assigned.apply(own.try_into()?);
         let mut counters = self.counters.lock();
         self.statuses.retain(|task, status| {
@@ -95,6 +96,7 @@ impl Tasks {
             },
             _ => container,
         };
+
         let revision = agent::worker::first_revision(task, now).max(current.revision + 1);
         Some(TaskStatus { state, revision, at: now, container: Some(container), ..TaskStatus::default() })
     }
