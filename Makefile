@@ -20,7 +20,7 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check build install dist quick demo demo-down check test test-external test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
@@ -74,16 +74,21 @@ test-dashboard: web ## Test the dashboard in Chromium on a cluster of three node
 screenshots: ## Capture every dashboard page into target/dashboard-tests, and update the README's image (needs root)
 	ORCA_TEST_SCREENSHOTS=1 $(MAKE) test-dashboard
 
+test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and compare its flags with Orca's (needs root)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	$(CLIPPY) cargo test --workspace --locked --no-run --quiet
+	chaos-tests/compat/run --exec $(QUICK_ORCA) "$(CURDIR)/chaos-tests/compat/flags"
+	ls chaos-tests/compat/scenarios | xargs -P 3 -I AREA chaos-tests/compat/run --docker-cli $(QUICK_ORCA) AREA/
+
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server python3-venv
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
-	$(if $(ARGS),,chaos-tests/compat/run --docker-cli $(QUICK_ORCA))
 
 record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests/compat/ (needs root): make record-docker [ARGS=dns/]
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: record-docker test test-dashboard test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny record-docker test test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]
@@ -158,7 +163,4 @@ man: build ## Write man pages into target/man
 	$(ORCA) man target/man
 
 deny: ## Check dependencies for licences, sources and security advisories
-	@command -v cargo-deny >/dev/null || cargo install --locked cargo-deny
-	cargo deny check licenses bans sources
-	@if cargo deny fetch db; then cargo deny check advisories; \
-	else echo "orca: security advisories were NOT checked: the RustSec database is unreachable" >&2; fi
+	@tools/scripts/deny
