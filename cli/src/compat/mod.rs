@@ -121,13 +121,9 @@ fn bool_flag(arg: Arg) -> Arg {
         .hide_possible_values(true)
 }
 
-/// Parses a boolean like Go's `strconv.ParseBool`. The empty string, as in an empty environment variable, is `false`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub fn go_bool(text: &str) -> Result<bool, ValueError> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "" | "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("expected true or false".into()),
-    }
+    Ok(model::parse_go_bool(text).ok_or("expected true or false")?)
 }
 
 /// Parses a boolean environment variable like Docker Compose. It also accepts `y`, and treats any unknown value as

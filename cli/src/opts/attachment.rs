@@ -35,9 +35,13 @@ impl NetworkArgs {
     /// Fails if a network or an option is given twice, or if a network mode is combined with a network.
     pub fn config(&self) -> Result<(String, NetworkingConfig), ValueError> {
         let (mode, mut first) = parse_network(self.network.first().map_or("default", String::as_str))?;
-        let lists = [("alias", &self.network_alias[..]), ("link-local-ip", &self.link_local_ip)];
+        self.network_alias.iter().try_for_each(|alias| set(&mut first, "alias", alias))?;
+
         let single = [("ip", &self.ip), ("ip6", &self.ip6), ("mac-address", &self.mac_address)];
-        for (key, values) in lists.into_iter().chain(single.map(|(key, value)| (key, value.as_slice()))) {
+        for (key, values) in [("link-local-ip", &self.link_local_ip[..])]
+            .into_iter()
+            .chain(single.map(|(key, value)| (key, value.as_slice())))
+        {
             values.iter().filter(|value| !value.is_empty()).try_for_each(|value| set(&mut first, key, value))?;
         }
         if first.aliases.is_some() && is_exclusive(&mode) {

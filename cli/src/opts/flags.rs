@@ -124,7 +124,8 @@ pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTre
             value: path.display().to_string(),
             reason: error.to_string(),
         })?;
-        all.extend(labels(&lines));
+        // As in Docker, a line without a value is ignored.
+        all.extend(lines.iter().filter(|line| line.contains('=')).map(|line| docker_types::parse::key_value(line)));
     }
 
     all.extend(labels(items));

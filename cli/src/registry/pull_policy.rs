@@ -15,6 +15,7 @@ pub enum PullPolicy {
     Always,
     /// Pull the image if it is not present on the node
     #[default]
+    #[value(alias = "")]
     Missing,
     /// Never pull the image
     Never,
@@ -35,8 +36,9 @@ pub struct PullFlags {
 }
 
 impl PullFlags {
+    /// Returns the requested platform, or `None` for the node's own.
     fn platform(&self) -> Option<&str> {
-        self.platform.as_deref().filter(|platform| !platform.is_empty())
+        self.platform.as_deref().filter(|platform| !matches!(*platform, "" | "linux"))
     }
 }
 

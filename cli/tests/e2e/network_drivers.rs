@@ -166,7 +166,7 @@ fn endpoint_options_are_applied_to_interface() {
     check(&node);
     assert_eq!(
         node.ok(&["inspect", "-f", "{{json .Config.Labels}}", "told"]),
-        "{\"bare\":\"\",\"kind\":\"flag\",\"team\":\"blue\"}\n"
+        "{\"kind\":\"flag\",\"team\":\"blue\"}\n"
     );
 
     let shown = node.ok(&["inspect", "-f", "{{json .NetworkSettings.Networks.front}}", "told"]);

@@ -93,7 +93,7 @@ pub struct CreateArgs {
     /// Set metadata on the container
     #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     pub label: Vec<String>,
-    /// Read labels from a file, one KEY[=VALUE] per line
+    /// Read labels from a file, one KEY=VALUE per line
     #[arg(long, value_name = "FILE")]
     pub label_file: Vec<std::path::PathBuf>,
     /// Add an OCI annotation to the container
@@ -127,7 +127,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<model::NameServer>,
     /// Set custom DNS search domains
-    #[arg(long, value_name = "DOMAIN")]
+    #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub dns_search: Vec<String>,
     /// Set DNS options
     #[arg(long, alias = "dns-opt", value_name = "OPTION")]
