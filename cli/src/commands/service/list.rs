@@ -53,7 +53,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.services_format)?;
     let now = crate::clock::now();
     let mut shown = client.control.counted_services(stack).await?;
-    shown.retain(|(service, _)| service.spec.is_swarm() && select::service_matches(&filters, service));
+    shown.retain(|(service, _)| !service.spec.belongs_to_node() && select::service_matches(&filters, service));
     shown.sort_by(|(a, _), (b, _)| format::natural_key(&a.spec.name).cmp(&format::natural_key(&b.spec.name)));
 
     // Without a scheduled job, the output is the same as Docker's.

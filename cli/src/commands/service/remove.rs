@@ -20,7 +20,7 @@ pub struct RemoveArgs {
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut services = list_named(&mut client, &args.services).await?;
-    services.retain(|service| service.spec.is_swarm());
+    services.retain(|service| !service.spec.belongs_to_node());
 
     let mut failed = Vec::new();
     for name in &args.services {

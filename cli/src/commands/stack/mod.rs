@@ -74,7 +74,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
 /// Returns the services of a stack. A stack without services is reported as not found.
 async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
     let services = crate::client::services::list_all(client, Some(stack.to_owned())).await?;
-    match services.iter().any(|service| service.spec.is_swarm()) {
+    match services.iter().any(|service| !service.spec.belongs_to_node()) {
         true => Ok(services),
         false => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
     }

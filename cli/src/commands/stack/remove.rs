@@ -25,7 +25,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         let services = services::list_all(&mut client, Some(stack.clone())).await?;
         // Outside a swarm, the same manager has the Compose projects, which are not stacks.
         let exists = match services.first() {
-            Some(service) => service.spec.is_swarm(),
+            Some(service) => !service.spec.belongs_to_node(),
             None => has_labelled_objects(&mut client, &stack).await?,
         };
         if !exists {
