@@ -124,7 +124,7 @@ fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOpt
             Ok(_) => Ok(json.to_owned()),
             Err(error) => Err(format!("the seccomp profile is not JSON: {error}")),
         };
-        security.add(option, profile).map_err(invalid("SecurityOpt"))?;
+        security.add(option, profile).map_err(invalid(&format!("SecurityOpt {option:.100}")))?;
     }
 
     let lists = [
