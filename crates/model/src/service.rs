@@ -12,8 +12,8 @@ use crate::{
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceKind {
-    /// A service of a Compose project. Its containers are replaced together, and each is removed before its replacement
-    /// is created.
+    /// A service of a Compose project, or a `pre_start` step, which follows these rules in a stack too. Its containers
+    /// are replaced together, and each is removed before its replacement is created.
     #[default]
     Project,
     /// A swarm service, alone or in a stack. It keeps a task history, and has rolling updates with these settings.
