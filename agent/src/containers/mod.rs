@@ -255,6 +255,24 @@ impl ContainerManager {
         Ok(())
     }
 
+    /// Stops a container like [`stop`](Self::stop), but only for as long as [`renew_hold`](Self::renew_hold) is called.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchContainer`].
+    pub async fn hold(&self, id: ContainerId, timeout: Option<Duration>) -> Result<()> {
+        let progress = self.shared.state.lock().get(id)?.progress.subscribe();
+        let exits = progress.borrow().exits;
+
+        self.shared.dispatch(id, Event::Hold(StopOptions { signal: None, grace: timeout }));
+        tokio::join!(wait::exited(progress, exits), self.shared.db.checkpoint());
+        Ok(())
+    }
+
+    /// Extends the hold of a container, if it has one.
+    pub fn renew_hold(&self, id: ContainerId) {
+        self.shared.dispatch(id, Event::RenewHold);
+    }
+
     /// Stops a container like [`stop`](Self::stop), then starts it again.
     ///
     /// # Errors

@@ -39,6 +39,29 @@ impl ContainerManager {
         Ok((network, warnings))
     }
 
+    /// Creates local-scope networks in place of those with the same names, and returns warnings for the user. A stopped
+    /// container finds a network of its name at every moment, even after a crash.
+    ///
+    /// # Errors
+    /// Returns [`Error::NetworkInUse`], or an error of [`Networks::replace`](crate::network::Networks::replace).
+    pub async fn replace_networks(&self, requests: Vec<CreateNetwork>) -> Result<Vec<String>> {
+        let networks = self.shared.executor.networks();
+        let old = networks.replaced_by(&requests);
+        let (new, warnings) = {
+            let state = self.shared.state.lock();
+            old.iter().try_for_each(|view| check_unused(&state, view))?;
+            networks.replace(requests)?
+        };
+
+        self.shared.db.replace_networks(old.iter().map(|view| view.network.id), &new);
+        old.iter().for_each(|view| self.shared.emit_network_event("destroy", view, None));
+        new.iter().for_each(|network| self.shared.emit_network_event("create", &NetworkView::local(network), None));
+
+        self.shared.db.flush().await?;
+        networks.wait_attempted(APPLY_TIMEOUT).await;
+        Ok(warnings)
+    }
+
     /// Removes a local-scope network and returns its name.
     ///
     /// # Errors
@@ -89,10 +112,7 @@ impl ContainerManager {
     /// connect in between.
     fn remove_network_if_unused(&self, view: &NetworkView) -> Result<()> {
         let state = self.shared.state.lock();
-        let containers = running_on(&state, view);
-        if !containers.is_empty() {
-            return Err(Error::NetworkInUse { name: view.network.name.clone(), containers });
-        }
+        check_unused(&state, view)?;
         self.delete_network(view);
         Ok(())
     }
@@ -250,6 +270,15 @@ impl ContainerManager {
             container.is_up() && container.attachments.iter().any(|attachment| attachment.network_id == view.network.id)
         };
         self.list().into_iter().filter(on).collect()
+    }
+}
+
+fn check_unused(state: &State, view: &NetworkView) -> Result<()> {
+    let containers = running_on(state, view);
+    if containers.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::NetworkInUse { name: view.network.name.clone(), containers })
     }
 }
 

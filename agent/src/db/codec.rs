@@ -176,6 +176,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         pending,
         task_state,
         stopped,
+        rerun,
         generation,
         attempts,
         restart_count,
@@ -210,6 +211,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         pending,
         task_state: u32::from(task_state as u16),
         stopped,
+        rerun,
         generation,
         attempts,
         restart_count,
@@ -281,6 +283,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
         stopped_unhealthy: lifecycle.stopped_unhealthy,
         post_start_failed: lifecycle.post_start_failed,
         user_signaled: lifecycle.stop_signaled,
+        rerun: lifecycle.rerun,
     })
 }
 

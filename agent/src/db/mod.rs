@@ -153,6 +153,12 @@ impl Db {
         self.writer.write(vec![(Key::local_network(network.id), Some(codec::local_network(network)))]);
     }
 
+    /// Queues one transaction that deletes the `old` local-scope networks and writes the `new` ones.
+    pub fn replace_networks(&self, old: impl Iterator<Item = NetworkId>, new: &[LocalNetwork]) {
+        let writes = new.iter().map(|network| (Key::local_network(network.id), Some(codec::local_network(network))));
+        self.writer.write(old.map(|id| (Key::local_network(id), None)).chain(writes).collect());
+    }
+
     /// Queues the deletion of a local-scope network.
     pub fn delete_network(&self, id: NetworkId) {
         self.writer.write(vec![(Key::local_network(id), None)]);

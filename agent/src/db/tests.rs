@@ -85,6 +85,7 @@ pub(crate) fn record() -> ContainerRecord {
             stopped_unhealthy: false,
             post_start_failed: false,
             user_signaled: false,
+            rerun: false,
         },
         status: TaskStatus { state: TaskState::Running, revision: 12, ..TaskStatus::default() },
     }
@@ -118,6 +119,7 @@ async fn records_survive_reopening() {
         db.delete_volume(&taken.name);
         record.name = "web-2".into();
         record.lifecycle.restarted_at = vec![Timestamp(10), Timestamp(11)];
+        record.lifecycle.rerun = true;
         (record.lifecycle.stopped_unhealthy, record.lifecycle.post_start_failed, record.lifecycle.user_signaled) =
             (true, true, true);
 

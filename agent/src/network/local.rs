@@ -135,21 +135,43 @@ impl NetworkController {
         Ok((network, warnings))
     }
 
-    /// Returns the names and errors of the `requests` that would fail if the networks of those names were removed, and
-    /// then created in this order.
-    pub fn check_replacements(&self, requests: Vec<CreateNetwork>) -> Vec<(String, Error)> {
-        let mut existing = Vec::from_iter(self.list().into_iter().map(|view| view.network));
-        existing.retain(|network| requests.iter().all(|request| request.name != network.name));
+    /// Returns the networks that [`replace`](Self::replace) would remove for `requests`.
+    pub fn replaced_by(&self, requests: &[CreateNetwork]) -> Vec<NetworkView> {
+        let removable = self.list().into_iter().filter(|view| !view.is_predefined() && !view.assigned);
+        removable.filter(|view| requests.iter().any(|request| request.name == view.network.name)).collect()
+    }
 
-        let mut rejected = Vec::new();
-        for request in requests {
-            let name = request.name.clone();
-            match self.define(request, &existing) {
-                Ok((network, _)) => existing.push(network),
-                Err(error) => rejected.push((name, error)),
-            }
-        }
-        rejected
+    /// Creates networks in the order of `requests`, in place of those with the same names. Returns the new networks and
+    /// the warnings for the user.
+    ///
+    /// # Errors
+    /// Returns the first error of [`create`](Self::create), and then changes nothing.
+    pub fn replace(&self, requests: Vec<CreateNetwork>) -> Result<(Vec<LocalNetwork>, Vec<String>)> {
+        let _one_at_a_time = self.creating.lock();
+        let defined = self.define_replacements(requests);
+        let (networks, warnings): (Vec<_>, Vec<_>) = defined.into_iter().collect::<Result<_>>()?;
+
+        self.update_local(|own| {
+            own.retain(|_, old| networks.iter().all(|new| new.name != old.name));
+            own.extend(networks.iter().map(|new| (new.id, new.clone())));
+        });
+        Ok((networks, warnings.concat()))
+    }
+
+    /// Returns the names and errors of the `requests` that [`replace`](Self::replace) would reject.
+    pub fn check_replacements(&self, requests: Vec<CreateNetwork>) -> Vec<(String, Error)> {
+        let names = Vec::from_iter(requests.iter().map(|request| request.name.clone()));
+        let results = names.into_iter().zip(self.define_replacements(requests));
+        results.filter_map(|(name, result)| Some((name, result.err()?))).collect()
+    }
+
+    fn define_replacements(&self, requests: Vec<CreateNetwork>) -> Vec<Result<(LocalNetwork, Vec<String>)>> {
+        let replaced = self.replaced_by(&requests);
+        let mut existing = Vec::from_iter(self.list().into_iter().map(|view| view.network));
+        existing.retain(|network| replaced.iter().all(|old| old.network.id != network.id));
+
+        let define = |request| self.define(request, &existing).inspect(|(network, _)| existing.push(network.clone()));
+        requests.into_iter().map(define).collect()
     }
 
     /// Validates a request and chooses its subnets, given the `existing` networks.

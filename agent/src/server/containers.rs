@@ -71,6 +71,24 @@ pub async fn stop_container(
     Ok(wire::StopContainerResponse {})
 }
 
+pub async fn hold_container(
+    service: &NodeService,
+    request: wire::HoldContainerRequest,
+) -> Result<wire::HoldContainerResponse, Status> {
+    let id = service.resolve(&request.container)?;
+    service.containers().hold(id, request.timeout.map(Duration::from_nanos)).await?;
+    Ok(wire::HoldContainerResponse {})
+}
+
+pub async fn renew_holds(
+    service: &NodeService,
+    request: wire::RenewHoldsRequest,
+) -> Result<wire::RenewHoldsResponse, Status> {
+    let ids = request.containers.iter().filter_map(|container| service.resolve(container).ok());
+    ids.for_each(|id| service.containers().renew_hold(id));
+    Ok(wire::RenewHoldsResponse {})
+}
+
 pub async fn restart_container(
     service: &NodeService,
     request: wire::RestartContainerRequest,

@@ -155,6 +155,8 @@ delegate! {
     containers::create_container(wire::CreateContainerRequest) -> wire::CreateContainerResponse;
     containers::start_container(wire::StartContainerRequest) -> wire::StartContainerResponse;
     containers::stop_container(wire::StopContainerRequest) -> wire::StopContainerResponse;
+    containers::hold_container(wire::HoldContainerRequest) -> wire::HoldContainerResponse;
+    containers::renew_holds(wire::RenewHoldsRequest) -> wire::RenewHoldsResponse;
     containers::restart_container(wire::RestartContainerRequest) -> wire::RestartContainerResponse;
     containers::kill_container(wire::KillContainerRequest) -> wire::KillContainerResponse;
     containers::remove_container(wire::RemoveContainerRequest) -> wire::RemoveContainerResponse;

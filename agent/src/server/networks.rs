@@ -50,7 +50,14 @@ impl Networks for NodeService {
         Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings }))
     }
 
-    async fn check_networks(&self, request: Request<wire::CheckRequest>) -> RpcResult<wire::CheckResponse> {
+    async fn replace_networks(&self, request: Request<wire::ReplaceRequest>) -> RpcResult<wire::ReplaceResponse> {
+        let requests = request.into_inner().networks.into_iter().map(wire::CreateRequest::parse);
+        let requests = requests.collect::<Result<_, _>>()?;
+        let warnings = self.containers().replace_networks(requests).await?;
+        Ok(Response::new(wire::ReplaceResponse { warnings }))
+    }
+
+    async fn check_networks(&self, request: Request<wire::ReplaceRequest>) -> RpcResult<wire::CheckResponse> {
         let requests = request.into_inner().networks.into_iter().map(wire::CreateRequest::parse);
         let rejected = self.node().networks.check_replacements(requests.collect::<Result<_, _>>()?);
         let rejected = rejected.into_iter().map(|(name, error)| (name, error.to_string())).collect();

@@ -15,6 +15,10 @@ pub enum Event {
     SetDesiredState(DesiredState),
     /// A user stopped the container.
     Stop(StopOptions),
+    /// A client stopped the container for as long as it renews the hold.
+    Hold(StopOptions),
+    /// The client that holds the container is still working.
+    RenewHold,
     /// A user sent a termination signal. The container may take any time to exit and is not restarted.
     UserSignaled,
     /// A user started the container.

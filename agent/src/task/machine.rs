@@ -36,6 +36,8 @@ pub struct StateMachine {
     pub(super) stopped: bool,
     /// Whether to start a new run as soon as the current one, if any, has exited.
     pub(super) rerun: bool,
+    /// The monotonic time until which a client delays that run. It is not saved, because the client loses its daemon.
+    pub(super) held_until: Option<Duration>,
     /// The options for the current or next stop.
     pub(super) options: StopOptions,
     pub(super) stopping: Option<Stopping>,
@@ -103,6 +105,7 @@ impl StateMachine {
             pending,
             task_state,
             stopped,
+            rerun,
             generation,
             attempts,
             restart_count,
@@ -132,7 +135,8 @@ impl StateMachine {
             state,
             task_state,
             stopped,
-            rerun: false,
+            rerun,
+            held_until: None,
             options: StopOptions::default(),
             stopping: None,
             paused: false,
@@ -171,6 +175,7 @@ impl StateMachine {
             pending: matches!(self.state, ContainerState::Waiting { .. } | ContainerState::Starting),
             task_state: self.task_state,
             stopped: self.stopped,
+            rerun: self.rerun,
             generation: self.generation,
             attempts: self.attempts,
             restart_count: self.restart_count,
@@ -195,6 +200,7 @@ impl StateMachine {
         self.adjust_for_clock_change(now);
         self.listen_wait.take_if(|wait| wait.deadline.is_some_and(|at| at <= now.monotonic));
         self.apply_event(event, now);
+        self.held_until.take_if(|until| *until <= now.monotonic || !self.rerun);
         self.reconcile(now)
     }
 
@@ -202,6 +208,8 @@ impl StateMachine {
         match event {
             Event::SetDesiredState(desired_state) => self.set_desired_state(desired_state),
             Event::Stop(options) => self.stop(options),
+            Event::Hold(options) => self.hold(options, now),
+            Event::RenewHold => self.renew_hold(now),
             Event::UserSignaled => self.on_user_signal(),
             // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
@@ -280,6 +288,18 @@ impl StateMachine {
         !self.policy.standalone && (self.task_state.is_terminal() || self.post_start_failed)
     }
 
+    /// Returns whether the last run has ended, or is about to.
+    fn is_between_runs(&self) -> bool {
+        matches!(self.state, ContainerState::Exited | ContainerState::Waiting { .. }) || self.is_stopping()
+    }
+
+    /// Records that the task runs, unless the current run is still that of the task's predecessor.
+    fn advance_to_running(&mut self) {
+        if !self.rerun || self.task_state >= TaskState::Starting {
+            self.advance(TaskState::Running);
+        }
+    }
+
     /// Resets the restart policy's counters.
     fn reset_restart_counters(&mut self) {
         (self.attempts, self.restart_count) = (0, 0);
@@ -293,9 +313,9 @@ impl StateMachine {
         }
 
         (self.stopped, self.user_signaled) = (false, false);
+        self.held_until = None;
         self.reset_restart_counters();
-        let is_idle = matches!(self.state, ContainerState::Exited | ContainerState::Waiting { .. });
-        self.rerun = self.rerun || is_idle || self.is_stopping();
+        self.rerun = self.rerun || self.is_between_runs();
         if self.state == ContainerState::Rejected {
             self.state = ContainerState::New;
         }
@@ -308,11 +328,12 @@ impl StateMachine {
         self.task_state = TaskState::Accepted;
         self.desired_state = DesiredState::Ready;
         (self.stopped, self.user_signaled) = (false, false);
+        self.held_until = None;
         (self.restarts_requested, self.restarts_done) = (restarts, restarts);
         self.reset_restart_counters();
         self.error = None;
         (self.post_start_killed, self.post_start_failed) = (self.post_start_killed || self.post_start_failed, false);
-        self.rerun = self.state == ContainerState::Exited || self.is_stopping();
+        self.rerun = self.rerun || self.is_between_runs();
         if self.state == ContainerState::Rejected {
             self.state = ContainerState::New;
         }
@@ -326,6 +347,7 @@ impl StateMachine {
         }
         if generation != self.generation {
             self.reset_hooks();
+            self.rerun = false;
         }
 
         self.generation = generation;
@@ -335,7 +357,7 @@ impl StateMachine {
         self.stopping = None;
         self.paused = false;
         if self.is_post_start_done() {
-            self.advance(TaskState::Running);
+            self.advance_to_running();
         }
 
         self.monitor = self.policy.health.clone().map(|check| match adopted {
@@ -404,7 +426,7 @@ impl StateMachine {
         let post_start_failed = self.post_start_failed;
         self.reset_hooks();
         if post_start_done {
-            self.advance(TaskState::Running);
+            self.advance_to_running();
         }
         if post_start_failed && !self.rerun {
             self.advance(TaskState::Failed);
@@ -495,7 +517,7 @@ impl StateMachine {
                 vec![Action::Prepare]
             }
             DesiredState::Ready | DesiredState::AwaitVolumes { .. } => {
-                if self.state == ContainerState::Exited && self.rerun {
+                if self.state != ContainerState::Rejected {
                     self.advance(TaskState::Ready);
                 }
                 Vec::new()
@@ -505,6 +527,7 @@ impl StateMachine {
                 self.auto_remove_if_set(now)
             }
             DesiredState::AwaitLease => Vec::new(),
+            DesiredState::Run if self.held_until.is_some() => Vec::new(),
             DesiredState::Run
                 if self.state == ContainerState::Prepared || self.state == ContainerState::Exited && self.rerun =>
             {

@@ -90,6 +90,8 @@ pub struct PersistedState {
     pub task_state: TaskState,
     /// Whether a user has stopped the container.
     pub stopped: bool,
+    /// Whether a new run is due once the current one, if any, has exited.
+    pub rerun: bool,
     /// The number of the last run, or 0 before the first.
     pub generation: u64,
     /// The number of consecutive restarts by the restart policy.

@@ -19,7 +19,7 @@ impl StateMachine {
                 None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
                 None => self.monitor.as_ref().and_then(Monitor::deadline).or_else(|| self.listen_wait?.deadline),
             },
-            _ => self.remove_retry_at,
+            _ => self.remove_retry_at.or(self.held_until),
         }
     }
 

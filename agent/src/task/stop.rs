@@ -1,8 +1,14 @@
 //! Handles a user's requests to stop or kill a container.
 
+use std::time::Duration;
+
 use model::TaskState;
 
 use super::{ContainerState, DesiredState, StateMachine, StopOptions};
+use crate::clock::Now;
+
+/// How long a hold lasts unless it is renewed.
+pub(super) const HOLD_TIME: Duration = Duration::from_secs(10);
 
 impl StateMachine {
     /// Handles a user's request to stop the container or to kill its current run.
@@ -21,6 +27,19 @@ impl StateMachine {
 
         // Every request sends a new signal, as a second `docker stop` does.
         (self.options, self.stopping) = (options, None);
+    }
+
+    /// Begins a restart whose new run waits until the hold ends. A container that would not run anyway is not held.
+    pub(super) fn hold(&mut self, options: StopOptions, now: Now) {
+        if self.is_active() && self.should_run() {
+            self.rerun = true;
+            self.options = options;
+            self.held_until = Some(now.monotonic + HOLD_TIME);
+        }
+    }
+
+    pub(super) fn renew_hold(&mut self, now: Now) {
+        self.held_until = self.held_until.map(|_| now.monotonic + HOLD_TIME);
     }
 
     /// Handles a termination signal from a user. Does nothing if the container is neither running nor about to run.

@@ -1,3 +1,4 @@
+mod holds;
 mod readiness;
 mod restarts;
 mod unhealthy;
@@ -308,6 +309,8 @@ fn events() -> impl Strategy<Value = Event> {
     prop_oneof![
         goals().prop_map(Event::SetDesiredState),
         Just(Event::Stop(StopOptions::default())),
+        Just(Event::Hold(StopOptions::default())),
+        Just(Event::RenewHold),
         Just(Event::Run),
         (0u64..4).prop_map(|count| Event::Restart { count: Some(count), options: StopOptions::default() }),
         Just(Event::Prepared),

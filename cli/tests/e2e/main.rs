@@ -28,6 +28,7 @@ mod compose_cleanup;
 mod compose_commands;
 mod compose_flags;
 mod compose_git;
+mod compose_interrupted;
 mod compose_volumes;
 mod compose_watch;
 mod container_commands;

@@ -15,6 +15,7 @@ use crate::deployment::Deployment;
 use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
+use crate::holds::Holds;
 use crate::hooks::{Hooks, PendingImages};
 use crate::lifecycle::Lifecycle;
 use crate::networks::{self, NetworkChanges};
@@ -124,9 +125,11 @@ pub async fn create<H: Hooks>(
         check_conflicts(session, app.project, request).await?;
     }
     networks.check_endpoints(session, &stack, &[&containers[..], &foreign.0[..]].concat()).await?;
-    foreign.apply(lifecycle, Action::Stop, false).await?;
+
+    let mut holds = Holds::default();
+    foreign.hold(lifecycle, &mut holds).await?;
     let mut is_recreated = !networks.diverged.is_empty();
-    networks.apply(lifecycle, app.project).await?;
+    networks.apply(lifecycle, app.project, &mut holds).await?;
     is_recreated |= volumes.apply(lifecycle, hooks, &stack, &mut foreign, options.assume_yes).await?;
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
@@ -152,11 +155,7 @@ pub async fn create<H: Hooks>(
         plan = dry_run::plan(session, request.clone(), false).await?;
     }
 
-    // Until the managers have the stack, only the old containers know which anonymous volumes hold the data.
-    foreign.set_aside(session).await?;
-    let deployment = submit(lifecycle, stack, request, &plan, view).await?;
-    foreign.discard(session).await?;
-    Ok(deployment)
+    Ok(submit(lifecycle, stack, request, &plan, view, foreign, holds).await?)
 }
 
 /// Reports the steps that [`create`] would take.
@@ -279,6 +278,8 @@ async fn submit(
     request: ApplyStackRequest,
     plan: &Plan,
     mut view: ProjectState,
+    foreign: ForeignReplicas,
+    mut holds: Holds,
 ) -> Result<Deployment> {
     let session = lifecycle.session;
     let graph = ServiceGraph::from_specs(&stack.services);
@@ -302,22 +303,26 @@ async fn submit(
 
     // A dependent with `restart: true` stays stopped until its new dependency meets the condition.
     if !dependents.is_empty() {
-        lifecycle.stop_tasks(&dependents, &mut progress).await?;
+        lifecycle.hold_tasks(&dependents, &mut holds, &mut progress).await?;
         view = session.state(&stack.name).await?;
     }
 
     let baseline = Baseline::new(&view, &keys);
     let startup = Startup::new(graph, &view);
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
-    lifecycle.stop_within_timeout(&[&removed[..], &replaced].concat()).await?;
+    lifecycle.hold_within_timeout(&[removed, replaced].concat(), &mut holds).await?;
 
-    // The managers order only the starts of new containers. If an existing container must start too, they would take
-    // its previous run for the one that its dependents wait for, so the client starts all containers.
-    let no_start = request.no_start || startup.has_stopped_containers(&replaced);
+    // Until the managers have the stack, only the old containers know which anonymous volumes hold the data.
+    foreign.set_aside(session).await?;
     let submitted_at = now();
-    let request = ApplyStackRequest { start_stopped: !no_start, no_start, ..request };
+    let no_start = request.no_start;
     let since = session.control().apply_stack(request).await?.into_inner().version;
-    Ok(Deployment { stack, submitted_at, progress, since, baseline, startup, removed: removed_ids })
+    foreign.discard(session).await?;
+
+    if no_start {
+        holds.keep_stopped(session).await?;
+    }
+    Ok(Deployment { stack, submitted_at, progress, since, baseline, startup, removed: removed_ids, _holds: holds })
 }
 
 fn now() -> Timestamp {

@@ -7,6 +7,7 @@ use model::{Dependency, Stack, Timestamp};
 
 use crate::converge::{WaitCondition, WaitStatus, evaluate};
 use crate::error::Result;
+use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::{Baseline, Progress};
 use crate::routes;
@@ -27,6 +28,8 @@ pub struct Deployment {
     pub(crate) startup: Startup,
     /// The IDs of the containers that scaling down removes.
     pub(crate) removed: Vec<String>,
+    /// Keeps the old containers stopped until the change has reached their node.
+    pub(crate) _holds: Holds,
 }
 
 impl Deployment {

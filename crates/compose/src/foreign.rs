@@ -16,6 +16,7 @@ use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSp
 use crate::down;
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
+use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
@@ -104,12 +105,25 @@ impl ForeignReplicas {
         Self(self.0.extract_if(.., |it| it.mounts.iter().any(|point| point.name == volume)).collect())
     }
 
-    /// Frees the names of these stopped replicas as Docker Compose does, and keeps them from starting at the next boot.
+    /// Stops these replicas, dependents first, for as long as `holds` lasts.
+    pub(crate) async fn hold(&self, lifecycle: Lifecycle<'_>, holds: &mut Holds) -> Result<()> {
+        for level in self.levels().into_iter().rev() {
+            let mut progress = Progress::new(lifecycle.session);
+            level.iter().for_each(|container| progress.working(&container.name, "Stopping"));
+            holds.add(lifecycle.session, level.iter().map(|it| it.id.clone()).collect(), lifecycle.timeout).await?;
+            level.iter().for_each(|container| progress.done(&container.name, "Stopped"));
+        }
+        Ok(())
+    }
+
+    /// Frees the names of these held replicas as Docker Compose does, and keeps them from starting next to their
+    /// replacements.
     pub(crate) async fn set_aside(&self, session: &Session) -> Result<()> {
         for Container { id, name, .. } in &self.0 {
             let restart = Some(model::RestartPolicy::default().into());
             let update = UpdateContainerRequest { container: id.clone(), restart, ..Default::default() };
             session.node().update_container(update).await?;
+            session.node().stop_container(StopContainerRequest { container: id.clone(), ..Default::default() }).await?;
 
             let prefix = format!("{id:.12}_");
             if !name.starts_with(&prefix) {
@@ -142,14 +156,13 @@ impl ForeignReplicas {
             return Ok(());
         }
 
-        let mut levels = self.graph().levels();
+        let mut levels = self.levels();
         let mut progress = Progress::new(lifecycle.session);
         if matches!(action, Action::Stop | Action::Remove) {
             levels.reverse();
         }
 
-        for keys in levels {
-            let Self(level) = Self::select(&self.0, |service| keys.iter().any(|key| key == service));
+        for level in levels {
             if action == Action::Remove {
                 down::remove_one_offs(lifecycle, &level, false, &mut progress).await?;
                 continue;
@@ -161,8 +174,8 @@ impl ForeignReplicas {
         Ok(())
     }
 
-    /// Reads the dependencies from the labels, because there may be no Compose file.
-    fn graph(&self) -> ServiceGraph {
+    /// Returns the replicas in groups, dependencies first. Reads the labels, because there may be no Compose file.
+    fn levels(&self) -> Vec<Vec<Container>> {
         let mut graph = ServiceGraph::default();
         let started = Dependency { condition: DependencyCondition::ServiceStarted, restart: false, required: false };
         for container in &self.0 {
@@ -171,7 +184,9 @@ impl ForeignReplicas {
             let present = keys.filter(|key| self.0.iter().any(|other| service(other) == *key));
             graph.insert(service(container), present.map(|key| (key.to_owned(), started)).collect());
         }
-        graph
+
+        let select = |keys: &Vec<String>| Self::select(&self.0, |service| keys.iter().any(|key| key == service)).0;
+        graph.levels().iter().map(select).collect()
     }
 }
 

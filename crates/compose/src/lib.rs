@@ -25,6 +25,7 @@ mod failure_logs;
 mod findings;
 pub mod foreign;
 mod graph;
+mod holds;
 mod hooks;
 mod inherited_mounts;
 pub mod lifecycle;

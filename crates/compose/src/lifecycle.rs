@@ -9,15 +9,18 @@ use api::node::{KillContainerRequest, StopContainerRequest};
 use client::projects::ProjectState;
 use futures::future::join_all;
 use model::{ContainerPhase, Service, Task, TaskState};
-use tonic::{Code, Status};
 
 use crate::converge::{WaitCondition, WaitStatus};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, ignore_exited};
 use crate::graph::ServiceGraph;
+use crate::holds::Holds;
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::startup::{self, Startup};
 use crate::{dry_run, failure_logs};
+
+/// How long to wait for the managers to hear that a container has exited.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the commands that change whether the containers of a project run.
 #[derive(Clone, Copy)]
@@ -53,6 +56,7 @@ impl<'a> Lifecycle<'a> {
     /// are ignored.
     pub(crate) async fn run_startup(self, mut startup: Startup, mut since: u64, progress: &mut Progress) -> Result<()> {
         let mut watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
+        let mut holds = Holds::default();
         while !startup.is_done() {
             let view = watch.next().await.map_err(client::Error::with_detached_notice)?;
             if view.version < since {
@@ -71,7 +75,7 @@ impl<'a> Lifecycle<'a> {
                 continue;
             }
 
-            self.stop_within_timeout(&requests.restart).await?;
+            self.hold_within_timeout(&requests.restart, &mut holds).await?;
             since = since.max(self.request(&requests.start, IntentAction::Start).await?);
             since = since.max(self.request(&requests.restart, IntentAction::Restart).await?);
 
@@ -208,15 +212,40 @@ impl<'a> Lifecycle<'a> {
         .await
     }
 
+    /// Stops the containers of these tasks for as long as `holds` lasts, and waits until the managers know that.
+    pub(crate) async fn hold_tasks(self, tasks: &[Task], holds: &mut Holds, progress: &mut Progress) -> Result<()> {
+        if tasks.is_empty() {
+            return Ok(());
+        }
+
+        tasks.iter().for_each(|task| progress.working(&task.name, "Stopping"));
+        holds.add(self.session, unfinished_containers(tasks), self.timeout).await?;
+
+        // Another client may start a container again before the managers hear of its exit.
+        let reported = self.wait(0, |view| {
+            let runs = |now: &Task| is_active(now) && tasks.iter().any(|task| task.id == now.id);
+            if view.tasks.iter().any(runs) { WaitStatus::Pending } else { WaitStatus::Reached }
+        });
+        tokio::time::timeout(REPORT_TIMEOUT, reported).await.unwrap_or(Ok(()))?;
+
+        tasks.iter().for_each(|task| progress.done(&task.name, "Stopped"));
+        Ok(())
+    }
+
+    /// Like [`stop_within_timeout`](Self::stop_within_timeout), for containers that are restarted or replaced next.
+    pub(crate) async fn hold_within_timeout(self, tasks: &[Task], holds: &mut Holds) -> Result<()> {
+        if self.timeout.is_none() {
+            return Ok(());
+        }
+        holds.add(self.session, unfinished_containers(tasks), self.timeout).await
+    }
+
     /// If there is a timeout, stops the containers of these tasks through the node. The managers know only each
     /// container's own grace period, so this must be complete before they are asked to stop the container.
     pub(crate) async fn stop_within_timeout(self, tasks: &[Task]) -> Result<()> {
         let Some(timeout) = self.timeout else { return Ok(()) };
         let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
-        // The reported phase lags behind the node, so a container that seems to be down may be running by now.
-        let unfinished = tasks.iter().filter(|task| !task.status.state.is_terminal());
-        let containers = unfinished.filter_map(|task| Some(task.status.container.as_ref()?.id.to_string()));
-        let stops = containers.map(|container| {
+        let stops = unfinished_containers(tasks).into_iter().map(|container| {
             let mut node = self.session.node();
             async move { node.stop_container(StopContainerRequest { container, timeout, signal: None }).await }
         });
@@ -247,7 +276,7 @@ impl<'a> Lifecycle<'a> {
 
     /// Reports what [`start`](Self::start) would do.
     pub async fn dry_run_start(self, view: &ProjectState, graph: &ServiceGraph) -> Result<()> {
-        self.dry_run(view, graph.levels(), IntentAction::Start, startup::is_down).await
+        self.dry_run(view, graph.levels(), IntentAction::Start, Task::is_down).await
     }
 
     /// Reports what [`restart`](Self::restart) would do.
@@ -257,7 +286,7 @@ impl<'a> Lifecycle<'a> {
 
     /// Reports what [`stop`](Self::stop) would do.
     pub async fn dry_run_stop(self, view: &ProjectState, graph: &ServiceGraph, named: &[String]) -> Result<()> {
-        self.dry_run(view, stop_order(graph, named), IntentAction::Stop, |task| !startup::is_down(task)).await
+        self.dry_run(view, stop_order(graph, named), IntentAction::Stop, |task| !task.is_down()).await
     }
 
     async fn dry_run(
@@ -303,22 +332,18 @@ fn stop_order(graph: &ServiceGraph, named: &[String]) -> Vec<Vec<String>> {
 
 /// Returns whether the task has no running process and will not start one.
 fn is_stopped(task: &Task) -> bool {
-    if task.status.state.is_terminal() || task.desired > TaskState::Running {
-        return true;
-    }
-    let phase = task.status.container.as_ref().map(|container| container.phase);
-    task.intent.stopped
-        && !matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
+    task.status.state.is_terminal() || task.desired > TaskState::Running || task.intent.stopped && !is_active(task)
 }
 
-/// Returns the first error among the results of stop or kill requests. Ignores errors for containers that have already
-/// exited (`FailedPrecondition`) or been removed (`NotFound`).
-fn ignore_exited<T>(results: Vec<Result<T, Status>>) -> Result<()> {
-    let mut failures = results.into_iter().filter_map(Result::err);
-    match failures.find(|status| !matches!(status.code(), Code::NotFound | Code::FailedPrecondition)) {
-        Some(status) => Err(status.into()),
-        None => Ok(()),
-    }
+fn is_active(task: &Task) -> bool {
+    let phase = task.status.container.as_ref().map(|container| container.phase);
+    matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
+}
+
+/// Returns the IDs of the containers that may be running. The reported phase lags behind the node, so it is ignored.
+fn unfinished_containers(tasks: &[Task]) -> Vec<String> {
+    let unfinished = tasks.iter().filter(|task| !task.status.state.is_terminal());
+    unfinished.filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect()
 }
 
 fn running_containers<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> impl Iterator<Item = String> {
@@ -326,20 +351,4 @@ fn running_containers<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> impl Ite
     let runs =
         containers.filter(|container| matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused));
     runs.map(|container| container.id.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stop_and_kill_ignore_errors_only_for_exited_or_removed_containers() {
-        let harmless = || vec![Ok(()), Err(Status::not_found("removed")), Err(Status::failed_precondition("exited"))];
-        ignore_exited(harmless()).unwrap();
-        for code in [Code::Internal, Code::Unavailable, Code::PermissionDenied, Code::DeadlineExceeded] {
-            let mut results = harmless();
-            results.push(Err(Status::new(code, "failed")));
-            assert!(matches!(ignore_exited(results), Err(Error::Request(status)) if status.code() == code), "{code}");
-        }
-    }
 }

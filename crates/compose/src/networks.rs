@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
-use api::network::{CheckRequest, CreateRequest, ListRequest, Network, RemoveRequest};
+use api::network::{CreateRequest, ListRequest, Network, RemoveRequest, ReplaceRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
 use client::projects::containers;
@@ -18,6 +18,7 @@ use tonic::Status;
 
 use crate::error::{Error, Result};
 use crate::findings::{at_attribute, at_resource};
+use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -134,16 +135,20 @@ impl NetworkChanges {
             return Ok(());
         }
 
+        let rejected = session.networks().check_networks(self.replacements(session).await).await?.into_inner().rejected;
+        let errors = rejected.iter().map(|(name, reason)| at_resource(project, ResourceKind::Network, name, reason));
+        if rejected.is_empty() { Ok(()) } else { Err(Error::Preflight(errors.collect())) }
+    }
+
+    /// Returns the request for all new local networks. It is one request, because networks may swap their subnets.
+    async fn replacements(&self, session: &Session) -> ReplaceRequest {
         let mut specs = Vec::from_iter(self.diverged.iter().chain(&self.missing).cloned());
         specs.retain(|spec| spec.driver != OVERLAY);
         sort_for_creation(&mut specs);
+
         let taken = cluster_subnets(session).await;
         let request = |spec: NetworkSpec| CreateRequest { cluster_subnets: taken.clone(), ..spec.into() };
-        let networks = specs.into_iter().map(request).collect();
-
-        let rejected = session.networks().check_networks(CheckRequest { networks }).await?.into_inner().rejected;
-        let errors = rejected.iter().map(|(name, reason)| at_resource(project, ResourceKind::Network, name, reason));
-        if rejected.is_empty() { Ok(()) } else { Err(Error::Preflight(errors.collect())) }
+        ReplaceRequest { networks: specs.into_iter().map(request).collect() }
     }
 
     /// Checks that only replicas of the services in `stack` run on the diverged networks. Nothing would start any other
@@ -165,23 +170,37 @@ impl NetworkChanges {
         Ok(())
     }
 
-    /// Creates the missing networks and recreates the diverged ones. The containers on a diverged network are stopped,
+    /// Creates the missing networks and recreates the diverged ones. The containers on a diverged network are held,
     /// and join the new network when they start.
     ///
     /// # Errors
     /// Fails if the node rejects a network, or if containers of others are running on a diverged network. The missing
     /// networks are then not created.
-    pub async fn apply(self, lifecycle: Lifecycle<'_>, project: &Project) -> Result<()> {
-        // Only the managers can reject an overlay network, which they must do before any container stops.
-        let comes_first = |spec: &NetworkSpec| spec.driver == OVERLAY && !self.diverged.is_empty();
-        let (first, missing): (Vec<_>, Vec<_>) = self.missing.into_iter().partition(comes_first);
-        create(lifecycle.session, Some(project), first).await?;
-
-        // Remove all old subnets first, because networks may swap them.
-        for spec in &self.diverged {
-            remove_diverged(lifecycle, &spec.name).await?;
+    pub(crate) async fn apply(self, lifecycle: Lifecycle<'_>, project: &Project, holds: &mut Holds) -> Result<()> {
+        let session = lifecycle.session;
+        if self.diverged.is_empty() {
+            return create(session, Some(project), self.missing).await.map(drop);
         }
-        create(lifecycle.session, Some(project), [self.diverged, missing].concat()).await.map(drop)
+
+        // Only the managers can reject an overlay network, which they must do before any container stops.
+        let overlays = self.missing.iter().filter(|spec| spec.driver == OVERLAY).cloned().collect();
+        create(session, Some(project), overlays).await?;
+        let request = self.replacements(session).await;
+
+        let is_diverged = |name: &String| self.diverged.iter().any(|spec| spec.name == *name);
+        let is_user =
+            |task: &Task| task.spec.network.attachments().iter().any(|on| on.local && is_diverged(&on.network));
+        let users = session.state(lifecycle.project).await?.tasks.into_iter().filter(Task::is_live).filter(is_user);
+        // The run of a scheduled job must not start a second time.
+        let (runs, replicas): (Vec<_>, Vec<_>) = users.partition(|task| task.run.is_some());
+        lifecycle.stop_tasks(&runs, &mut Progress::new(session)).await?;
+        lifecycle.hold_tasks(&replicas, holds, &mut Progress::new(session)).await?;
+
+        let warnings = session.networks().replace_networks(request.clone()).await?.into_inner().warnings;
+        warnings.iter().for_each(|warning| session.reporter().warn(warning));
+        self.diverged.iter().for_each(|spec| session.reporter().done("Network", &spec.name, "Removed"));
+        request.networks.iter().for_each(|network| session.reporter().done("Network", &network.name, "Created"));
+        Ok(())
     }
 }
 
@@ -284,15 +303,6 @@ async fn cluster_subnets(session: &Session) -> BTreeMap<String, String> {
         subnets.extend(routed.map(|subnet| (subnet.to_string(), network.spec.name.clone())));
     }
     subnets
-}
-
-async fn remove_diverged(lifecycle: Lifecycle<'_>, name: &str) -> Result<()> {
-    let session = lifecycle.session;
-    let view = session.state(lifecycle.project).await?;
-    let is_user = |task: &&Task| task.spec.network.attachments().iter().any(|on| on.local && on.network == name);
-    let users: Vec<Task> = view.tasks.iter().filter(|task| task.is_live()).filter(is_user).cloned().collect();
-    lifecycle.stop_tasks(&users, &mut Progress::new(session)).await?;
-    remove(session, name).await
 }
 
 async fn remove(session: &Session, name: &str) -> Result<()> {

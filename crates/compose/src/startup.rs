@@ -1,6 +1,6 @@
 //! Decides when each service starts: as soon as its dependencies have started and meet their conditions. Pure.
 //!
-//! The managers start new containers in the same order automatically. For those, this module only follows the progress.
+//! After `up`, the managers start the containers in the same order, and this module only follows the progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ impl Startup {
         let order = graph.levels().concat();
         let old = before.tasks.iter().filter(|task| task.status.state >= TaskState::Running).map(|task| task.id);
         // A task is blocked if an earlier command has failed to start one of its dependencies.
-        let is_wanted = |task: &&Task| is_down(task) || before.blocked.contains(&task.id);
+        let is_wanted = |task: &&Task| task.is_down() || before.blocked.contains(&task.id);
         let wanted = runnable(before, &order).filter(is_wanted).map(|task| task.id).collect();
         let (stages, settled) = Default::default();
         Self { graph, order, stages, old: old.collect(), wanted, settled, observer: None, restarts: false }
@@ -70,12 +70,6 @@ impl Startup {
         self.graph.insert(key, depends_on);
         self.order = self.graph.levels().concat();
         self.observer = Some(key.to_owned());
-    }
-
-    /// Returns whether any existing container must be started that is not `replaced`. The managers do not order those
-    /// starts.
-    pub fn has_stopped_containers(&self, replaced: &[Task]) -> bool {
-        !self.wanted.is_subset(&replaced.iter().map(|task| task.id).collect())
     }
 
     /// Returns whether the service has all its tasks, and each one that has failed is from before the command.
@@ -183,7 +177,7 @@ impl Startup {
 
             let is_held = task.desired == TaskState::Ready;
             let is_requested =
-                task.intent.stopped && !is_old || is_wanted && (self.restarts || is_held || is_down(task));
+                task.intent.stopped && !is_old || is_wanted && (self.restarts || is_held || task.is_down());
             if is_old && !is_requested {
                 continue;
             }
@@ -210,14 +204,6 @@ pub fn runnable<'a>(view: &'a ProjectState, keys: &'a [String]) -> impl Iterator
         let is_done = |task: &&Task| service.spec.step_of.is_some() && task.status.state == TaskState::Complete;
         view.replicas(service).into_iter().filter(move |task| !is_done(task))
     })
-}
-
-/// Returns whether the task's container does not run, and will not start unless that is requested.
-pub fn is_down(task: &Task) -> bool {
-    let has_exited = task.status.container.as_ref().is_some_and(|container| {
-        container.phase == ContainerPhase::Exited && container.restarts_done >= task.intent.restarts
-    });
-    task.status.state.is_terminal() || task.intent.stopped || task.status.state == TaskState::Running && has_exited
 }
 
 /// Returns whether each container in `runs` has begun a new run.

@@ -155,6 +155,14 @@ impl Task {
         self.volumes_since.is_some()
     }
 
+    /// Returns whether the task has ended, or its container was stopped through the managers or through its node.
+    pub fn is_down(&self) -> bool {
+        let has_exited = self.status.container.as_ref().is_some_and(|container| {
+            container.phase == ContainerPhase::Exited && container.restarts_done >= self.intent.restarts
+        });
+        self.status.state.is_terminal() || self.intent.stopped || self.status.state == TaskState::Running && has_exited
+    }
+
     /// Returns the resources that the scheduler reserves for the task. As in Docker, a container of a Compose project
     /// reserves nothing: its memory reservation is only a soft limit.
     pub fn reservations(&self) -> Option<&crate::Reservations> {

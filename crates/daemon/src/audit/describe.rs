@@ -70,6 +70,7 @@ fn container(path: &str) -> Option<Action> {
         }
         "Node/StartContainer" => ("start", reader!(node::StartContainerRequest, |it| name = it.container)),
         "Node/StopContainer" => ("stop", reader!(node::StopContainerRequest, |it| name = it.container)),
+        "Node/HoldContainer" => ("stop", reader!(node::HoldContainerRequest, |it| name = it.container)),
         "Node/RestartContainer" => ("restart", reader!(node::RestartContainerRequest, |it| name = it.container)),
         "Node/KillContainer" => {
             ("kill", reader!(node::KillContainerRequest, |it| name = it.container, detail = it.signal))
@@ -145,6 +146,11 @@ fn volume(path: &str) -> Option<Action> {
 
 fn network(path: &str) -> Option<Action> {
     Some(match path.strip_prefix("Networks/")? {
+        "ReplaceNetworks" => (
+            "create",
+            reader!(network::ReplaceRequest, |it| name =
+                Vec::from_iter(it.networks.into_iter().map(|it| it.name)).join(", ")),
+        ),
         "CreateNetwork" => ("create", reader!(network::CreateRequest, |it| name = it.name)),
         "RemoveNetwork" => ("remove", reader!(network::RemoveRequest, |it| name = it.network)),
         "PruneNetworks" => ("prune", None),

@@ -350,8 +350,7 @@ impl Draft<'_> {
 
         let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
         let others = others.iter().filter(is_selected).map(|service| service.id).collect();
-        let runs = |task: &Task| !task.status.state.is_terminal() && !task.intent.stopped;
-        for task in self.live_tasks(others).filter(runs).collect::<Vec<_>>() {
+        for task in self.live_tasks(others).filter(|task| !task.is_down()).collect::<Vec<_>>() {
             self.set_run_request(task, IntentAction::Restart, ids);
         }
     }
@@ -362,15 +361,20 @@ impl Draft<'_> {
         let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
         let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
         paused.into_iter().for_each(|service| self.set_paused(service, false));
-        let is_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
 
-        for task in self.live_tasks(services).filter(is_stopped).collect::<Vec<_>>() {
+        for task in self.live_tasks(services).filter(Task::is_down).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };
             // A completed `pre_start` step or deployment task runs only once per spec version.
             let once = service.spec.step_of.is_some() || service.spec.is_swarm();
             let passed = once && task.status.state == TaskState::Complete;
-            if service.spec_version == task.spec_version && !passed {
+            if service.spec_version != task.spec_version || passed {
+                continue;
+            }
+
+            if !task.is_compose_container() || service.is_scheduled() {
                 self.set_run_request(task, IntentAction::Start, ids);
+            } else if service.has_slot(task.slot) {
+                self.start_in_order(task, ids);
             }
         }
     }

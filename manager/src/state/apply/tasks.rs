@@ -267,9 +267,7 @@ impl Draft<'_> {
 
         if task.status.state.is_terminal() {
             if !intent.stopped {
-                let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
-                let id = TaskId::from_random(new.next_unused(is_taken));
-                self.continue_task(task, id);
+                self.continue_task(task, TaskState::Running, new);
             } else if task.is_compose_container() && task.status.failed_to_start() {
                 // A stop ends the retries.
                 self.put_task(Task { intent, ..task });
@@ -279,6 +277,17 @@ impl Draft<'_> {
 
         if intent != task.intent {
             self.put_task(Task { intent, ..task });
+        }
+    }
+
+    /// Starts a stopped container of a project once its dependencies are met. It gets a new task, so that its own
+    /// dependents do not take its last run for the one that they wait for.
+    pub(super) fn start_in_order(&mut self, task: Task, new: &mut IdSource) {
+        // Until a task has reported, its container may still belong to its predecessor, where no successor finds it.
+        if task.status.container.is_some() || task.status.state.is_terminal() {
+            self.continue_task(task, TaskState::Ready, new);
+        } else {
+            self.set_run_request(task, IntentAction::Start, new);
         }
     }
 
@@ -318,16 +327,19 @@ impl Draft<'_> {
         networks.any(|network| network.spec.name != BRIDGE && !network.leases.contains_key(&node))
     }
 
-    /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
+    /// Replaces a task that is down with a new task that reuses the same container. If the old task never had a
     /// container, the new task creates one.
-    fn continue_task(&mut self, ended: Task, id: TaskId) {
+    fn continue_task(&mut self, ended: Task, desired: TaskState, new: &mut IdSource) {
+        let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
+        let id = TaskId::from_random(new.next_unused(is_taken));
+
         // The exited container of a rejected task is only the record of an earlier run.
         let exists = |phase| ended.status.state != TaskState::Rejected || phase != model::ContainerPhase::Exited;
         let predecessor = ended.status.container.as_ref().filter(|it| exists(it.phase)).map(|_| ended.id);
 
         // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.is_swarm());
-        let desired = if rolls { ended.desired } else { TaskState::Running };
+        let desired = if rolls { ended.desired } else { desired };
         let is_retry = !rolls && ended.status.failed_to_start();
         let next = Task {
             id,

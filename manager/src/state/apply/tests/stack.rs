@@ -169,6 +169,33 @@ fn start_stopped_restarts_stopped_and_exited_tasks() {
 }
 
 #[test]
+fn stopped_containers_of_a_project_start_in_dependency_order() {
+    let up = |world: &mut TestCluster| {
+        let mut services = [service("web"), service("job")];
+        services[0].depends_on.insert("job".into(), dependency(DependencyCondition::ServiceCompletedSuccessfully));
+        services.iter_mut().for_each(|spec| spec.placement.node = Some(crate::test_fixture::node(1)));
+        world.up_with(stack(services), |apply| apply.start_stopped = true).unwrap();
+        world.converge();
+    };
+    let complete_job = |world: &mut TestCluster| {
+        world.exit(&world.task("job"), TaskState::Complete, 0);
+        world.converge();
+    };
+    let mut world = TestCluster::new(1);
+    up(&mut world);
+    complete_job(&mut world);
+
+    let stopped = world.task("web").id;
+    world.apply([Command::SetIntent { tasks: vec![stopped], action: IntentAction::Stop, ids: world.ids }]);
+    up(&mut world);
+    assert_eq!(world.task("web").predecessor, Some(stopped));
+    assert_eq!(world.task("web").desired, TaskState::Ready, "the job's earlier run does not count");
+
+    complete_job(&mut world);
+    assert_eq!(world.task("web").status.state, TaskState::Running);
+}
+
+#[test]
 fn pre_start_steps_run_once_and_are_removed_with_service() {
     let step = || model::ServiceSpec { step_of: Some("web".into()), ..service("web-pre_start-0") };
     let up = |world: &mut TestCluster, services: Vec<model::ServiceSpec>| {

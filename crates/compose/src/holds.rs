@@ -1,0 +1,60 @@
+//! Stops containers for the duration of a command.
+//!
+//! The node starts a held container again once the client no longer renews the hold. A command that fails or is killed
+//! between stopping a container and submitting its change therefore leaves the project running.
+
+use std::time::Duration;
+
+use api::node::{HoldContainerRequest, RenewHoldsRequest, StopContainerRequest};
+use futures::future::join_all;
+use tokio::task::JoinSet;
+
+use crate::error::{Result, ignore_exited};
+use crate::session::Session;
+
+/// A fraction of the time for which the node keeps a hold.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keeps containers stopped until it is dropped, or until the managers start or remove them.
+#[derive(Default)]
+pub struct Holds {
+    containers: Vec<String>,
+    renewals: JoinSet<()>,
+}
+
+impl Holds {
+    /// Stops the containers with these IDs concurrently, and waits until they have exited. `timeout` overrides their
+    /// grace periods.
+    pub async fn add(&mut self, session: &Session, containers: Vec<String>, timeout: Option<Duration>) -> Result<()> {
+        if containers.is_empty() {
+            return Ok(());
+        }
+
+        self.containers.extend_from_slice(&containers);
+        let mut node = session.node();
+        let renewal = RenewHoldsRequest { containers: containers.clone() };
+        self.renewals.spawn(async move {
+            loop {
+                tokio::time::sleep(RENEWAL_INTERVAL).await;
+                // The command's own requests report a lost connection.
+                let _ = node.renew_holds(renewal.clone()).await;
+            }
+        });
+
+        let timeout = timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+        let requests = containers.into_iter().map(|container| {
+            let mut node = session.node();
+            async move { node.hold_container(HoldContainerRequest { container, timeout }).await }
+        });
+        ignore_exited(join_all(requests).await)
+    }
+
+    /// Turns the holds into ordinary stops.
+    pub async fn keep_stopped(&self, session: &Session) -> Result<()> {
+        let requests = self.containers.iter().cloned().map(|container| {
+            let mut node = session.node();
+            async move { node.stop_container(StopContainerRequest { container, ..Default::default() }).await }
+        });
+        ignore_exited(join_all(requests).await)
+    }
+}
