@@ -80,7 +80,10 @@ pub fn reconcile_task(
         let delete = Command::DeleteTask { task: task.id, expected_version: task.meta.version };
         plan.commands.extend([if is_swarm { shut_down(task) } else { delete }, create(service, next)]);
     } else if restart_was_missed(task) {
-        plan.commands.push(start_again(task, ids));
+        // A migration gets only one attempt, so it must not run before its database is back.
+        if !state.has_completion_dependents(service) || plan.may_start(state, service) {
+            plan.commands.push(start_again(task, ids));
+        }
     } else if task.desired == TaskState::Ready && plan.may_start(state, service) && !must_wait() {
         plan.commands.push(set_desired(task, TaskState::Running));
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{
-    DependencyCondition, Meta, NodeId, NodeState, RunRequest, Service, ServiceId, ServiceMode, Task, TaskId, TaskState,
-    TaskStatus,
+    DependencyCondition, Meta, NodeId, NodeState, RestartCondition, RunRequest, Service, ServiceId, ServiceMode, Task,
+    TaskId, TaskState, TaskStatus,
 };
 
 use super::{ApplyError, Draft, check_version};
@@ -291,17 +291,28 @@ impl Draft<'_> {
         }
     }
 
-    /// Starts the containers of Compose projects that have `restart: always` and that a user has stopped, as Docker
-    /// does after a boot.
+    /// Starts the containers of Compose projects that their restart policy does not start at boot. As in Docker,
+    /// `restart: always` overrides a stop and `depends_on`. A migration that the boot has interrupted runs again.
     pub(super) fn start_with_node(&mut self, node: NodeId) {
-        let starts = |task: &Task| {
-            let is_always = task.spec.container.restart.condition == model::RestartCondition::Always;
-            is_always && task.is_compose_container() && task.is_live() && task.intent.stopped && task.status.has_run()
-        };
+        let tasks = self.state.tasks_on(node).filter(|task| task.is_compose_container() && task.is_live());
+        for mut task in Vec::from_iter(tasks.map(|task| Task::clone(task))) {
+            let Some(service) = self.state.services.get(&task.service) else { continue };
+            let is_waiting = task.intent.stopped || task.desired == TaskState::Ready;
+            let has_run = task.status.has_run() || task.predecessor.is_some();
 
-        for task in Vec::from_iter(self.state.tasks_on(node).filter(|task| starts(task)).map(|task| Task::clone(task)))
-        {
-            self.put_task(Task { intent: RunRequest { stopped: false, ..task.intent }, ..task });
+            match task.spec.container.restart.condition {
+                RestartCondition::Always if is_waiting && has_run => {
+                    task.desired = TaskState::Running;
+                    task.intent.stopped = false;
+                }
+                RestartCondition::No
+                    if !is_waiting && !task.is_down() && self.state.has_completion_dependents(service) =>
+                {
+                    task.intent.restarts += 1;
+                }
+                _ => continue,
+            }
+            self.put_task(task);
         }
     }
 

@@ -196,6 +196,35 @@ fn stopped_containers_of_a_project_start_in_dependency_order() {
 }
 
 #[test]
+fn migration_that_a_boot_has_interrupted_runs_again_once_its_database_is_healthy() {
+    let node = crate::test_fixture::node(1);
+    let mut services = [service("web"), service("job"), service("db")];
+    services[0].depends_on.insert("job".into(), dependency(DependencyCondition::ServiceCompletedSuccessfully));
+    services[1].depends_on.insert("db".into(), dependency(DependencyCondition::ServiceHealthy));
+    services[1].container.restart.condition = model::RestartCondition::No;
+    services.iter_mut().for_each(|spec| spec.placement.node = Some(node));
+
+    let mut world = TestCluster::new(1);
+    world.up(stack(services)).unwrap();
+    world.converge();
+    world.run(&world.task("db"), model::Health::Healthy);
+    world.converge();
+
+    let mut description = world.state.nodes[&node].description.clone();
+    description.boot_id += 1;
+    world.apply([Command::RegisterNode { node, description }]);
+    let interrupted = world.task("job");
+    world.run(&world.task("db"), model::Health::Starting);
+    world.exit(&interrupted, TaskState::Failed, 255);
+    world.reconcile();
+    assert_eq!(world.task("job").id, interrupted.id);
+
+    world.run(&world.task("db"), model::Health::Healthy);
+    world.reconcile();
+    assert_eq!(world.task("job").predecessor, Some(interrupted.id));
+}
+
+#[test]
 fn pre_start_steps_run_once_and_are_removed_with_service() {
     let step = || model::ServiceSpec { step_of: Some("web".into()), ..service("web-pre_start-0") };
     let up = |world: &mut TestCluster, services: Vec<model::ServiceSpec>| {
