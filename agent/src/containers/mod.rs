@@ -312,7 +312,7 @@ impl ContainerManager {
         let progress = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
-            if entry.machine.is_active() && !force {
+            if (entry.machine.is_active() || entry.machine.is_held()) && !force {
                 return Err(Error::Running { name: entry.record.name.clone() });
             }
             entry.progress.subscribe()
@@ -447,6 +447,32 @@ impl ContainerManager {
 
         self.shared.emit_volume_events("destroy", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
+        self.shared.db.flush().await
+    }
+
+    /// Replaces a volume with an empty one. Its stopped containers find a volume of that name at every moment.
+    ///
+    /// # Errors
+    /// Returns [`Error::VolumeMounted`] if a container runs with it, or an error of removing or creating a volume.
+    pub async fn recreate_volume(&self, name: &str, spec: model::VolumeSpec) -> Result<()> {
+        let _unmounted = self.lock_unmounted_volume(name).await?;
+        let volumes = self.shared.executor.volumes();
+        let spec = model::VolumeSpec { external: false, ..spec };
+        crate::mounts::Volumes::check(name, &spec)?;
+        volumes.check_not_fenced(name)?;
+        volumes.check_not_bound(name)?;
+
+        let old = {
+            let _nobody_creates_it = self.shared.state.lock();
+            let old = volumes.detach(name)?;
+            self.shared.db.save_volume(&volumes.create(Some(name.to_owned()), spec, clock::wall())?);
+            old
+        };
+        self.shared.emit_volume_events("destroy", &[name.to_owned()]);
+        self.shared.emit_volume_events("create", &[name.to_owned()]);
+        self.shared.changes.send_modify(|count| *count += 1);
+
+        volumes.discard(old).await?;
         self.shared.db.flush().await
     }
 

@@ -11,7 +11,7 @@ use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};
-use crate::task::ContainerState;
+use crate::task::{ContainerState, StateMachine};
 use crate::{Error, Result};
 
 /// How long creating or removing a network waits for the kernel to follow. The change completes even after that.
@@ -49,7 +49,7 @@ impl ContainerManager {
         let old = networks.replaced_by(&requests);
         let (new, warnings) = {
             let state = self.shared.state.lock();
-            old.iter().try_for_each(|view| check_unused(&state, view))?;
+            old.iter().try_for_each(|view| check_unused(&state, view, StateMachine::is_active))?;
             networks.replace(requests)?
         };
 
@@ -112,7 +112,7 @@ impl ContainerManager {
     /// connect in between.
     fn remove_network_if_unused(&self, view: &NetworkView) -> Result<()> {
         let state = self.shared.state.lock();
-        check_unused(&state, view)?;
+        check_unused(&state, view, |machine| machine.is_active() || machine.is_held())?;
         self.delete_network(view);
         Ok(())
     }
@@ -273,8 +273,9 @@ impl ContainerManager {
     }
 }
 
-fn check_unused(state: &State, view: &NetworkView) -> Result<()> {
-    let containers = running_on(state, view);
+fn check_unused(state: &State, view: &NetworkView, is_user: fn(&StateMachine) -> bool) -> Result<()> {
+    let users = state.entries.values().filter(|entry| is_user(&entry.machine) && is_attached(&entry.record, view));
+    let containers = Vec::from_iter(users.map(|entry| entry.record.name.clone()));
     if containers.is_empty() {
         Ok(())
     } else {
@@ -331,9 +332,4 @@ fn pin_interface_names(specs: &mut [AttachmentSpec], names: Vec<String>) {
 
 fn is_attached(record: &ContainerRecord, view: &NetworkView) -> bool {
     record.attachments.iter().any(|attachment| attachment.network == view.network.id)
-}
-
-fn running_on(state: &State, view: &NetworkView) -> Vec<String> {
-    let running = state.entries.values().filter(|entry| entry.machine.is_active() && is_attached(&entry.record, view));
-    running.map(|entry| entry.record.name.clone()).collect()
 }

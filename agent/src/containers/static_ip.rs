@@ -104,8 +104,8 @@ impl ContainerManager {
 }
 
 impl ContainerManagerInner {
-    /// Allocates a container's addresses. If it cannot have its static ones on overlay networks now, it gets dynamic
-    /// ones there, which [`ContainerManager::retry_addresses`] replaces later.
+    /// Allocates a container's addresses. If it cannot have its static ones on overlay networks now, or a network
+    /// has got another subnet, it gets dynamic ones there, which [`ContainerManager::retry_addresses`] replaces later.
     pub(super) fn allocate_or_defer(
         &self,
         state: &State,
@@ -126,12 +126,12 @@ impl ContainerManagerInner {
 
         let wanted = record.network.clone();
         if let NetworkMode::Networks(specs) = &mut record.network {
-            let is_overlay = |name: &str| {
-                networks.find(name).is_ok_and(|view| view.driver == "overlay" || view.network.is_fallback())
-            };
-            for spec in specs.iter_mut().filter(|spec| is_overlay(&spec.network)) {
-                spec.ipv4_address = None;
-                spec.ipv6_address = None;
+            for spec in specs {
+                let Ok(view) = networks.find(&spec.network) else { continue };
+                let is_overlay = view.driver == "overlay" || view.network.is_fallback();
+                let is_outside = |address: IpAddr| !view.network.pools.iter().any(|pool| pool.subnet.contains(address));
+                spec.ipv4_address.take_if(|address| is_overlay || is_outside(*address));
+                spec.ipv6_address.take_if(|address| is_overlay || is_outside(*address));
             }
         }
         let allocated = networks.allocate_addresses(record, held);

@@ -189,6 +189,7 @@ delegate! {
     images::remove_image(wire::RemoveImageRequest) -> wire::RemoveImageResponse;
     volumes::list_volumes(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
     volumes::create_volume(wire::CreateVolumeRequest) -> wire::Volume;
+    volumes::recreate_volume(wire::RecreateVolumeRequest) -> wire::RecreateVolumeResponse;
     volumes::inspect_volume(wire::InspectVolumeRequest) -> wire::Volume;
     volumes::remove_volume(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
     volumes::prune_volumes(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;

@@ -88,7 +88,8 @@ impl Networks for NodeService {
 
     async fn prune_networks(&self, request: Request<wire::PruneRequest>) -> RpcResult<wire::PruneResponse> {
         let request = request.into_inner();
-        let wanted = |network: &model::LocalNetwork| request.matches(network.created_at, &network.labels);
+        let wanted =
+            |network: &model::LocalNetwork| request.matches(&network.name, network.created_at, &network.labels);
         let names = self.containers().prune_networks(wanted).await?;
         self.node().events.record(EventType::Network, "prune", "", &[("reclaimed", "0".into())]);
         Ok(Response::new(wire::PruneResponse { names }))

@@ -45,6 +45,15 @@ pub async fn create_volume(service: &NodeService, request: wire::CreateVolumeReq
     Ok(wire::Volume { warnings, ..volume(service.node(), record) })
 }
 
+pub async fn recreate_volume(
+    service: &NodeService,
+    request: wire::RecreateVolumeRequest,
+) -> Result<wire::RecreateVolumeResponse, Status> {
+    let spec = request.spec.map(TryInto::try_into).transpose()?.unwrap_or_default();
+    service.containers().recreate_volume(&request.volume, spec).await?;
+    Ok(wire::RecreateVolumeResponse {})
+}
+
 pub async fn inspect_volume(
     service: &NodeService,
     request: wire::InspectVolumeRequest,

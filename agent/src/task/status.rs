@@ -70,6 +70,11 @@ impl StateMachine {
         self.rerun
     }
 
+    /// Returns whether a client keeps the container stopped for the duration of a command.
+    pub fn is_held(&self) -> bool {
+        self.held_until.is_some()
+    }
+
     /// Returns whether the restart policy, and not a user, made the latest start.
     pub fn is_policy_restart(&self) -> bool {
         self.attempts > 0

@@ -101,10 +101,11 @@ fn matches_label_filter(labels: &BTreeMap<String, String>, filter: &wire::LabelF
 }
 
 impl wire::PruneRequest {
-    /// Returns whether a network with this creation time and these labels matches the request's filters.
-    pub fn matches(&self, created_at: Timestamp, labels: &BTreeMap<String, String>) -> bool {
-        let Self { until, labels: filters } = self;
-        until.is_none_or(|until| created_at < Timestamp(until))
+    /// Returns whether a network with this name, creation time and these labels matches the request's filters.
+    pub fn matches(&self, name: &String, created_at: Timestamp, labels: &BTreeMap<String, String>) -> bool {
+        let Self { until, labels: filters, keep } = self;
+        !keep.contains(name)
+            && until.is_none_or(|until| created_at < Timestamp(until))
             && filters.iter().all(|filter| matches_label_filter(labels, filter))
     }
 }

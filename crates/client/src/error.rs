@@ -33,8 +33,8 @@ pub enum Error {
     WatchEnded,
 }
 
-/// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
-/// do not restart existing stopped containers.
+/// The notice printed when the client stops waiting. The managers complete an `up`, but not a
+/// `start` or `restart`.
 pub const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
 
 impl Error {

@@ -106,31 +106,43 @@ pub async fn create<H: Hooks>(
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
     let (mut view, mut containers) = session.state_with_containers(lifecycle.project).await?;
     shared::check_owners(app.project, &stack, &containers)?;
-    let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
-    let mut foreign =
+
+    let mut volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
+    let foreign =
         ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     stack.services.retain(|spec| Some(spec.owner()) != options.recreate.one_off);
     if !options.recreate.volumes {
         inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
+
     let orphans = Orphans::find(app.project, &view, &containers).apply_policy(session, &view, options.orphans);
+    let mut holds = Holds::default();
     if !orphans.services.is_empty() || !orphans.one_offs.is_empty() {
         local_node::preflight_without_ports(session, app.project, options.checkable(&stack)).await?;
-        orphans.remove(lifecycle, &view).await?;
+        orphans.stop(lifecycle, &view, &mut holds, &mut Progress::new(session)).await?;
     }
     local_node::preflight(session, app.project, &foreign.without_held_ports(options.checkable(&stack))).await?;
-    if !networks.diverged.is_empty() || stack.services.iter().any(|spec| !spec.routes.is_empty()) {
-        let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas.clone()));
-        check_conflicts(session, app.project, request).await?;
-    }
-    networks.check_endpoints(session, &stack, &[&containers[..], &foreign.0[..]].concat()).await?;
 
-    let mut holds = Holds::default();
+    let keys = &service_keys(&stack) | &orphans.services.iter().map(String::as_str).collect();
+    let is_selected = |it: &&Container| keys.contains(containers::service(it));
+    let replicas = containers.iter().chain(&foreign.0).filter(is_selected).filter(|it| !containers::is_one_off(it));
+    let replicas = Vec::from_iter(replicas);
+    networks.check_endpoints(session, &replicas).await?;
+    let volume_users = volumes.confirm(session, hooks, &replicas, options.assume_yes).await?;
+    let is_recreated = !networks.diverged.is_empty() || !volume_users.is_empty();
+    if is_recreated || stack.services.iter().any(|spec| !spec.routes.is_empty()) {
+        let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas.clone()));
+        check_conflicts(session, app.project, orphans.removed_by(request)).await?;
+    }
+
     foreign.hold(lifecycle, &mut holds).await?;
-    let mut is_recreated = !networks.diverged.is_empty();
     networks.apply(lifecycle, app.project, &mut holds).await?;
-    is_recreated |= volumes.apply(lifecycle, hooks, &stack, &mut foreign, options.assume_yes).await?;
+    let emptied = Vec::from_iter(BTreeSet::from_iter(volume_users.iter().map(|it| containers::service(it).to_owned())));
+    let emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
+    lifecycle.hold_tasks(&emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
+    volumes.apply(session).await?;
+
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
@@ -143,7 +155,10 @@ pub async fn create<H: Hooks>(
         surplus.iter().for_each(|container| session.reporter().done("Container", &container.name, "Removed"));
         (view, containers) = session.state_with_containers(lifecycle.project).await?;
     }
-    let mut request = options.request(&stack, &containers, &stale, kept_replicas);
+
+    let mut request = orphans.removed_by(options.request(&stack, &containers, &stale, kept_replicas));
+    let initializers = stack.services.iter().filter(|spec| emptied.iter().any(|key| key == spec.owner()));
+    request.force.extend(initializers.map(|spec| spec.key().to_owned()));
     if options.orphans == OrphanPolicy::Warn {
         request.orphans = Orphans::find(app.project, &view, &containers).services;
     }
@@ -316,8 +331,12 @@ async fn submit(
     foreign.set_aside(session).await?;
     let submitted_at = now();
     let no_start = request.no_start;
+    let orphans = request.remove_orphans.then(|| request.orphans.clone());
     let since = session.control().apply_stack(request).await?.into_inner().version;
     foreign.discard(session).await?;
+    if let Some(orphans) = orphans {
+        down::wait_until_gone(lifecycle, &view, &orphans, since, &mut progress).await?;
+    }
 
     if no_start {
         holds.keep_stopped(session).await?;

@@ -100,11 +100,6 @@ impl ForeignReplicas {
         mounts.collect()
     }
 
-    /// Takes out the replicas that mount a volume.
-    pub(crate) fn take_users(&mut self, volume: &str) -> Self {
-        Self(self.0.extract_if(.., |it| it.mounts.iter().any(|point| point.name == volume)).collect())
-    }
-
     /// Stops these replicas, dependents first, for as long as `holds` lasts.
     pub(crate) async fn hold(&self, lifecycle: Lifecycle<'_>, holds: &mut Holds) -> Result<()> {
         for level in self.levels().into_iter().rev() {

@@ -214,12 +214,15 @@ impl<'a> Lifecycle<'a> {
 
     /// Stops the containers of these tasks for as long as `holds` lasts, and waits until the managers know that.
     pub(crate) async fn hold_tasks(self, tasks: &[Task], holds: &mut Holds, progress: &mut Progress) -> Result<()> {
+        // The run of a scheduled job must not start a second time.
+        let (runs, tasks): (Vec<_>, Vec<_>) = tasks.iter().cloned().partition(|task| task.run.is_some());
+        self.stop_tasks(&runs, progress).await?;
         if tasks.is_empty() {
             return Ok(());
         }
 
         tasks.iter().for_each(|task| progress.working(&task.name, "Stopping"));
-        holds.add(self.session, unfinished_containers(tasks), self.timeout).await?;
+        holds.add(self.session, unfinished_containers(&tasks), self.timeout).await?;
 
         // Another client may start a container again before the managers hear of its exit.
         let reported = self.wait(0, |view| {

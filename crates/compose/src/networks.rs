@@ -10,7 +10,6 @@ use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
 use api::network::{CreateRequest, ListRequest, Network, RemoveRequest, ReplaceRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
-use client::projects::containers;
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
@@ -151,11 +150,9 @@ impl NetworkChanges {
         ReplaceRequest { networks: specs.into_iter().map(request).collect() }
     }
 
-    /// Checks that only replicas of the services in `stack` run on the diverged networks. Nothing would start any other
-    /// container again. `existing` lists the project's containers.
-    pub async fn check_endpoints(&self, session: &Session, stack: &Stack, existing: &[Container]) -> Result<()> {
-        let is_selected = |it: &Container| stack.services.iter().any(|spec| spec.key() == containers::service(it));
-        let is_own = |id: &str| existing.iter().any(|it| it.id == id && !containers::is_one_off(it) && is_selected(it));
+    /// Checks that only the `replicas` that the command deploys run on the diverged networks.
+    pub async fn check_endpoints(&self, session: &Session, replicas: &[&Container]) -> Result<()> {
+        let is_own = |id: &str| replicas.iter().any(|replica| replica.id == id);
         for NetworkSpec { name, .. } in &self.diverged {
             let endpoints =
                 list(session).await?.into_iter().filter(|(it, _)| it.name == *name).flat_map(|(_, on)| on.endpoints);
@@ -191,10 +188,7 @@ impl NetworkChanges {
         let is_user =
             |task: &Task| task.spec.network.attachments().iter().any(|on| on.local && is_diverged(&on.network));
         let users = session.state(lifecycle.project).await?.tasks.into_iter().filter(Task::is_live).filter(is_user);
-        // The run of a scheduled job must not start a second time.
-        let (runs, replicas): (Vec<_>, Vec<_>) = users.partition(|task| task.run.is_some());
-        lifecycle.stop_tasks(&runs, &mut Progress::new(session)).await?;
-        lifecycle.hold_tasks(&replicas, holds, &mut Progress::new(session)).await?;
+        lifecycle.hold_tasks(&Vec::from_iter(users), holds, &mut Progress::new(session)).await?;
 
         let warnings = session.networks().replace_networks(request.clone()).await?.into_inner().warnings;
         warnings.iter().for_each(|warning| session.reporter().warn(warning));

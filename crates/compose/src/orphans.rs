@@ -1,6 +1,7 @@
 //! Handles orphans: the containers of services that the Compose file does not define, and one-off containers that have
 //! exited.
 
+use api::control::ApplyStackRequest;
 use api::node::Container;
 use api::types::ContainerPhase;
 use client::projects::{ProjectState, containers};
@@ -8,6 +9,8 @@ use compose_spec::Project;
 
 use crate::down;
 use crate::error::Result;
+use crate::graph::ServiceGraph;
+use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -74,10 +77,26 @@ impl Orphans {
         Self::default()
     }
 
-    /// Stops and removes the orphans, and waits until they are gone.
-    pub(crate) async fn remove(&self, lifecycle: Lifecycle<'_>, view: &ProjectState) -> Result<()> {
-        let mut progress = Progress::new(lifecycle.session);
-        down::remove_one_offs(lifecycle, &self.one_offs, false, &mut progress).await?;
-        down::remove_services(lifecycle, view, &self.services, &mut progress).await
+    /// Returns `request`, which then also removes the services.
+    pub(crate) fn removed_by(&self, request: ApplyStackRequest) -> ApplyStackRequest {
+        ApplyStackRequest { remove_orphans: !self.services.is_empty(), orphans: self.services.clone(), ..request }
+    }
+
+    /// Removes the one-off containers, and holds those of the services, dependents first. The services are removed
+    /// together with the deployment, which may contain their replacements.
+    pub(crate) async fn stop(
+        &self,
+        lifecycle: Lifecycle<'_>,
+        view: &ProjectState,
+        holds: &mut Holds,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        down::remove_one_offs(lifecycle, &self.one_offs, false, progress).await?;
+
+        for mut level in ServiceGraph::deployed(view).levels().into_iter().rev() {
+            level.retain(|key| self.services.contains(key));
+            lifecycle.hold_tasks(&Vec::from_iter(view.tasks_of_keys(&level).cloned()), holds, progress).await?;
+        }
+        Ok(())
     }
 }

@@ -2,19 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{CreateVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume};
+use api::node::{
+    Container, CreateVolumeRequest, InspectVolumeRequest, ListVolumesRequest, RecreateVolumeRequest, Volume,
+};
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
 
-use crate::down;
 use crate::error::{Error, Result};
 use crate::findings::at_resource;
-use crate::foreign::ForeignReplicas;
 use crate::hooks::Hooks;
-use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
-use crate::progress::Progress;
 use crate::session::Session;
 
 /// The volumes that must be created, and the existing volumes whose definition has changed.
@@ -74,38 +72,50 @@ impl VolumeChanges {
         (steps(&self.diverged, "Recreated"), steps(&self.missing, "Created"))
     }
 
-    /// Creates the missing volumes. Recreates each diverged volume if the user confirms it or `yes` is set, which
-    /// removes the containers that use the volume and loses its data. Returns whether a volume was recreated.
-    pub async fn apply<H: Hooks>(
-        self,
-        lifecycle: Lifecycle<'_>,
+    /// Asks whether to recreate each diverged volume, unless `yes` is set, and forgets those that are to stay.
+    /// Returns the containers that use the others.
+    ///
+    /// # Errors
+    /// Fails if such a container is not among the `replicas` that the command deploys.
+    pub async fn confirm<'a, H: Hooks>(
+        &mut self,
+        session: &Session,
         hooks: &mut H,
-        stack: &Stack,
-        foreign: &mut ForeignReplicas,
+        replicas: &[&'a Container],
         yes: bool,
-    ) -> Result<bool, H::Error> {
-        let session = lifecycle.session;
-        let mut is_recreated = false;
-        for (name, spec) in self.diverged {
+    ) -> Result<Vec<&'a Container>, H::Error> {
+        let mut users = Vec::new();
+        for (name, spec) in std::mem::take(&mut self.diverged) {
             let question = format!(
                 "Volume {name:?} exists but doesn't match configuration in compose file. Recreate (data will be lost)?"
             );
             if yes || hooks.confirm(&question)? {
-                foreign.take_users(&name).discard(session).await?;
-                remove(lifecycle, stack, &name).await?;
-                create(session, name, spec).await?;
-                is_recreated = true;
+                users.extend(users_among(session, &name, replicas).await?);
+                self.diverged.push((name, spec));
             } else {
                 session.reporter().warn(&format!(
                     "volume {name} does not match the Compose file and was left unchanged; use --yes to recreate it (data will be lost)"
                 ));
             }
         }
+        Ok(users)
+    }
 
+    /// Creates the missing volumes, and replaces the diverged ones with empty volumes. Their users must be stopped.
+    pub async fn apply(self, session: &Session) -> Result<()> {
         for (name, spec) in self.missing {
             create(session, name, spec).await?;
         }
-        Ok(is_recreated)
+
+        for (name, spec) in self.diverged {
+            session
+                .node()
+                .recreate_volume(RecreateVolumeRequest { volume: name.clone(), spec: Some(spec.into()) })
+                .await?;
+            session.reporter().done("Volume", &name, "Removed");
+            session.reporter().done("Volume", &name, "Created");
+        }
+        Ok(())
     }
 }
 
@@ -124,24 +134,16 @@ async fn create(session: &Session, name: String, spec: VolumeSpec) -> Result<()>
     Ok(())
 }
 
-/// Removes a volume and the services that use it, directly or through `volumes_from`.
-async fn remove(lifecycle: Lifecycle<'_>, stack: &Stack, name: &str) -> Result<()> {
-    let session = lifecycle.session;
-    let mut users: Vec<String> = Vec::new();
-    for service in &stack.services {
-        let inherits = |source: &MountSource| matches!(source, MountSource::VolumesOf { container } if users.iter().any(|key| container.strip_prefix("service:") == Some(key)));
-        if named_volumes(service).any(|(other, _)| other == name)
-            || service.container.mounts.iter().any(|mount| inherits(&mount.source))
-        {
-            users.push(service.key().to_owned());
-        }
-    }
-
-    let view = session.state(&stack.name).await?;
-    down::remove_services(lifecycle, &view, &users, &mut Progress::new(session)).await?;
-    session.node().remove_volume(RemoveVolumeRequest { volume: name.to_owned(), force: false }).await?;
-    session.reporter().done("Volume", name, "Removed");
-    Ok(())
+async fn users_among<'a>(session: &Session, name: &str, replicas: &[&'a Container]) -> Result<Vec<&'a Container>> {
+    let volume = session.node().inspect_volume(InspectVolumeRequest { volume: name.to_owned() }).await?.into_inner();
+    let find = |id: &String| {
+        replicas.iter().copied().find(|replica| replica.id == *id).ok_or_else(|| {
+            Error::Preflight(vec![format!(
+                "volume {name} has changed and must be recreated, but it is in use by container {id:.12}; remove that container first"
+            )])
+        })
+    };
+    volume.used_by.iter().map(find).collect()
 }
 
 fn named_volumes(service: &ServiceSpec) -> impl Iterator<Item = (&str, &VolumeSpec)> {

@@ -306,7 +306,7 @@ pub struct ApplyStack {
     pub stack: Stack,
     /// The policy for recreating containers.
     pub recreate: Recreate,
-    /// Whether to remove services of the stack that are not declared.
+    /// Whether to remove services of the stack that are not declared: those in `orphans`, if it lists any.
     pub remove_orphans: bool,
     /// Whether to start stopped and terminated tasks again.
     pub start_stopped: bool,

@@ -113,16 +113,15 @@ pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), St
 }
 
 /// Removes unused local and cluster networks, and returns their sorted names.
-pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -> Result<Vec<String>, Status> {
-    let mut local = request.clone();
-    local.labels.extend(exclude_scheduled_projects(client).await);
-    let mut names = client.networks.prune_networks(local).await?.into_inner().names;
+pub async fn prune(client: &mut Connection, mut request: PruneRequest, warn: Warn) -> Result<Vec<String>, Status> {
+    request.keep = used_by_projects(client).await?;
+    let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
     let standalone =
         overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
 
     // A project on any node may need its overlay network for the next run of a job, so only `down` removes it.
     let matches_filter = |network: &LocalNetwork| {
-        request.matches(Timestamp(network.created_at), &network.labels)
+        request.matches(&network.name, Timestamp(network.created_at), &network.labels)
             && !network.labels.contains_key(model::compose_label::PROJECT)
     };
 
@@ -139,18 +138,13 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
     Ok(names)
 }
 
-/// Returns filters that keep the networks of projects with an active schedule, which look unused between runs.
-/// Returns none if this node cannot list the services.
-async fn exclude_scheduled_projects(client: &mut Connection) -> Vec<LabelFilter> {
-    let Ok(services) = client.for_projects().control.services(ListServicesRequest::default()).await else {
-        return Vec::new();
-    };
-    let exclude = |service: model::Service| {
-        let job = Some(service).filter(model::Service::has_active_schedule)?;
-        let project = job.spec.owning_stack()?.to_owned();
-        Some(LabelFilter { key: model::compose_label::PROJECT.into(), value: Some(project), negate: true })
-    };
-    services.into_iter().filter_map(exclude).collect()
+/// Returns the names of the networks that the services of the node's projects use. They look unused between the runs of
+/// a job, and while containers wait, are replaced or are retried.
+async fn used_by_projects(client: &Connection) -> Result<Vec<String>, Status> {
+    let services = client.for_projects().control.services(ListServicesRequest::default()).await?;
+    let wanted = services.iter().filter(|service| service.spec.belongs_to_node() && service.wants_containers());
+    let attachments = wanted.flat_map(|service| service.spec.network.attachments());
+    Ok(attachments.map(|attachment| attachment.network.clone()).collect())
 }
 
 /// Builds a prune request from filters in the syntax of [`PruneFilter::parse`].

@@ -132,6 +132,7 @@ fn volume(path: &str) -> Option<Action> {
         "Node/CreateVolume" => ("create", reader!(node::CreateVolumeRequest, |it| name = it.name?)),
         "Node/RemoveVolume" => ("remove", reader!(node::RemoveVolumeRequest, |it| name = it.volume)),
         "Node/PruneVolumes" => ("prune", None),
+        "Node/RecreateVolume" => ("recreate", reader!(node::RecreateVolumeRequest, |it| name = it.volume)),
         "Node/CreateVolumeSnapshot" => ("snapshot-create", snapshot),
         "Node/RestoreVolumeSnapshot" => ("snapshot-restore", snapshot),
         "Node/RemoveVolumeSnapshot" => ("snapshot-remove", snapshot),

@@ -116,6 +116,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/LoadImage", ADMIN.audited()),
     ("/orca.node.v1.Node/RemoveImage", ADMIN.audited()),
     ("/orca.node.v1.Node/CreateVolume", ADMIN.audited()),
+    ("/orca.node.v1.Node/RecreateVolume", ADMIN.audited()),
     ("/orca.node.v1.Node/RemoveVolume", ADMIN.audited()),
     ("/orca.node.v1.Node/PruneVolumes", ADMIN.audited()),
     ("/orca.node.v1.Node/CreateVolumeSnapshot", ADMIN.audited()),

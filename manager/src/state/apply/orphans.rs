@@ -16,14 +16,14 @@ use crate::state::{ApplyStack, State};
 const DEPLOYMENT_SPAN: Duration = Duration::from_secs(60);
 
 impl Draft<'_> {
-    /// Retires the orphans of a stack if `prune` is set, and otherwise checks that they can stay. `before` is the state
+    /// Retires the orphans of a stack that are pruned, and checks that the others can stay. `before` is the state
     /// before `specs` were applied.
     pub(super) fn settle_orphans(
         &mut self,
         before: &State,
         stack: &str,
         specs: &[ServiceSpec],
-        prune: bool,
+        is_pruned: impl Fn(&ServiceSpec) -> bool,
     ) -> Result<(), ApplyError> {
         let names = BTreeSet::from_iter(specs.iter().map(|spec| &spec.name));
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
@@ -33,6 +33,7 @@ impl Draft<'_> {
         let adds_migration = added.any(|service| self.state.is_one_off(service) && !service.is_scheduled());
 
         for orphan in orphans {
+            let prune = is_pruned(&orphan.spec);
             if prune || adds_migration {
                 check_not_migrating(before, &orphan)?;
             }

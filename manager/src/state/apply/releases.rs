@@ -107,7 +107,7 @@ impl Draft<'_> {
             recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
 
-        self.settle_orphans(&before, stack, &found.services, true)?;
+        self.settle_orphans(&before, stack, &found.services, |_| true)?;
         self.plan_handover(&before, stack, Unclaimed::Drop);
         self.check_size_of_routes()?;
         for spec in &found.services {

@@ -97,7 +97,10 @@ impl Draft<'_> {
         }
 
         self.remove_former_steps(&apply.stack);
-        self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
+        // `up` may declare only some of a project's services, so it lists the orphans.
+        let is_listed = |key: &str| apply.orphans.is_empty() || apply.orphans.iter().any(|orphan| orphan == key);
+        let is_pruned = |spec: &ServiceSpec| apply.remove_orphans && is_listed(spec.key());
+        self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, is_pruned)?;
         super::orphans::check_renames(&before, &self.state, apply)?;
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
