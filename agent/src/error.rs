@@ -203,8 +203,14 @@ impl From<model::user::UserError> for Error {
     }
 }
 
-impl From<image::ParseDigestError> for Error {
-    fn from(error: image::ParseDigestError) -> Self {
+impl From<oci::Error> for Error {
+    fn from(error: oci::Error) -> Self {
+        Self::Image(error.into())
+    }
+}
+
+impl From<oci::ParseDigestError> for Error {
+    fn from(error: oci::ParseDigestError) -> Self {
         Self::Image(error.into())
     }
 }

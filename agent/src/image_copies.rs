@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use image::Reference;
 use model::Assignments;
+use oci::Reference;
 use tokio::sync::watch;
 
 use crate::Result;

@@ -324,7 +324,7 @@ impl Session {
         let volumes = if is_standalone { BTreeSet::new() } else { self.volumes.node_local_names() };
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
-        let images = latest.iter().map(image::Digest::short).collect();
+        let images = latest.iter().map(oci::Digest::short).collect();
         let volume_ids = self.volumes.ids();
         let conditions = *self.conditions.borrow();
         let last_clone = self.last_clone.borrow().clone().filter(|_| conditions.cloned);

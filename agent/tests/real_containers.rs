@@ -255,11 +255,7 @@ async fn all() {
     let agent = node.start().await;
     let options = image::store::ImportOptions {
         name: Some("busybox".parse().unwrap()),
-        config: image::manifest::RunConfig {
-            env: vec!["A=b".into()],
-            working_dir: "/srv".into(),
-            ..Default::default()
-        },
+        config: oci::manifest::RunConfig { env: vec!["A=b".into()], working_dir: "/srv".into(), ..Default::default() },
         message: None,
         platform: None,
         source: "-".into(),

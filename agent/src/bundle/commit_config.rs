@@ -1,7 +1,7 @@
 //! Builds the image configuration for `commit` from a container. Pure.
 
-use image::manifest::{Healthcheck, RunConfig, Unit};
 use model::{HealthTest, MountSource, Protocol};
+use oci::manifest::{Healthcheck, RunConfig, Unit};
 
 use crate::record::ContainerRecord;
 

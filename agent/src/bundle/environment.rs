@@ -1,7 +1,7 @@
 //! The arguments, environment variables and working directory of a container's process.
 
-use image::manifest::RunConfig;
 use model::ContainerSpec;
+use oci::manifest::RunConfig;
 
 use super::BundleInput;
 use crate::{Error, Result};

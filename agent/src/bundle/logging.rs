@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use image::manifest::RunConfig;
 use model::shim::{FluentdConfig, GelfConfig, LogConfig, LogDriver, LogTls, RemoteLog, SyslogConfig};
 use model::{
     FluentdOptions, LogAddress, LogError, LogOptions, LogServer, LogTransport, SyslogOptions, SyslogTlsOptions,
 };
+use oci::manifest::RunConfig;
 use regex::Regex;
 use serde_json::json;
 use template::{FunctionMode, MissingField, Template, Value};

@@ -35,10 +35,10 @@ mod validate;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use image::manifest::RunConfig;
 use model::shim::IdMap;
 use model::user::ExecUser;
 use model::{CgroupnsMode, ContainerId, ContainerSpec, IpcMode, NamespaceMode, PidMode, SeccompProfile};
+use oci::manifest::RunConfig;
 use oci_spec::runtime::{
     Capabilities, Capability, Hook, HookBuilder, Hooks, LinuxBuilder, LinuxCapabilitiesBuilder, LinuxNamespace,
     LinuxNamespaceBuilder, LinuxNamespaceType, LinuxSeccomp, Process, ProcessBuilder, RootBuilder, Spec, SpecBuilder,

@@ -1,8 +1,8 @@
 use std::path::Path;
 
-use image::manifest::RunConfig;
 use model::user::ExecUser;
 use model::{Limits, Resources, Ulimit};
+use oci::manifest::RunConfig;
 use serde_json::Value;
 
 use super::*;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use image::catalog::EvictionCandidate;
-use image::manifest::Platform;
 use model::event::EventType;
+use oci::manifest::Platform;
 use registry::RemoteRef;
 
 use super::measure_disk;
@@ -88,7 +88,7 @@ fn prune_cache(node: &Node, used_before: i64) -> Result<()> {
 
 fn evict(node: &Node, candidate: &EvictionCandidate) -> Result<()> {
     if node.images.evict(candidate, || node.containers.image_users())? {
-        let name = candidate.names.first().map(image::Reference::familiar).unwrap_or_default();
+        let name = candidate.names.first().map(oci::Reference::familiar).unwrap_or_default();
         tracing::warn!(
             name,
             "deleted an unused image under disk pressure; `orca daemon --no-auto-prune` disables this"

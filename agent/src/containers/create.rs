@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use image::manifest::RunConfig;
 use image::store::Image;
 use model::{
     AttachConfig, ContainerId, ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode, PortSpec, Protocol,
     RunRequest, Setting, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
 };
+use oci::manifest::RunConfig;
 
 use super::index::IndexKey;
 use super::links::resolve_links;
@@ -382,7 +382,7 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
 }
 
 /// Converts an image's health check to the model type.
-fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
+fn healthcheck(image: &oci::manifest::Healthcheck) -> Healthcheck {
     // The minimum that Docker and the Dockerfile parser accept. A hand-made config bypasses both.
     const MIN_DURATION: std::time::Duration = std::time::Duration::from_millis(1);
     let duration =
@@ -583,7 +583,7 @@ mod tests {
 
     #[test]
     fn image_health_check_values_are_clamped_or_ignored_if_out_of_range() {
-        let image = image::manifest::Healthcheck { interval: 1, timeout: -1, retries: i64::MAX, ..Default::default() };
+        let image = oci::manifest::Healthcheck { interval: 1, timeout: -1, retries: i64::MAX, ..Default::default() };
         let check = healthcheck(&image);
         assert_eq!(
             (check.interval, check.timeout, check.retries),

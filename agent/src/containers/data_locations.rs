@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use image::Digest;
 use model::{ContainerId, Timestamp};
+use oci::Digest;
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
 

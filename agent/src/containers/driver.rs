@@ -183,7 +183,7 @@ impl ContainerManagerInner {
         let reference = if record.image_id.is_empty() { &record.spec.image } else { &record.image_id };
         let image = match record.task {
             Some(_) => {
-                let on_pulled = |name: &image::Reference| self.event_log.record_image_transfer("pull", name);
+                let on_pulled = |name: &oci::Reference| self.event_log.record_image_transfer("pull", name);
                 self.executor.get_or_pull_image(reference, on_pulled).await?
             }
             None => self.executor.image(reference).await?,

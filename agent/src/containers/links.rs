@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use image::manifest::RunConfig;
 use model::{ContainerId, HostAddress, HostEntry, NetworkMode, Protocol};
+use oci::manifest::RunConfig;
 
 use super::create::{parse_exposed_port, with_protocol};
 use super::state::{Entry, State};

@@ -405,7 +405,7 @@ impl ContainerManager {
                 _ => None,
             });
             for id in std::iter::once(&entry.record.image_id).chain(mounted) {
-                let Ok(id) = id.parse::<image::Digest>() else { continue };
+                let Ok(id) = id.parse::<oci::Digest>() else { continue };
                 if running || !users.contains_key(&id) {
                     users.insert(id, image::catalog::ImageUser { container: entry.record.id.short(), running });
                 }

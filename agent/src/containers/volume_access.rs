@@ -131,7 +131,7 @@ impl ContainerManager {
 
     /// Fetches the image of a task that will run on this node.
     pub(crate) async fn prefetch_image(&self, reference: &str) -> Result<()> {
-        let on_pulled = |name: &image::Reference| self.shared.event_log.record_image_transfer("pull", name);
+        let on_pulled = |name: &oci::Reference| self.shared.event_log.record_image_transfer("pull", name);
         self.shared.executor.get_or_pull_image(reference, on_pulled).await.map(drop)
     }
 

@@ -70,7 +70,7 @@ impl Events {
     }
 
     /// Records an image pull or push. As in Docker, these events identify the image by name, unlike other image events.
-    pub fn record_image_transfer(&self, action: &str, reference: &image::Reference) {
+    pub fn record_image_transfer(&self, action: &str, reference: &oci::Reference) {
         self.record(EventType::Image, action, reference.familiar(), &[("name", reference.familiar_name())]);
     }
 

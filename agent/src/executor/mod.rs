@@ -215,12 +215,12 @@ impl Executor {
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is
     /// invalid.
-    pub async fn get_or_pull_image(&self, reference: &str, on_pulled: impl FnOnce(&image::Reference)) -> Result<Image> {
+    pub async fn get_or_pull_image(&self, reference: &str, on_pulled: impl FnOnce(&oci::Reference)) -> Result<Image> {
         let missing = match self.image(reference).await {
             Err(Error::Image(error @ image::Error::NoSuchImage(_))) => error,
             other => return other,
         };
-        let name = reference.parse::<image::Reference>().ok();
+        let name = reference.parse::<oci::Reference>().ok();
         let Some((name, digest)) = name.and_then(|name| Some((name.clone(), *name.digest()?))) else {
             return Err(missing.into());
         };

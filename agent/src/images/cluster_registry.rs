@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use http::{Method, StatusCode, Uri};
 use image::catalog::{ImageUsers, TagRecord, missed_updates};
-use image::reference::CLUSTER_DOMAIN;
 use image::store::TagInfo;
-use image::{Digest, Reference, Store, Unpacker};
+use image::{Store, Unpacker};
+use oci::reference::CLUSTER_DOMAIN;
+use oci::{Digest, Reference};
 use registry::server::peer::CallerRole;
 use registry::server::route::{self, Route, TagOrDigest};
 use registry::server::{HttpResponse, response};

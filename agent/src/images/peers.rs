@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use api::listener::Caller;
 use http::{Request, StatusCode};
-use image::manifest::Platform;
 use image::store::TagInfo;
-use image::{Reference, Store, Unpacker};
+use image::{Store, Unpacker};
 use model::{NodeId, NodeRole, WireGuardEndpoint};
+use oci::Reference;
+use oci::manifest::Platform;
 use registry::server::peer::CallerRole;
 use registry::server::{HttpResponse, PeerServer, response};
 use registry::{Peer, PullRequest, Registries, Settings};
@@ -191,7 +192,7 @@ impl ImageSources {
     }
 
     /// Resolves a reference with a digest to an image ID by querying other nodes.
-    pub async fn resolve_on_peers(&self, name: &Reference) -> Option<image::Digest> {
+    pub async fn resolve_on_peers(&self, name: &Reference) -> Option<oci::Digest> {
         self.registries.image_id_from_peers(name, &self.peers.all()).await
     }
 }

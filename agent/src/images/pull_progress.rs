@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use image::{Digest, Reference};
+use oci::{Digest, Reference};
 use parking_lot::Mutex;
 use registry::{Event, LayerState, Reporter};
 use tokio::sync::mpsc;

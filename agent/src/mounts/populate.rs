@@ -8,8 +8,8 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use image::MergedRoot;
-use image::manifest::RunConfig;
 use model::{ContainerSpec, MountSource, clean_container_path};
+use oci::manifest::RunConfig;
 
 use super::Volumes;
 use super::spec_mounts::open_subpath;

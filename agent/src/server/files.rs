@@ -2,9 +2,9 @@
 
 use api::files as wire;
 use api::files::files_server::Files;
-use image::Reference;
 use image::fs_archive::ChangeKind;
 use image::store::CommitOptions;
+use oci::Reference;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -190,7 +190,7 @@ impl NodeService {
         id: model::ContainerId,
         parent: image::store::Image,
         options: CommitOptions,
-    ) -> Result<image::Digest> {
+    ) -> Result<oci::Digest> {
         let task = self
             .containers()
             .files(id, FileScope::Layers, FileOperation::Layer { mount_points: Vec::new(), newest: None })

@@ -71,7 +71,7 @@ pub struct NodeParts {
     pub shutdown: Arc<Notify>,
     /// Applies one `--change` instruction of a commit or import. This is a callback because the Dockerfile parser is in
     /// the `builder` crate, which depends on this crate.
-    pub apply_change: fn(&mut image::manifest::RunConfig, &str) -> image::Result<()>,
+    pub apply_change: fn(&mut oci::manifest::RunConfig, &str) -> image::Result<()>,
 }
 
 /// The implementation of the `orca.node.v1.Node` gRPC service.

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 
 use image::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
-use image::manifest::Platform;
 use image::store::ImportOptions;
 use image::{Limits, Store, Unpacker};
+use oci::manifest::Platform;
 
 const BLOCK: usize = 512;
 const CHECKSUM: std::ops::Range<usize> = 148..156;
@@ -22,7 +22,7 @@ pub fn run(data: &[u8]) {
     fs::write(&canary, "canary").unwrap();
 
     let store = Store::open_with(&data_dir, Limits { entries: 200, bytes: 1 << 20 }).unwrap();
-    let unpack = |id: &image::Digest| store.prepare(&store.get(&id.to_string())?, &Unpacker::InProcess);
+    let unpack = |id: &oci::Digest| store.prepare(&store.get(&id.to_string())?, &Unpacker::InProcess);
     check(store.import(archive.as_slice(), &ImportOptions::default()).and_then(|id| unpack(&id)));
     let loaded = store.load(archive.as_slice(), &Platform::host(), 0);
     check(loaded.and_then(|images| images.iter().try_for_each(|image| unpack(&image.id).map(drop))));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use builder::dockerfile::{
     Dockerfile, Expander, Graph, IgnoreRules, Kind, LintConfig, LintInput, Mount, Options, apply, excerpt, lint,
 };
-use image::manifest::{Platform, RunConfig};
+use oci::manifest::{Platform, RunConfig};
 
 /// Parses, plans and lints `data` as a Dockerfile, and applies its instructions to an image configuration.
 pub fn run(data: &[u8]) {

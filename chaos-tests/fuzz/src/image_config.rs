@@ -1,8 +1,8 @@
 //! Fuzzes image configurations, manifests, indexes and references.
 
 use builder::dockerfile::{Span, parse_trigger};
-use image::Reference;
-use image::manifest::{ImageConfig, Index, Manifest, Platform, platforms};
+use oci::Reference;
+use oci::manifest::{ImageConfig, Index, Manifest, Platform, platforms};
 
 /// Parses `data` as an image config, manifest, index and reference. Checks that a valid config or reference is
 /// unchanged after it is serialized and parsed again.
@@ -12,7 +12,7 @@ pub fn run(data: &[u8]) {
         assert_eq!(ImageConfig::parse("config", &written).unwrap(), config);
         let _ = Platform::host().can_run(&config.platform().normalize());
         let _ = config.created.as_deref().map(model::rfc3339::parse_utc);
-        let _ = image::chain_ids(&config.rootfs.diff_ids);
+        let _ = oci::chain_ids(&config.rootfs.diff_ids);
         for trigger in &config.config.on_build {
             let _ = parse_trigger(trigger, Span::line(1));
         }

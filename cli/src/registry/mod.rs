@@ -11,7 +11,7 @@ mod push;
 pub mod remote;
 
 use api::image::Credentials;
-use image::Reference;
+use oci::Reference;
 use registry::credentials::DockerConfig;
 use registry::login::CredentialStore;
 

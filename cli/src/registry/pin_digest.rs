@@ -6,8 +6,8 @@ use clap::ValueEnum;
 use client::pinned_image::{PinnedImage, is_pinned_form_of};
 use client::private_images::{has_mixed_architectures, private_images};
 use futures::{StreamExt, TryStreamExt};
-use image::Reference;
 use model::ServiceSpec;
+use oci::Reference;
 
 use super::credentials;
 use super::pull::pull_image;

@@ -79,7 +79,7 @@ pub async fn create_container(
 fn invalid_reference(image: &str) -> Option<Error> {
     let id = image.strip_prefix("sha256:").unwrap_or(image);
     let is_id = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let error = image.parse::<image::Reference>().err().filter(|_| !is_id)?;
+    let error = image.parse::<oci::Reference>().err().filter(|_| !is_id)?;
     Some(Error::Registry(error.to_string()))
 }
 
@@ -87,7 +87,7 @@ fn invalid_reference(image: &str) -> Option<Error> {
 /// never`, that is an error.
 async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Result<bool> {
     let Some(text) = flags.platform() else { return Ok(true) };
-    let wanted: image::manifest::Platform = text.parse().map_err(|error: image::Error| Error::Flag {
+    let wanted: oci::manifest::Platform = text.parse().map_err(|error: oci::Error| Error::Flag {
         flag: "--platform",
         value: text.to_owned(),
         reason: error.to_string(),
@@ -117,9 +117,9 @@ pub async fn find_image(client: &mut Client, image: &str) -> Result<Option<api::
 
 /// Returns whether `image` is a reference that can be pulled, as opposed to an image ID.
 fn could_be_pulled(image: &str) -> bool {
-    image.parse::<image::Reference>().is_ok()
+    image.parse::<oci::Reference>().is_ok()
 }
 
 fn familiar(image: &str) -> String {
-    image.parse::<image::Reference>().map_or_else(|_| image.to_owned(), |name| name.with_default_tag().familiar())
+    image.parse::<oci::Reference>().map_or_else(|_| image.to_owned(), |name| name.with_default_tag().familiar())
 }

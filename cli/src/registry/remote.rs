@@ -1,7 +1,7 @@
 //! References and flags for the commands that contact registries without the daemon.
 
 use clap::Args;
-use image::Reference;
+use oci::Reference;
 use registry::{InsecureRegistry, Registries, RemoteRef};
 
 use crate::error::{Error, Result};

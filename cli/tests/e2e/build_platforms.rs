@@ -26,7 +26,7 @@ fn index_platforms(index: &Value) -> Vec<String> {
 fn multi_platform_build_creates_image_per_platform() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
-    let native = image::manifest::Platform::host();
+    let native = oci::manifest::Platform::host();
     let other = if native.architecture == "arm64" { "amd64" } else { "arm64" };
     let both = [native.to_string(), format!("linux/{other}")];
     let platforms = both.join(",");

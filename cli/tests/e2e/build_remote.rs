@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::{Barrier, Mutex};
 
-use image::Digest;
+use oci::Digest;
 
 use crate::compose_git::GitServer;
 use crate::registry::images::{Compression, RegistryContent};
@@ -118,7 +118,7 @@ fn base_images_are_pulled_concurrently() {
     let node = Node::start();
     let mut content = RegistryContent::default();
     for tag in ["a", "b"] {
-        let image = content.image(&image::manifest::Platform::host().to_string(), &[tag.as_bytes()], Compression::Gzip);
+        let image = content.image(&oci::manifest::Platform::host().to_string(), &[tag.as_bytes()], Compression::Gzip);
         content.tag(tag, &image);
     }
 

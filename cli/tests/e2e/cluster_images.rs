@@ -175,7 +175,7 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     let build = ["buildx", "build", "--platform", "linux/amd64,linux/arm64", "--push", "-t", both];
     second.ok(&[&build[..], &[dir.path().to_str().unwrap()]].concat());
     worker.ok(&["pull", both]);
-    let native = image::manifest::Platform::host().architecture;
+    let native = oci::manifest::Platform::host().architecture;
     assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), native);
     assert!(!has_both_platforms(worker, both), "a worker has only its native platform");
     assert!(has_both_platforms(cluster.host(1), both), "a worker has only its native platform");

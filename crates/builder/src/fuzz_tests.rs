@@ -3,7 +3,7 @@
 #[path = "../../image/src/mutator.rs"]
 mod mutator;
 
-use image::manifest::Platform;
+use oci::manifest::Platform;
 
 use self::mutator::rounds;
 use crate::dockerfile::{Dockerfile, Graph, IgnoreRules, Options};

@@ -3,9 +3,9 @@
 use api::node::Image;
 use docker_types::convert::image_labels;
 use docker_types::filters::{Filters, InvalidFilter};
-use image::Reference;
 use model::Timestamp;
 use model::time_spec::{self, TimeZone};
+use oci::Reference;
 use tonic::Status;
 
 /// The filter keys of an image list.

@@ -2,8 +2,8 @@
 
 use api::client::Connection;
 use api::image::{Credentials, ResolveRequest, ResolveResponse};
-use image::{Digest, Reference};
 use model::ServiceSpec;
+use oci::{Digest, Reference};
 use tonic::Status;
 
 /// An image reference resolved for the whole cluster.

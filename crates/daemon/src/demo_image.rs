@@ -5,9 +5,10 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::path::Path;
 
+use image::Store;
 use image::builtin::import_static_binary;
-use image::manifest::RunConfig;
-use image::{Digest, Hasher, Store};
+use oci::manifest::RunConfig;
+use oci::{Digest, Hasher};
 
 use crate::error::{Error, Result, failed};
 
@@ -18,7 +19,7 @@ const REVISION: u32 = 1;
 /// Imports the demo image into the store unless it is already there.
 pub fn ensure(store: &Store, program: &Path) -> Result<()> {
     let action = "import the orca/demo image";
-    let name = NAME.parse().map_err(failed::<image::Error>(action))?;
+    let name = NAME.parse().map_err(failed::<oci::Error>(action))?;
     let mut file =
         File::open(program).map_err(|source| Error::File { action: "open", path: program.into(), source })?;
 

@@ -8,8 +8,8 @@ use api::image::{ImagePull, ListPullsRequest};
 use api::node::GetNodeRequest;
 use docker_types::convert::human::{self, display_name};
 use futures::StreamExt;
-use image::Reference;
 use model::{Node, NodeId, Task, TaskId, TaskState};
+use oci::Reference;
 
 use crate::state::ClusterState;
 

@@ -3,14 +3,14 @@
 use std::io::{self, Read};
 
 use model::rfc3339;
+use oci::Digest;
+use oci::manifest::{ImageConfig, Platform, RootFs, RunConfig};
+use oci::reference::Reference;
 use tar::EntryType;
 
 use crate::archive::header;
 use crate::content::Ingested;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{ImageConfig, Platform, RootFs, RunConfig};
-use crate::reference::Reference;
 use crate::store::Store;
 
 /// The label that identifies the binary from which the image was built.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::digest::{Digest, ParseDigestError};
+use oci::{Digest, ParseDigestError};
 
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -11,12 +11,10 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// An error from an image operation. Each message states what failed, on what, and why.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("invalid reference format: {text:?}: {reason}")]
-    InvalidReference { text: String, reason: &'static str },
+    #[error(transparent)]
+    Oci(#[from] oci::Error),
     #[error(transparent)]
     InvalidDigest(#[from] ParseDigestError),
-    #[error("invalid platform {text:?}: expected os/architecture or os/architecture/variant, such as linux/arm64")]
-    InvalidPlatform { text: String },
     #[error("invalid change instruction {text:?}: {reason}")]
     InvalidChange { text: String, reason: String },
 
@@ -46,10 +44,6 @@ pub enum Error {
     SizeMismatch { what: String, expected: u64, actual: u64 },
     #[error("blob {0} is not in the content store")]
     NoSuchBlob(Digest),
-    #[error("invalid {what}: {reason}")]
-    InvalidDocument { what: String, reason: String },
-    #[error("{what} has {actual} bytes, more than the limit of {limit}")]
-    TooLarge { what: String, actual: u64, limit: u64 },
     #[error("invalid archive: {reason}")]
     InvalidArchive { reason: String },
     #[error("invalid archive entry {entry:?}: {reason}")]
@@ -62,8 +56,6 @@ pub enum Error {
         "the build context has more than 2,000,000 files or 256 MiB of file names: exclude files with .dockerignore"
     )]
     ContextTooLarge,
-    #[error("{image} has no image for platform {wanted}: it has {}", .available.join(", "))]
-    NoPlatform { image: String, wanted: String, available: Vec<String> },
 
     #[error("{path}: {reason}")]
     Rootfs { path: String, reason: String },
@@ -106,22 +98,18 @@ impl Error {
     pub fn is_invalid(&self) -> bool {
         matches!(
             self,
-            Error::InvalidReference { .. }
+            Error::Oci(_)
                 | Error::InvalidDigest(_)
-                | Error::InvalidPlatform { .. }
                 | Error::InvalidChange { .. }
                 | Error::AmbiguousId { .. }
                 | Error::TagNeeded { .. }
                 | Error::DigestMismatch { .. }
                 | Error::SizeMismatch { .. }
-                | Error::InvalidDocument { .. }
-                | Error::TooLarge { .. }
                 | Error::InvalidArchive { .. }
                 | Error::InvalidEntry { .. }
                 | Error::InvalidLayer { .. }
                 | Error::LimitExceeded { .. }
                 | Error::ContextTooLarge
-                | Error::NoPlatform { .. }
         )
     }
 
@@ -135,7 +123,7 @@ impl Error {
     }
 
     pub fn document(what: impl ToString, reason: impl ToString) -> Error {
-        Error::InvalidDocument { what: what.to_string(), reason: reason.to_string() }
+        oci::Error::document(what, reason).into()
     }
 
     pub(crate) fn archive(reason: impl ToString) -> Error {

@@ -7,14 +7,15 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
+use oci::Digest;
+use oci::manifest::{ImageConfig, Index, Manifest};
+use oci::reference::Reference;
+
 use crate::archive::{Decoder, Entry, Kind, Limits, TarWriter};
 use crate::content::ingest;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
-use crate::manifest::{ImageConfig, Index, Manifest};
 use crate::mutator::{Random, rounds};
-use crate::reference::Reference;
 use crate::snapshot::{Layer, unpack_in_process};
 
 fn entry(path: &str, kind: Kind) -> Entry {

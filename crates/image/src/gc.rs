@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::digest::{Digest, chain_ids};
-use crate::manifest::Manifest;
+use oci::manifest::Manifest;
+use oci::{Digest, chain_ids};
 
 /// The blobs and snapshots that one image references.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

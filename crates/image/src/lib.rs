@@ -4,8 +4,6 @@
 //!
 //! | module | kind | purpose |
 //! |---|---|---|
-//! | [`reference`] | pure | `name[:tag][@digest]` with Docker's normalization |
-//! | [`manifest`] | pure | OCI and Docker manifests, indexes, configs and platforms |
 //! | [`symlink`] | pure | resolves symlinks without leaving a file tree |
 //! | [`gc`] | pure | finds unreferenced blobs and snapshots |
 //! | [`catalog`] | pure | maps names to images: tagging, lookup, Docker's removal rules |
@@ -35,28 +33,24 @@ pub mod archive;
 pub mod builtin;
 pub mod catalog;
 pub mod content;
-mod digest;
 mod error;
 pub mod fs_archive;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod gc;
+mod hashing;
 pub mod layout;
 pub mod lookup;
-pub mod manifest;
 #[cfg(test)]
 mod mutator;
 pub mod permissions;
-pub mod reference;
 pub mod rootfs;
 pub mod snapshot;
 pub mod store;
 pub mod symlink;
 
 pub use archive::Limits;
-pub use digest::{Digest, Hasher, ParseDigestError, chain_ids};
 pub use error::{Error, Result};
-pub use reference::Reference;
 pub use rootfs::MergedRoot;
 pub use snapshot::{Unpacker, unpack_main};
 pub use store::Store;

@@ -2,8 +2,8 @@
 //! specific error, in bounded time.
 #![allow(clippy::unwrap_used)]
 
-use image::manifest::{ImageConfig, Index, Manifest, Platform};
-use image::{Digest, Reference};
+use oci::manifest::{ImageConfig, Index, Manifest, Platform};
+use oci::{Digest, Reference};
 use proptest::prelude::*;
 
 const MANIFEST: &str = r#"{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":{"mediaType":
@@ -87,7 +87,7 @@ proptest! {
     #[test]
     fn mutated_documents_are_rejected_or_round_trip(mutations in mutations()) {
         if let Ok(manifest) = Manifest::parse("m", &mutated(MANIFEST, &mutations)) {
-            prop_assert!(manifest.layers.len() <= image::manifest::LAYER_LIMIT);
+            prop_assert!(manifest.layers.len() <= oci::manifest::LAYER_LIMIT);
             // A document that parses must round-trip through serialization.
             let again = serde_json::to_vec(&manifest).unwrap();
             prop_assert_eq!(Manifest::parse("m", &again).unwrap(), manifest);

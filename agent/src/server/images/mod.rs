@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use api::node as wire;
 use futures::StreamExt;
+use image::Store;
 use image::catalog::Removal;
-use image::manifest::{Platform, RunConfig};
 use image::store::{Image, ImageDetails, ImportOptions};
-use image::{Reference, Store};
 use model::event::EventType;
 use model::rfc3339;
+use oci::Reference;
+use oci::manifest::{Platform, RunConfig};
 use tonic::{Status, Streaming};
 
 pub use registry::credentials;
@@ -129,7 +130,7 @@ pub async fn list_images(
             wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| matches_reference(name, wanted)))
         };
         let listed = store.list()?.into_iter().filter(|summary| is_match(&summary.repo_tags));
-        let read = |id: &image::Digest| describe(&store, &store.get(&id.to_string())?, &users);
+        let read = |id: &oci::Digest| describe(&store, &store.get(&id.to_string())?, &users);
         listed.filter_map(|summary| store.unless_removed(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
     })
     .await?;
@@ -203,8 +204,7 @@ fn describe(store: &Arc<Store>, image: &Image, users: &BTreeMap<String, u32>) ->
     let details: ImageDetails = store.inspect(&image.id.to_string())?;
     let id = image.id.to_string();
     let config = serde_json::to_string(&image.config);
-    let reason =
-        |error: serde_json::Error| image::Error::InvalidDocument { what: id.clone(), reason: error.to_string() };
+    let reason = |error: serde_json::Error| oci::Error::document(&id, error);
 
     Ok(wire::Image {
         containers: users.get(&id).copied().unwrap_or_default(),

@@ -1,12 +1,12 @@
 //! The image `Tag`, `History` and `Prune` RPCs.
 
 use api::image as wire;
-use image::Reference;
 use image::catalog::{PruneOptions, Removal};
 use image::store::HistoryEntry;
 use model::event::EventType;
 use model::filter::PruneFilter;
 use model::rfc3339;
+use oci::Reference;
 use tonic::Status;
 
 use super::server::ImagesService;

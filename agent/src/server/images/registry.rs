@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use api::image as wire;
-use image::manifest::Platform;
-use image::reference::DEFAULT_DOMAIN;
-use image::{Digest, Reference};
+use oci::manifest::Platform;
+use oci::reference::DEFAULT_DOMAIN;
+use oci::{Digest, Reference};
 use registry::{Credentials, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved, TransferResult};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

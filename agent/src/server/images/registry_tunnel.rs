@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::dispatcher::TunnelData;
 use api::tunnel::{self, QUEUED_CHUNKS};
-use image::{Digest, Reference};
 use model::event::EventType;
+use oci::{Digest, Reference};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};

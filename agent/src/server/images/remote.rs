@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use api::image as wire;
-use image::manifest::Platform;
+use oci::manifest::Platform;
 use registry::{Registries, RemoteRef, SearchResult};
 use tonic::Status;
 use url::Url;

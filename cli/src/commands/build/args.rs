@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use api::image::{BuildDone, BuildStart};
 use builder::client::{BuildSources, DOCKERFILE, Dockerfile, keeps_git_dir};
 use clap::Args;
-use image::Reference;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
+use oci::Reference;
 
 use super::input::{NamedContexts, parse_remote, read_dockerfile, resolve_sources};
 use super::output::Output;

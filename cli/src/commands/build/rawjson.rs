@@ -8,7 +8,7 @@ use api::image::build_output::Output as BuildEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use builder::client::layer_status;
-use image::Digest;
+use oci::Digest;
 use serde_json::{Map, Value, json};
 
 /// Encodes build events as `SolveStatus` objects, and tracks the steps seen so far.

@@ -10,8 +10,8 @@ use api::client::Connection;
 use api::image::{BuildCacheExport, SaveRequest};
 use builder::client::{self, BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
 use image::layout::{Layout, LayoutRef};
-use image::manifest::{Descriptor, Index, Manifest, Platform};
-use image::{Digest, Reference};
+use oci::manifest::{Descriptor, Index, Manifest, Platform};
+use oci::{Digest, Reference};
 
 use super::output::{Output, Sink};
 use crate::client::Client;

@@ -6,7 +6,7 @@ use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildDone, BuildStart, Credentials};
 use builder::client::git::Access;
 use builder::client::{self, BuildContext, Fetcher, Keyring, LazyContext, Resources, Session};
-use image::Reference;
+use oci::Reference;
 
 use super::output::{Output, Sink};
 use super::progress::BuildProgress;

@@ -2,7 +2,7 @@
 
 use compose_spec::Project;
 use compose_spec::node::{Node, Value};
-use image::Reference;
+use oci::Reference;
 use serde_json::json;
 
 use crate::client::{Client, DaemonTarget};

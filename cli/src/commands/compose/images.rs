@@ -87,7 +87,7 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
 /// if the image no longer has that name.
 fn row(container: Container, image: Image) -> Row {
     let requested = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
-    let requested = requested.parse::<image::Reference>().map(|name| name.with_default_tag().familiar());
+    let requested = requested.parse::<oci::Reference>().map(|name| name.with_default_tag().familiar());
     let name = requested.ok().filter(|name| image.references.contains(name));
     let none = || "<none>".to_owned();
     let (repository, tag) = match name.as_deref().and_then(|name| name.rsplit_once(':')) {

@@ -9,8 +9,8 @@ use ::registry::{CopyEndpoint, Document, Registries, RemoteRef};
 use clap::Args;
 use compose::DryRunStep;
 use compose_spec::publish::{FileReference, FileSummary, rewrite_references, summarize};
-use image::manifest::{Descriptor, MEDIA_INDEX};
-use image::{Digest, Reference};
+use oci::manifest::{Descriptor, MEDIA_INDEX};
+use oci::{Digest, Reference};
 use serde_json::json;
 
 use super::interrupt::INTERRUPTED;

@@ -163,7 +163,7 @@ fn builders<'a>(
 /// even if the policy is `missing`.
 fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPolicy {
     let is_latest = |name: &str| {
-        name.parse::<image::Reference>().is_ok_and(|name| name.with_default_tag().familiar().ends_with(":latest"))
+        name.parse::<oci::Reference>().is_ok_and(|name| name.with_default_tag().familiar().ends_with(":latest"))
     };
     match policy.or(service.text("pull_policy")) {
         Some("missing" | "if_not_present") if !service.image().is_some_and(is_latest) => PullPolicy::Missing,
@@ -380,7 +380,7 @@ async fn pull_all(
 }
 
 fn matches_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
-    let Some(wanted) = wanted.and_then(|text| text.parse::<image::manifest::Platform>().ok()) else { return true };
+    let Some(wanted) = wanted.and_then(|text| text.parse::<oci::manifest::Platform>().ok()) else { return true };
     wanted.os == image.os && wanted.architecture == image.architecture
 }
 

@@ -16,7 +16,7 @@ use builder::client::git::GitRef;
 use compose_spec::Project;
 use compose_spec::node::Node;
 use compose_spec::publish::{rewrite_references, summarize};
-use image::Reference;
+use oci::Reference;
 use parking_lot::Mutex;
 
 use super::{git, settings};

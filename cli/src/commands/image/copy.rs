@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ::image::layout::Layout;
-use ::image::manifest::Platform;
-use ::image::reference::CLUSTER_DOMAIN;
-use ::image::{Digest, Reference};
 use ::registry::{CopyEndpoint, Registries, TunnelDialer};
 use api::node::InspectImageRequest;
 use clap::Args;
+use oci::manifest::Platform;
+use oci::reference::CLUSTER_DOMAIN;
+use oci::{Digest, Reference};
 use sys::fs::{AtomicFile, Durability};
 
 use super::transport::Location;
@@ -96,7 +96,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     format::write(&format!("{shown}@{digest}\n"))
 }
 
-fn failed(error: ::image::Error) -> Error {
+fn failed(error: impl std::error::Error) -> Error {
     Error::Registry(error.to_string())
 }
 

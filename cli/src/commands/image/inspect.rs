@@ -1,12 +1,12 @@
 //! `orca image inspect`, which prints Docker's JSON format.
 
-use ::image::Reference;
-use ::image::manifest::{ImageConfig, Manifest, Platform};
 use ::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
 use docker_types::convert;
 use docker_types::types::ImageInspect;
+use oci::Reference;
+use oci::manifest::{ImageConfig, Manifest, Platform};
 use serde_json::{Value as Json, json};
 
 use super::copy::with_cluster_registry;
@@ -79,7 +79,7 @@ async fn fetch(client: &mut Client, name: &str) -> Result<ImageInspect> {
 
 /// Returns Docker's inspect object for an image in a registry. The size is that of the compressed layers.
 async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, insecure: bool) -> Result<Json> {
-    let invalid = |error: ::image::Error| Error::Registry(error.to_string());
+    let invalid = |error: oci::Error| Error::Registry(error.to_string());
     let reference = name.parse::<Reference>().map_err(invalid)?.with_default_tag();
     let place = RemoteRef { credentials: registry::lookup_credentials(&reference)?, reference: reference.clone() };
     let insecure = insecure.then(|| InsecureRegistry::Host(reference.domain().to_ascii_lowercase()));

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use ::image::Reference;
 use ::image::layout::LayoutRef;
-use ::image::reference::CLUSTER_DOMAIN;
+use oci::Reference;
+use oci::reference::CLUSTER_DOMAIN;
 
 use crate::error::{Error, Result};
 
@@ -40,7 +40,7 @@ impl Location {
     /// # Errors
     /// Fails if a required part is missing or the transport is not supported.
     pub fn parse(text: &str) -> Result<Self> {
-        let invalid = |error: ::image::Error| Error::Registry(format!("{text}: {error}"));
+        let invalid = |error: oci::Error| Error::Registry(format!("{text}: {error}"));
         let (kind, rest) = text.split_once(':').unwrap_or(("", text));
         // As in skopeo, a path cannot contain a colon.
         let (path, name) = rest.split_once(':').map_or((rest, None), |(path, name)| (path, Some(name)));

@@ -94,7 +94,7 @@ fn parse_json(name: &str, document: &Document) -> Result<Value> {
 
 /// Returns a manifest in the format of `docker manifest inspect --verbose`.
 fn verbose_json(reference: &str, descriptor_json: &Value, document: &Document, manifest: Value) -> Value {
-    let is_oci = document.descriptor.media_type == image::manifest::MEDIA_MANIFEST;
+    let is_oci = document.descriptor.media_type == oci::manifest::MEDIA_MANIFEST;
     let key = if is_oci { "OCIManifest" } else { "SchemaV2Manifest" };
     json!({ "Ref": reference, "Descriptor": descriptor_json, key: manifest })
 }

@@ -1,7 +1,7 @@
 //! The local manifest list that `orca manifest` stores until it is pushed. Pure.
 
-use image::Digest;
-use image::manifest::{MEDIA_DOCKER_LIST, MEDIA_INDEX, MEDIA_MANIFEST};
+use oci::Digest;
+use oci::manifest::{MEDIA_DOCKER_LIST, MEDIA_INDEX, MEDIA_MANIFEST};
 use serde::{Deserialize, Serialize};
 
 /// Version of the on-disk format.
@@ -154,8 +154,8 @@ mod tests {
     #[test]
     fn list_can_be_built_annotated_and_parsed() {
         let mut list = ManifestList::new("host/app:1".into());
-        list.add(entry("host/a:1", image::manifest::MEDIA_DOCKER_MANIFEST, "amd64"));
-        list.add(entry("host/b:1", image::manifest::MEDIA_DOCKER_MANIFEST, ""));
+        list.add(entry("host/a:1", oci::manifest::MEDIA_DOCKER_MANIFEST, "amd64"));
+        list.add(entry("host/b:1", oci::manifest::MEDIA_DOCKER_MANIFEST, ""));
         assert_eq!((list.index().0, list.missing_platform()), (MEDIA_DOCKER_LIST, Some("host/b:1")));
 
         let annotation = Annotation {

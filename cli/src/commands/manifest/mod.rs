@@ -10,8 +10,8 @@ mod remove;
 mod store;
 
 use clap::Subcommand;
-use image::Reference;
-use image::manifest::Descriptor;
+use oci::Reference;
+use oci::manifest::Descriptor;
 use registry::{Document, Registries, RemoteRef};
 
 use crate::client::DaemonTarget;
@@ -69,7 +69,7 @@ async fn entry(registries: &Registries, location: &RemoteRef) -> Result<Entry> {
 }
 
 fn config_of(name: &str, document: &Document) -> Result<Descriptor> {
-    let manifest = image::manifest::Manifest::parse(name, &document.bytes);
+    let manifest = oci::manifest::Manifest::parse(name, &document.bytes);
     Ok(manifest.map_err(|error| Error::Registry(error.to_string()))?.config)
 }
 

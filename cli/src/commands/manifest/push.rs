@@ -2,9 +2,9 @@
 
 use ::registry::{CopyEndpoint, Document};
 use clap::Args;
-use image::Digest;
-use image::manifest::Descriptor;
-use image::reference::CLUSTER_DOMAIN;
+use oci::Digest;
+use oci::manifest::Descriptor;
+use oci::reference::CLUSTER_DOMAIN;
 
 use super::{load_list, store};
 use crate::client::{Client, DaemonTarget};

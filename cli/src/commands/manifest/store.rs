@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-use image::{Digest, Reference};
+use oci::{Digest, Reference};
 use sys::fs::{AtomicFile, Durability};
 
 use super::list::ManifestList;

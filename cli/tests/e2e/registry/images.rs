@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use image::Digest;
+use oci::Digest;
 use serde_json::{Value, json};
 
 use super::server::{Request, Response};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use image::Digest;
+use oci::Digest;
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
 
@@ -45,7 +45,7 @@ pub fn archive(dir: &Path, name: &str, config: &Value, entries: &[Entry]) -> Pat
     let base = std::fs::read(base).unwrap();
     let top = tar(entries);
     let diff_ids = [&base, &top].map(|layer| Digest::sha256(layer).to_string());
-    let architecture = image::manifest::Platform::host().architecture;
+    let architecture = oci::manifest::Platform::host().architecture;
     let config = json!({
         "architecture": architecture, "os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": diff_ids},
     });

@@ -99,7 +99,7 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
     let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
     let request = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().into_iter().next()?;
     seen.lock().unwrap().push(request.clone());
-    let digest = image::Digest::sha256(b"of the worker");
+    let digest = oci::Digest::sha256(b"of the worker");
     let newest = i64::MAX;
     let headers = format!("Docker-Content-Digest: {digest}\r\nOrca-Named-At: {newest}\r\nContent-Length: 1000");
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\nConnection: close\r\n\r\n").and_then(|()| stream.flush()).ok()?;
@@ -208,7 +208,7 @@ fn check_worker_cannot_publish_or_list_tags(cluster: &Cluster) {
     let status =
         |from: &Host, method: &str, path: &str| peer_request(from, manager, path, &["-X", method])[..3].to_owned();
     assert_eq!(status(worker, "GET", ""), "200");
-    let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::sha256(b""));
+    let publish = format!("app/manifests/1?ns=registry.orca&digest={}", oci::Digest::sha256(b""));
     assert_eq!(status(worker, "PUT", &publish), "403");
 
     for (method, path, for_worker, for_manager) in [

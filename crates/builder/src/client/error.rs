@@ -25,6 +25,12 @@ pub enum Error {
     Request(#[from] tonic::Status),
 }
 
+impl From<oci::Error> for Error {
+    fn from(error: oci::Error) -> Self {
+        Self::Image(error.into())
+    }
+}
+
 /// The result of an operation of a build's client.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 

@@ -5,8 +5,8 @@ use std::io::Read;
 use api::client::Connection;
 use api::image::TagRequest;
 use api::node::{InspectImageRequest, RemoveImageRequest};
-use image::manifest::{DOCUMENT_LIMIT, Index, Manifest, NESTING_LIMIT, Platform};
-use image::{Digest, Reference};
+use oci::manifest::{DOCUMENT_LIMIT, Index, Manifest, NESTING_LIMIT, Platform};
+use oci::{Digest, Reference};
 use tonic::{Code, Status};
 
 use super::error::{Error, Result};

@@ -13,8 +13,8 @@ use api::image::{
     BuildDigests, BuildFiles, BuildInput, BuildOutput, BuildSessionRequest, BuildStart, Credentials,
     GetRegistriesRequest,
 };
-use image::manifest::Platform;
-use image::{Digest, Reference};
+use oci::manifest::Platform;
+use oci::{Digest, Reference};
 use parking_lot::Mutex;
 use registry::{InsecureRegistry, Registries, RemoteRef};
 use tokio::sync::mpsc;

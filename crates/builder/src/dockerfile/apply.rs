@@ -1,6 +1,6 @@
 //! Applies Dockerfile instructions to an image config.
 
-use image::manifest::{PORT_LIMIT, RunConfig, Unit};
+use oci::manifest::{PORT_LIMIT, RunConfig, Unit};
 
 use super::expand::check_size;
 use super::{Command, Expander, Kind, Reason};

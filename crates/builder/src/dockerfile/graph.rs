@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use image::Reference;
-use image::manifest::{Platform, RunConfig};
+use oci::Reference;
+use oci::manifest::{Platform, RunConfig};
 
 use super::suggest::hint;
 use super::{Dockerfile, Expander, Instruction, Kind, ParseError, Scope, Stage, platform_args};
@@ -225,7 +225,7 @@ impl Graph {
             let hint = hint(written.trim_matches(['$', '{', '}']), &known);
             return Err(ParseError::at(stage.span, format!("empty platform value from expression {written}{hint}")));
         }
-        text.parse().map_err(|error: image::Error| ParseError::at(stage.span, error.to_string()))
+        text.parse().map_err(|error: oci::Error| ParseError::at(stage.span, error.to_string()))
     }
 
     fn expanded(&self, file: &Dockerfile, stage: &Stage, text: &str) -> Result<String, ParseError> {

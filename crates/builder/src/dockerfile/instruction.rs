@@ -1,6 +1,6 @@
 //! Parses the flags and arguments of one instruction, without expanding variables.
 
-use image::manifest::Healthcheck;
+use oci::manifest::Healthcheck;
 
 use super::device::Device;
 use super::healthcheck;

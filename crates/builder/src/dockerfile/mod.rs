@@ -44,8 +44,8 @@ pub use mount::{Mount, MountKind, Sharing};
 pub use parser::{Dockerfile, Stage};
 pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};
 
-use image::manifest::{Healthcheck, RunConfig};
 use image::{Error, Result};
+use oci::manifest::{Healthcheck, RunConfig};
 
 /// The instructions that `--change` accepts.
 const CHANGE_INSTRUCTIONS: &str =

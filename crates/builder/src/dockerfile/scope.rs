@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use image::manifest::{Platform, RunConfig};
+use oci::manifest::{Platform, RunConfig};
 
 use super::expand::check_size;
 use super::{Arg, Expander, Reason};

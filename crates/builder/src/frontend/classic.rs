@@ -4,7 +4,7 @@ use api::image::build_output::Output;
 use api::image::{BuildInstruction, BuildLayer};
 use docker_types::convert::layer_message;
 use docker_types::types::{ErrorDetail, JsonMessage};
-use image::Reference;
+use oci::Reference;
 
 use crate::solve::{failed_process, split_failure};
 

@@ -114,7 +114,7 @@ fn version() -> Version {
 }
 
 fn worker() -> Worker {
-    let host = image::manifest::Platform::host();
+    let host = oci::manifest::Platform::host();
     let emulated =
         ARCHITECTURES.into_iter().filter(|name| *name != host.architecture && crate::solve::has_emulator(name));
     let architectures = std::iter::once(host.architecture.as_str()).chain(emulated);

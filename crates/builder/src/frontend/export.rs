@@ -6,7 +6,7 @@ use api::image::progress::Event;
 use api::image::{BuildCacheExport, BuildDone, BuildExport, BuildLayer, PushRequest, SaveRequest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::Reference;
+use oci::Reference;
 use tokio::sync::mpsc;
 
 use super::job::{Built, Job, Run};

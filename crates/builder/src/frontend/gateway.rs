@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::image::{BuildFinding, BuildStart};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::Digest;
+use oci::Digest;
 use prost::Message;
 use serde_json::json;
 use tonic::{Request, Response, Status};

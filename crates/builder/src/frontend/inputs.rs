@@ -200,7 +200,7 @@ impl Sources<'_> {
     }
 
     fn layout(&self, store: String, digest: &str) -> Result<ImageSource> {
-        let root = digest.parse::<image::Digest>().map_err(Error::input)?;
+        let root = digest.parse::<oci::Digest>().map_err(Error::input)?;
         Ok(ImageSource::Store(Box::new(ClientImage { client: self.client.clone(), store, root })))
     }
 

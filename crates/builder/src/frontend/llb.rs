@@ -1,6 +1,6 @@
 //! The only LLB graphs that Orca understands: those that name a single source. Pure.
 
-use image::Digest;
+use oci::Digest;
 use prost::Message;
 
 use super::options::{text, unsupported};

@@ -8,8 +8,8 @@ use std::str::FromStr;
 
 use api::image::BuildStart;
 use docker_types::parse;
-use image::manifest::Platform;
 use model::{ContainerSpec, HostAddress, Limits, Resources};
+use oci::manifest::Platform;
 
 use super::proto::{Attrs, SolveRequest};
 use crate::client::{Error, Result};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use api::image::build_output::Output;
 use api::image::{BuildLayer, BuildStep, BuildStepEnd};
 use futures::stream::{BoxStream, StreamExt};
-use image::Digest;
+use oci::Digest;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 

@@ -3,8 +3,8 @@
 use std::io::{self, Read, Write};
 
 use image::archive::{Decoder, Kind, Limits, TarReader, decode_xz_or_bzip2};
-use image::{Digest, Hasher};
 use image::{Error, Result};
+use oci::{Digest, Hasher};
 
 use super::context::{ContextEntry, ContextKind, ContextLimits};
 

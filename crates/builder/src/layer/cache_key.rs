@@ -1,7 +1,7 @@
 //! Build cache keys. A key is a digest of everything that the result of a step depends on.
 
-use image::Hasher;
 use image::store::CacheKey;
+use oci::Hasher;
 
 /// Version of the key format. Changing it invalidates all cache entries written by earlier releases.
 const VERSION: &str = "orca-build-1";

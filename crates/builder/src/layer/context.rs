@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use image::archive::Kind;
 use image::content::Spool;
 use image::snapshot::components;
-use image::{Digest, Hasher};
 use image::{Error, Result};
+use oci::{Digest, Hasher};
 use parking_lot::Mutex;
 
 use super::files::{FileInfo, FileTree};

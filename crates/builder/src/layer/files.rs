@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
-use image::Digest;
 use image::archive::Kind;
 use image::fs_archive::entry_from_fd;
 use image::rootfs::{MergedEntry, MergedRoot};
 use image::symlink::{ResolveError, follow};
 use image::{Error, Result};
+use oci::Digest;
 
 use super::archive::hash;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use image::Digest;
-use image::manifest::{History, ImageConfig, LAYER_LIMIT, Platform};
 use image::store::BuiltLayer;
 use image::store::CacheKey;
+use oci::Digest;
+use oci::manifest::{History, ImageConfig, LAYER_LIMIT, Platform};
 
 /// Prefix of a history comment that contains a cache key.
 const COMMENT_PREFIX: &str = "orca.build.v1 ";
@@ -60,7 +60,7 @@ pub fn cache_image<'i>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use image::manifest::{Descriptor, MEDIA_LAYER};
+    use oci::manifest::{Descriptor, MEDIA_LAYER};
 
     fn entry(key: Option<&str>, is_empty: bool) -> History {
         let comment = key.map(|key| history_comment(&Digest::sha256(key.as_bytes())));

@@ -2,9 +2,9 @@ use std::io::Read;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::Digest;
 use image::archive::{Kind, Limits, TarReader, TarWriter};
 use image::rootfs::MergedRoot;
+use oci::Digest;
 
 use super::*;
 use crate::dockerfile::IgnoreRules;

@@ -87,8 +87,14 @@ impl From<image::Error> for BuildError {
     }
 }
 
-impl From<image::ParseDigestError> for BuildError {
-    fn from(error: image::ParseDigestError) -> BuildError {
+impl From<oci::Error> for BuildError {
+    fn from(error: oci::Error) -> Self {
+        Error::from(error).into()
+    }
+}
+
+impl From<oci::ParseDigestError> for BuildError {
+    fn from(error: oci::ParseDigestError) -> BuildError {
         Error::from(error).into()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::image as wire;
 use futures::future::try_join_all;
-use image::manifest::RunConfig;
+use oci::manifest::RunConfig;
 use wire::build_output::Output;
 
 use super::builder::Builder;

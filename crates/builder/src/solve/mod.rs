@@ -34,7 +34,7 @@ use agent::Error;
 use agent::offload::blocking;
 use agent::server::ImagesService;
 use api::image as wire;
-use image::Reference;
+use oci::Reference;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use image::Digest;
+use oci::Digest;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use agent::offload::blocking;
 use api::image as wire;
-use image::manifest::{ImageConfig, Manifest, Platform};
 use image::store::{BuiltLayer, CacheKey, CacheRecord, Image, Lease};
+use oci::manifest::{ImageConfig, Manifest, Platform};
 use wire::build_output::Output;
 
 use super::builder::Builder;

@@ -7,8 +7,8 @@ use agent::offload::blocking;
 use agent::server::Upload;
 use api::image as wire;
 use image::Store;
-use image::manifest::Platform;
 use image::store::{CacheKey, CacheRecord};
+use oci::manifest::Platform;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Status, Streaming};
 use wire::build_input::Input;
@@ -179,7 +179,7 @@ impl BuildSession {
                 Input::End(_) if left.len() == 0 => return Ok(()),
                 Input::Digests(digests) => {
                     for digest in digests.digests {
-                        let digest = image::Digest::from_hex(&digest).map_err(BuildError::from)?;
+                        let digest = oci::Digest::from_hex(&digest).map_err(BuildError::from)?;
                         let number =
                             left.next().ok_or_else(|| BuildError::invalid("the client sent too many digests"))?;
                         context.set_digest(number, digest);

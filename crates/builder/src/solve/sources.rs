@@ -182,7 +182,7 @@ impl FileTree for SharedContext {
         self.0.open(path)
     }
 
-    fn digest(&self, path: &[u8]) -> image::Result<image::Digest> {
+    fn digest(&self, path: &[u8]) -> image::Result<oci::Digest> {
         self.0.digest(path)
     }
 }

@@ -7,8 +7,8 @@ use agent::offload::blocking;
 use futures::future::BoxFuture;
 use image::MergedRoot;
 use image::layout::SCHEME;
-use image::manifest::Platform;
 use image::store::{BuiltLayer, CacheKey, CacheRecord, Lease};
+use oci::manifest::Platform;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};

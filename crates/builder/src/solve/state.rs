@@ -1,8 +1,8 @@
 //! The intermediate state of a build stage.
 
-use image::Digest;
-use image::manifest::{History, ImageConfig, Platform};
 use image::store::{BuiltLayer, CacheKey};
+use oci::Digest;
+use oci::manifest::{History, ImageConfig, Platform};
 
 use crate::dockerfile::Scope;
 use crate::layer::{KeyWriter, inline_cache};
@@ -55,7 +55,7 @@ impl StageState {
     /// Returns the chain ID that the layers would have with `layer` added on top.
     pub fn chain_with(&self, layer: Option<&BuiltLayer>) -> Option<Digest> {
         let diff_ids: Vec<Digest> = self.layers.iter().chain(layer).map(|layer| layer.diff_id).collect();
-        image::chain_ids(&diff_ids).pop()
+        oci::chain_ids(&diff_ids).pop()
     }
 
     /// Starts a cache key that depends on the layers built so far.

@@ -116,7 +116,7 @@ fn unreadable_file(data_dir: &Path, error: &Error) -> Option<PathBuf> {
         Some(agent::Error::Damaged { path, .. } | agent::Error::Database { path, .. }) => Some(path.clone()),
         Some(agent::Error::Io { path, source, .. }) if source.kind() == ErrorKind::InvalidData => Some(path.clone()),
         // The catalog is the only document that the image store reads at startup.
-        Some(agent::Error::Image(image::Error::InvalidDocument { .. })) => {
+        Some(agent::Error::Image(image::Error::Oci(oci::Error::InvalidDocument { .. }))) => {
             Some(data_dir.join(IMAGE_DIR).join(CATALOG_FILE))
         }
         _ => unreadable_manager_file(data_dir, source.downcast_ref()?),

@@ -2,8 +2,8 @@
 
 use api::image::PullRequest;
 use api::node::{EventsRequest, ListContainersRequest, ListVolumesRequest, LogsRequest, TopContainerRequest};
-use image::reference::Reference;
 use model::compose_label::CONFIG_HASH;
+use oci::reference::Reference;
 use tonic::Status;
 
 use super::redact::redact_action;

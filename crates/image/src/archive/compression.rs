@@ -3,8 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 use flate2::bufread::MultiGzDecoder;
-
-use crate::manifest::{MEDIA_LAYER, MEDIA_LAYER_GZIP, MEDIA_LAYER_ZSTD};
+use oci::manifest::{MEDIA_LAYER, MEDIA_LAYER_GZIP, MEDIA_LAYER_ZSTD};
 
 const INPUT_BUFFER: usize = 128 << 10;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use oci::Digest;
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 use serde::{Deserialize, Serialize};
 
 use super::Catalog;
-use crate::digest::Digest;
-use crate::reference::{CLUSTER_DOMAIN, Reference};
 
 /// How long a removed tag is remembered, in seconds. A manager that stays offline for longer would bring the removed
 /// tag back when it returns.
@@ -81,9 +81,10 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
+    use oci::manifest::{Descriptor, MEDIA_MANIFEST};
+
     use super::*;
     use crate::catalog::ImageUsers;
-    use crate::manifest::{Descriptor, MEDIA_MANIFEST};
 
     fn published(records: &[(&str, i64, Option<u8>)]) -> ClusterTags {
         let tag_record =

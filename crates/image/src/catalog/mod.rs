@@ -16,10 +16,11 @@ pub use needed::NeededImages;
 pub use prune::{EvictionCandidate, PruneOptions};
 pub use remove::{ImageUser, ImageUsers, Removal};
 
-use crate::digest::Digest;
+use oci::Digest;
+use oci::manifest::{Descriptor, parse_json, to_json};
+use oci::reference::Reference;
+
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, parse_json, to_json};
-use crate::reference::Reference;
 
 /// Format version of the catalog file.
 pub const VERSION: u64 = 1;
@@ -92,22 +93,22 @@ impl Catalog {
     /// Parses the catalog file. `path` is used only in error messages.
     ///
     /// # Errors
-    /// Returns [`Error::StoreVersion`] if the file has a different format version, or [`Error::InvalidDocument`].
+    /// Returns [`Error::StoreVersion`] if the file has a different format version, or [`oci::Error::InvalidDocument`].
     pub fn parse(path: &std::path::Path, bytes: &[u8]) -> Result<Catalog> {
         let what = path.display().to_string();
         let Versioned { version: found } = parse_json(&what, bytes)?;
         if found != VERSION {
             return Err(Error::StoreVersion { path: path.to_owned(), found, known: VERSION });
         }
-        parse_json(&what, bytes)
+        Ok(parse_json(&what, bytes)?)
     }
 
     /// Serializes the catalog as JSON.
     ///
     /// # Errors
-    /// Never fails in practice. A serialization failure would be returned as [`Error::InvalidDocument`].
+    /// Never fails in practice. A serialization failure would be returned as [`oci::Error::InvalidDocument`].
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
-        to_json("image catalog", self)
+        Ok(to_json("image catalog", self)?)
     }
 
     /// Returns all images with their IDs.

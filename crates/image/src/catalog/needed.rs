@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use oci::Digest;
+
 use super::Catalog;
-use crate::digest::Digest;
 
 /// Maps each image reference that the cluster needs to the name of one service that needs it.
 pub type NeededImages = Arc<BTreeMap<String, String>>;

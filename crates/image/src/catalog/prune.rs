@@ -1,10 +1,10 @@
 //! Selects unused images for `image prune`, and for eviction under disk pressure.
 
 use model::filter::PruneFilter;
+use oci::Digest;
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 
 use super::{Catalog, ImageRecord, ImageUsers, Removal, familiar};
-use crate::digest::Digest;
-use crate::reference::{CLUSTER_DOMAIN, Reference};
 
 /// The options of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

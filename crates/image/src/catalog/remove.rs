@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oci::Digest;
+use oci::reference::Reference;
+
 use super::{Catalog, ImageRecord, familiar};
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::reference::Reference;
 
 /// A container that uses an image.
 #[derive(Clone, Debug, PartialEq, Eq)]

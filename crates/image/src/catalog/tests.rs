@@ -1,5 +1,6 @@
+use oci::manifest::MEDIA_MANIFEST;
+
 use super::*;
-use crate::manifest::MEDIA_MANIFEST;
 
 const NOW: i64 = 1_700_000_000;
 

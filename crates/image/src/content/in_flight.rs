@@ -5,10 +5,9 @@ use std::fs::File;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use oci::Digest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-
-use crate::digest::Digest;
 
 /// A blob that is still being written. Its content is unverified until it is complete.
 pub struct InFlightBlob {

@@ -4,11 +4,13 @@ use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::rc::Rc;
 
+use oci::Digest;
+use oci::manifest::Descriptor;
+
 use super::{ContentStore, StagedBlob};
 use crate::archive::{Compression, CountingReader, Decoder, LimitedReader, RatioLimited};
-use crate::digest::{Digest, HashingReader, drain};
 use crate::error::{Error, Result};
-use crate::manifest::Descriptor;
+use crate::hashing::{HashingReader, drain};
 
 /// A staged blob with its compression and the digest of its uncompressed content.
 pub(crate) struct Ingested {

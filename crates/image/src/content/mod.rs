@@ -24,10 +24,12 @@ pub(crate) use ingest::{Ingested, compute_diff, ingest};
 pub(crate) use reader::VerifiedReader;
 pub use spool::Spool;
 
+use oci::{Digest, Hasher};
+
 use self::in_flight::InFlightBlobs;
 use self::writeback::Writeback;
-use crate::digest::{CHUNK_SIZE, Digest, Hasher};
 use crate::error::{Error, Result};
+use crate::hashing::CHUNK_SIZE;
 
 /// The on-disk blob store. It is safe for concurrent use, because each write has a separate staging file.
 pub struct ContentStore {
@@ -141,11 +143,11 @@ impl ContentStore {
     /// Reads and verifies a blob of at most `limit` bytes.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchBlob`], [`Error::TooLarge`], [`Error::DigestMismatch`] or [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`oci::Error::TooLarge`], [`Error::DigestMismatch`] or [`Error::Io`].
     pub fn read(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
         let (file, actual) = self.open_file(digest)?;
         if actual > limit {
-            return Err(Error::TooLarge { what: format!("blob {digest}"), actual, limit });
+            return Err(oci::Error::TooLarge { what: format!("blob {digest}"), actual, limit }.into());
         }
         let mut bytes = Vec::with_capacity(actual as usize);
         VerifiedReader::new(file, *digest, actual)
@@ -267,7 +269,7 @@ impl StagedBlob {
     /// Reads the content. Fails if it is larger than `limit` bytes.
     pub(crate) fn read(&self, limit: u64) -> Result<Vec<u8>> {
         if self.size > limit {
-            return Err(Error::TooLarge { what: format!("blob {}", self.digest), actual: self.size, limit });
+            return Err(oci::Error::TooLarge { what: format!("blob {}", self.digest), actual: self.size, limit }.into());
         }
         fs::read(&self.staged.path).map_err(|error| Error::io("read", self.staged.path.display(), error))
     }

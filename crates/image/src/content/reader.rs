@@ -2,8 +2,9 @@
 
 use std::io::{self, Read};
 
+use oci::{Digest, Hasher};
+
 use super::verify;
-use crate::digest::{Digest, Hasher};
 
 /// A reader that fails at EOF unless the blob had the expected digest and size.
 pub(crate) struct VerifiedReader<R> {

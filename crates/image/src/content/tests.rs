@@ -21,7 +21,7 @@ fn blobs_can_be_stored_read_and_removed() {
     let digest = f.store.put(b"hello").unwrap();
     assert_eq!(f.store.read(&digest, 5).unwrap(), b"hello");
     assert_eq!(f.store.list().unwrap(), [digest]);
-    assert!(matches!(f.store.read(&digest, 4), Err(Error::TooLarge { .. })));
+    assert!(matches!(f.store.read(&digest, 4), Err(Error::Oci(oci::Error::TooLarge { .. }))));
     f.store.remove(&digest).unwrap();
     f.store.remove(&digest).unwrap();
     assert!(matches!(f.store.read(&digest, 5), Err(Error::NoSuchBlob(_))));

@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use oci::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, parse_json, to_json};
+use oci::reference::Reference;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sys::fs::{AtomicFile, Durability};
@@ -19,10 +21,8 @@ use sys::fs::{AtomicFile, Durability};
 use crate::archive::Limits;
 use crate::content::{ContentStore, verify};
 use crate::error::{Error, Result};
-use crate::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, parse_json, to_json};
-use crate::reference::Reference;
 use crate::snapshot::remove_tree;
-use crate::store::load::oci::{FULL_NAME, REF_NAME, check_marker, index};
+use crate::store::load::oci_layout::{FULL_NAME, REF_NAME, check_marker, index};
 use crate::store::load::{ArchiveFiles, docker};
 use crate::store::save::{docker_entry, marker, write_layout};
 
@@ -126,7 +126,7 @@ impl Layout {
     /// Returns the image named `label`. Without a label, the layout must contain exactly one image.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidDocument`], which lists the available names.
+    /// Returns [`oci::Error::InvalidDocument`], which lists the available names.
     pub fn find(&self, label: Option<&LayoutRef>) -> Result<Descriptor> {
         let images = self.images()?;
         let mut found: Vec<&Descriptor> =
@@ -243,7 +243,7 @@ impl LayoutRef {
     fn annotations(&self) -> BTreeMap<String, String> {
         let short = match self {
             LayoutRef::RefName(ref_name) => return BTreeMap::from([(REF_NAME.to_owned(), ref_name.clone())]),
-            LayoutRef::Name(name) => name.tag().unwrap_or(crate::reference::DEFAULT_TAG),
+            LayoutRef::Name(name) => name.tag().unwrap_or(oci::reference::DEFAULT_TAG),
         };
         let name = self.to_reference().map(|name| name.to_string()).unwrap_or_default();
         BTreeMap::from([(FULL_NAME.to_owned(), name), (REF_NAME.to_owned(), short.to_owned())])
@@ -274,7 +274,7 @@ fn display_name(image: &Descriptor) -> Option<&str> {
 fn parse_index(bytes: &[u8]) -> Result<Value> {
     Index::parse("index.json", bytes)?;
     // A JSON array also deserializes as an index, but keys cannot be inserted into it, so require an object.
-    parse_json("index.json", bytes).map(Value::Object)
+    Ok(Value::Object(parse_json("index.json", bytes)?))
 }
 
 /// Reads a file of at most `DOCUMENT_LIMIT` bytes from a layout directory.
@@ -284,7 +284,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     fs::File::open(path).map_err(failed)?.take(DOCUMENT_LIMIT + 1).read_to_end(&mut bytes).map_err(failed)?;
     match bytes.len() as u64 {
         actual if actual > DOCUMENT_LIMIT => {
-            Err(Error::TooLarge { what: path.display().to_string(), actual, limit: DOCUMENT_LIMIT })
+            Err(oci::Error::TooLarge { what: path.display().to_string(), actual, limit: DOCUMENT_LIMIT }.into())
         }
         _ => Ok(bytes),
     }

@@ -1,8 +1,9 @@
 use std::collections::BTreeSet;
 
+use oci::Digest;
+use oci::manifest::{MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST};
+
 use super::*;
-use crate::Digest;
-use crate::manifest::{MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST};
 
 /// Adds a single-layer image to a layout.
 fn image(layout: &Layout, layer: &[u8], name: Option<LayoutRef>) -> Descriptor {

@@ -78,8 +78,8 @@ impl MergedRoot {
     /// image.
     ///
     /// # Errors
-    /// Returns [`Error::NotFoundInRootfs`], [`Error::TooLarge`], [`Error::Rootfs`] if the path is not a regular file,
-    /// or [`Error::Io`].
+    /// Returns [`Error::NotFoundInRootfs`], [`oci::Error::TooLarge`], [`Error::Rootfs`] if the path is not a regular
+    /// file, or [`Error::Io`].
     pub fn read_file(&self, path: &str, max_bytes: u64) -> Result<Vec<u8>> {
         let MergedEntry::Leaf(leaf) = self.resolve(path)? else {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "is a directory".to_owned() });
@@ -102,7 +102,7 @@ impl MergedRoot {
 
         if bytes.len() as u64 > max_bytes {
             let actual = u64::try_from(leaf.stat.st_size).unwrap_or(u64::MAX);
-            return Err(Error::TooLarge { what: path.to_owned(), actual, limit: max_bytes });
+            return Err(oci::Error::TooLarge { what: path.to_owned(), actual, limit: max_bytes }.into());
         }
         Ok(bytes)
     }

@@ -58,7 +58,7 @@ fn files_are_read_as_overlayfs_would_show_them() {
     assert!(read("loop").unwrap_err().to_string().contains("symlinks"));
     assert!(read("etc").unwrap_err().to_string().contains("directory"));
     assert!(read("etc/passwd/x").unwrap_err().to_string().contains("not a directory"));
-    assert!(matches!(root.read_file("etc/passwd", 2), Err(Error::TooLarge { .. })));
+    assert!(matches!(root.read_file("etc/passwd", 2), Err(Error::Oci(oci::Error::TooLarge { .. }))));
 }
 
 #[test]

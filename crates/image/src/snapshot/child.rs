@@ -9,14 +9,14 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
+use oci::Digest;
+use oci::manifest::{parse_json, to_json};
 use serde::{Deserialize, Serialize};
 
 use super::unpack::unpack_layer;
 use super::{Layer, UnpackStats};
 use crate::archive::Limits;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{parse_json, to_json};
 
 /// Maximum number of bytes read from the child's report.
 const REPORT_LIMIT: u64 = 64 << 10;

@@ -27,9 +27,10 @@ pub use safe_path::components;
 #[cfg(test)]
 pub(crate) use unpack::unpack_layer as unpack_in_process;
 
+use oci::Digest;
+
 use crate::archive::Limits;
 use crate::content::sync_dir;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
 
 /// One layer to unpack.

@@ -14,8 +14,8 @@ use super::safe_path::{DirOpener, c_string, components, stat};
 use super::{Layer, UnpackStats};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader, verify};
-use crate::digest::{HashingReader, drain};
 use crate::error::{Error, Result};
+use crate::hashing::{HashingReader, drain};
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
 
 const COPY_BUFFER: usize = 256 << 10;

@@ -5,14 +5,14 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use oci::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, to_json};
+use oci::reference::Reference;
+use oci::{Digest, chain_ids};
 use serde::{Deserialize, Serialize};
 
 use super::{Image, Lease, Store};
 use crate::content::ingest;
-use crate::digest::{Digest, chain_ids};
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, to_json};
-use crate::reference::Reference;
 
 /// A layer blob with the digest and size of its uncompressed content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl Store {
     /// Builds an in-memory image from `config` and `layers`, without adding it to the store.
     ///
     /// # Errors
-    /// Returns [`Error::InvalidDocument`] if there are too many layers.
+    /// Returns [`oci::Error::InvalidDocument`] if there are too many layers.
     pub fn assemble(config: &ImageConfig, layers: &[BuiltLayer]) -> Result<Image> {
         let mut config = config.clone();
         config.rootfs.diff_ids = layers.iter().map(|layer| layer.diff_id).collect();
@@ -170,7 +170,7 @@ impl Store {
     /// Stores the result of a build as an image and tags it with `names`. Returns the image ID and the manifest digest.
     ///
     /// # Errors
-    /// Returns [`Error::TagNeeded`] if a name contains a digest, [`Error::InvalidDocument`], or [`Error::Io`].
+    /// Returns [`Error::TagNeeded`] if a name contains a digest, [`oci::Error::InvalidDocument`], or [`Error::Io`].
     pub fn finish_build(
         &self,
         config: &ImageConfig,

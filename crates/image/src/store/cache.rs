@@ -11,15 +11,15 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
+use oci::Digest;
+use oci::manifest::to_json;
 use serde::{Deserialize, Serialize};
 use sys::fs::{AtomicFile, Durability};
 
 use super::{BuiltLayer, Lease, Store};
 use crate::content::verify;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
 use crate::gc::GcRefs;
-use crate::manifest::to_json;
 
 /// The cache key of a build step.
 pub type CacheKey = Digest;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use oci::manifest::Index;
+use oci::reference::Reference;
+
 use super::Store;
 use crate::catalog::{ClusterTags, ImageUsers, Removal, TagRecord};
 use crate::error::Result;
-use crate::manifest::Index;
-use crate::reference::Reference;
 
 impl Store {
     /// Returns this node's view of the cluster registry's tags, including removed tags. Omits a tag if the node lacks

@@ -3,14 +3,14 @@
 use std::io::Read;
 
 use model::rfc3339;
+use oci::Digest;
+use oci::manifest::{Descriptor, History, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, RunConfig, to_json};
+use oci::reference::Reference;
 
 use super::{Image, Store};
 use crate::archive::{Decoder, LimitedReader, TarReader};
 use crate::content::{Ingested, StagedBlob, ingest};
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, History, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, RunConfig, to_json};
-use crate::reference::Reference;
 
 /// Options for `commit`.
 #[derive(Clone, Debug, Default)]

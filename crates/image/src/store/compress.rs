@@ -4,12 +4,12 @@ use std::io::{self, Write};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use oci::Digest;
+use oci::manifest::{Descriptor, MEDIA_LAYER_GZIP, to_json};
 
 use super::Store;
 use crate::content::StagedBlob;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, MEDIA_LAYER_GZIP, to_json};
 
 impl Store {
     /// Compresses the uncompressed layers of the image `id` and gives the image a new manifest. The old manifest and

@@ -1,10 +1,11 @@
 //! `image history`: lists the steps that built an image.
 
+use oci::Digest;
+use oci::manifest::History;
+
 use super::Store;
 use crate::catalog::familiar;
-use crate::digest::Digest;
 use crate::error::Result;
-use crate::manifest::History;
 
 /// One step in an image's history.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,14 +3,14 @@
 use std::io::Read;
 
 use model::rfc3339;
+use oci::Digest;
+use oci::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
+use oci::reference::Reference;
 
 use super::Store;
 use crate::archive::{Decoder, LimitedReader, TarReader, decode_xz_or_bzip2};
 use crate::content::ingest;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
-use crate::reference::Reference;
 
 /// Options for `image import`.
 #[derive(Clone, Debug, Default)]

@@ -1,13 +1,13 @@
 //! The data behind `image ls` and `image inspect`.
 
 use model::rfc3339;
+use oci::Digest;
+use oci::manifest::{History, ImageConfig, RunConfig};
 use serde::Serialize;
 
 use super::Store;
 use crate::catalog::{ImageRecord, familiar};
-use crate::digest::Digest;
 use crate::error::Result;
-use crate::manifest::{History, ImageConfig, RunConfig};
 
 /// One row of `image ls`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use oci::Digest;
 use parking_lot::Mutex;
 
 use super::Store;
-use crate::digest::Digest;
 
 /// Reference counts of leased blobs and snapshots.
 #[derive(Default)]

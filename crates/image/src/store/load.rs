@@ -5,19 +5,20 @@
 //! discarded.
 
 pub(crate) mod docker;
-pub(crate) mod oci;
+pub(crate) mod oci_layout;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
 
+use oci::Digest;
+use oci::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, Manifest, Platform};
+use oci::reference::Reference;
+
 use super::Store;
 use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader, decode_xz_or_bzip2};
 use crate::content::{ContentStore, Ingested, ingest, verify};
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, Manifest, Platform};
-use crate::reference::Reference;
 
 /// Maximum number of files in an image archive. Enough for the layers, manifests and configs of a few hundred images.
 const FILE_LIMIT: u64 = 20_000;
@@ -55,12 +56,12 @@ impl Store {
     /// their names. `now` is in seconds since the Unix epoch.
     ///
     /// # Errors
-    /// Returns [`Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a truncated or
-    /// malformed archive. On error, none of the archive's images is added.
+    /// Returns [`oci::Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a
+    /// truncated or malformed archive. On error, none of the archive's images is added.
     pub fn load(&self, source: impl Read, platform: &Platform, now: i64) -> Result<Vec<LoadedImage>> {
         let files = ArchiveFiles::stage(&self.content, source, self.limits)?;
         let candidates = match files.is_layout()? {
-            true => oci::images(&files, platform)?,
+            true => oci_layout::images(&files, platform)?,
             false => docker::images(&files, Some(platform))?,
         };
         if candidates.is_empty() {
@@ -251,7 +252,7 @@ impl ArchiveFiles {
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         Ok(ArchiveImage {
             id: manifest.config.digest,
-            manifest: Descriptor::new(crate::manifest::MEDIA_MANIFEST, digest, manifest_bytes.len() as u64),
+            manifest: Descriptor::new(oci::manifest::MEDIA_MANIFEST, digest, manifest_bytes.len() as u64),
             blobs: layers.chain([manifest.config.digest]).collect::<HashSet<_>>().into_iter().collect(),
             manifest_bytes,
             sizes,

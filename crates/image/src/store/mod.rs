@@ -44,14 +44,15 @@ pub use multi_platform::ManifestNode;
 pub use pull::{LayerInfo, PulledImage, TagInfo};
 pub use remove::PruneReport;
 
+use oci::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, to_json};
+use oci::reference::Reference;
+use oci::{Digest, chain_ids};
+
 use crate::archive::Limits;
 use crate::catalog::{Catalog, ImageRecord, NeededImages};
 use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob};
-use crate::digest::{Digest, chain_ids};
 use crate::error::{Error, Result};
 use crate::gc::{self, GcRefs};
-use crate::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, to_json};
-use crate::reference::Reference;
 use crate::rootfs::MergedRoot;
 use crate::snapshot::{Layer, Snapshots, UnpackStats, Unpacker, remove_tree};
 
@@ -337,7 +338,7 @@ impl Store {
 
     fn read_manifest(&self, id: &Digest, manifest: &Descriptor) -> Result<Manifest> {
         let bytes = self.content.read(&manifest.digest, DOCUMENT_LIMIT)?;
-        Manifest::parse(&format!("manifest of image {}", id.short()), &bytes)
+        Ok(Manifest::parse(&format!("manifest of image {}", id.short()), &bytes)?)
     }
 
     /// Stores a locally created image with `layers` (bottom first), and tags it if `name` is given.

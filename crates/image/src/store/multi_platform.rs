@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Image, Store};
-use crate::content::verify;
-use crate::digest::Digest;
-use crate::error::{Error, Result};
-use crate::manifest::{
+use oci::Digest;
+use oci::manifest::{
     DOCUMENT_LIMIT, Descriptor, ImageConfig, Index, MEDIA_MANIFEST, Manifest, NESTING_LIMIT, Platform, References,
     parse_json,
 };
-use crate::reference::{CLUSTER_DOMAIN, Reference};
+use oci::reference::{CLUSTER_DOMAIN, Reference};
+
+use super::{Image, Store};
+use crate::content::verify;
+use crate::error::{Error, Result};
 
 /// A stored manifest or index, with the content that it references.
 pub struct ManifestNode {
@@ -88,7 +89,7 @@ impl Store {
     /// Does not check the layers.
     ///
     /// # Errors
-    /// Returns [`Error::NoPlatform`], [`Error::NoSuchBlob`], or an error if a manifest or config is invalid.
+    /// Returns [`oci::Error::NoPlatform`], [`Error::NoSuchBlob`], or an error if a manifest or config is invalid.
     pub fn image_for(&self, name: &Reference, root: &Digest, platform: &Platform) -> Result<Image> {
         let what = name.familiar();
         let (_, bytes) = self.select_manifest(&what, root, |index| Ok(index.pick(&what, platform)?.digest))?;
@@ -100,7 +101,7 @@ impl Store {
         if !platform.can_run(&selected) {
             let wanted = platform.to_string();
             let available = vec![selected.to_string()];
-            return Err(Error::NoPlatform { image: what, wanted, available });
+            return Err(oci::Error::NoPlatform { image: what, wanted, available }.into());
         }
         Ok(Image { id: manifest.config.digest, manifest, config })
     }
@@ -142,7 +143,7 @@ impl Store {
 
         let host_or_first = |index: &Index| {
             let selected = index.pick(&what, &host).or_else(|error| index.images().next().ok_or(error));
-            selected.map(|selected| selected.digest)
+            selected.map(|selected| selected.digest).map_err(Error::Oci)
         };
         let (digest, bytes) = self.select_manifest(&what, &root, host_or_first)?;
         let manifest = Manifest::parse(&what, &bytes)?;

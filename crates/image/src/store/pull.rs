@@ -4,14 +4,16 @@
 use std::io::Read;
 use std::sync::Arc;
 
+use oci::Digest;
+use oci::manifest::{DOCUMENT_LIMIT, Descriptor, Manifest, Platform, platforms};
+use oci::reference::Reference;
+
 use super::{Image, Store};
 use crate::archive::LimitedReader;
 use crate::catalog::ImageRecord;
 use crate::content::{ContentStore, compute_diff, ingest, verify};
-use crate::digest::{Digest, drain};
 use crate::error::{Error, Result};
-use crate::manifest::{DOCUMENT_LIMIT, Descriptor, Manifest, Platform, platforms};
-use crate::reference::Reference;
+use crate::hashing::drain;
 use crate::snapshot::Unpacker;
 
 /// The digest and size of a layer's uncompressed content.
@@ -50,8 +52,8 @@ impl Store {
     /// Stores a layer from `source`. The content must match `expected` and must decompress successfully.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::InvalidDocument`] or [`Error::Io`]. Nothing
-    /// is stored on error.
+    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`oci::Error::InvalidDocument`] or [`Error::Io`].
+    /// Nothing is stored on error.
     pub fn ingest_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerInfo> {
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let what = format!("layer {}", expected.digest);

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::rfc3339;
+use oci::{Digest, chain_ids};
 
 use super::Store;
 use crate::catalog::{EvictionCandidate, ImageRecord, ImageUsers, PruneOptions, Removal};
-use crate::digest::{Digest, chain_ids};
 use crate::error::Result;
 
 /// The result of `image prune`.

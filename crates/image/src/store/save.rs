@@ -6,6 +6,9 @@ mod built;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
+use oci::Digest;
+use oci::manifest::{Descriptor, MEDIA_INDEX, Manifest, Platform, to_json};
+use oci::reference::Reference;
 use serde_json::{Value, json};
 use tar::EntryType;
 
@@ -13,10 +16,7 @@ use super::{Image, Store};
 use crate::archive::header;
 use crate::catalog::familiar;
 use crate::content::ContentStore;
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, MEDIA_INDEX, Manifest, Platform, to_json};
-use crate::reference::Reference;
 
 /// An image to save, with the tags to save it under.
 struct ImageToSave {
@@ -30,7 +30,7 @@ impl Store {
     /// a tag selects all of its tags, and an ID saves the image without names.
     ///
     /// # Errors
-    /// Returns the errors of [`Store::get`] before anything is written, [`Error::NoPlatform`] if an image does not
+    /// Returns the errors of [`Store::get`] before anything is written, [`oci::Error::NoPlatform`] if an image does not
     /// match `platform`, or [`Error::Io`].
     pub fn save(&self, texts: &[String], platform: Option<&Platform>, writer: impl Write) -> Result<Vec<Digest>> {
         let chosen = self.select_images(texts)?;
@@ -61,7 +61,7 @@ impl Store {
     /// Checks that the image identified by `text` matches the requested `--platform`.
     ///
     /// # Errors
-    /// Returns the errors of [`Store::get`], or [`Error::NoPlatform`].
+    /// Returns the errors of [`Store::get`], or [`oci::Error::NoPlatform`].
     pub fn check_platform(&self, text: &str, wanted: &Platform) -> Result<()> {
         check_platform(&self.get(text)?, text, wanted)
     }
@@ -131,7 +131,7 @@ pub(crate) fn write_layout(
     }
 
     for (name, document) in documents.iter().chain([&("oci-layout", marker())]) {
-        let bytes = to_json(name, document)?;
+        let bytes = to_json(name, document).map_err(Error::Oci)?;
         tar.append_data(&mut header(EntryType::Regular, 0o644, bytes.len() as u64), name, &bytes[..])?;
     }
 
@@ -183,7 +183,12 @@ fn check_platform(image: &Image, name: &str, wanted: &Platform) -> Result<()> {
     if wanted.can_run(&actual) {
         return Ok(());
     }
-    Err(Error::NoPlatform { image: name.to_owned(), wanted: wanted.to_string(), available: vec![actual.to_string()] })
+    Err(oci::Error::NoPlatform {
+        image: name.to_owned(),
+        wanted: wanted.to_string(),
+        available: vec![actual.to_string()],
+    }
+    .into())
 }
 
 fn path(digest: &Digest) -> String {

@@ -1,9 +1,10 @@
 use std::io::Read;
 
+use oci::manifest::{MEDIA_INDEX, MEDIA_LAYER_GZIP, Platform, RootFs, RunConfig};
+
 use super::*;
 use crate::builtin::import_static_binary;
 use crate::catalog::{ImageUser, ImageUsers, PruneOptions};
-use crate::manifest::{MEDIA_INDEX, MEDIA_LAYER_GZIP, Platform, RootFs, RunConfig};
 
 const NOW: i64 = 1_700_000_000;
 
@@ -551,9 +552,9 @@ fn load_limits_size_and_number_of_documents() {
 #[test]
 fn build_cannot_store_a_config_that_is_too_large_to_read() {
     let (_dir, store) = open();
-    let entry = crate::manifest::History { created_by: Some("x".repeat(1 << 20)), ..Default::default() };
+    let entry = oci::manifest::History { created_by: Some("x".repeat(1 << 20)), ..Default::default() };
     let config = |entries| ImageConfig { history: vec![entry.clone(); entries], ..ImageConfig::default() };
-    assert!(matches!(store.finish_build(&config(8), &[], &[], NOW), Err(Error::TooLarge { .. })));
+    assert!(matches!(store.finish_build(&config(8), &[], &[], NOW), Err(Error::Oci(oci::Error::TooLarge { .. }))));
     assert!(is_empty(&store));
     store.finish_build(&config(1), &[], &[], NOW).unwrap();
 }

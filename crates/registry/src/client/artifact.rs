@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http_body_util::{BodyExt, Full};
-use image::Digest;
-use image::manifest::{Descriptor, MEDIA_MANIFEST, parse_json, to_json};
-use image::reference::Reference;
+use oci::Digest;
+use oci::manifest::{Descriptor, MEDIA_MANIFEST, parse_json, to_json};
+use oci::reference::Reference;
 use serde::{Deserialize, Serialize};
 
 use super::repository::{Document, Repository, Upload};
@@ -163,7 +163,7 @@ impl Registries {
                 let found = index.manifests.iter().find(|entry| entry.artifact_type.as_deref() == Some(artifact_type));
                 let Some(found) = found else {
                     let reason = format!("the index has no artifact of type {artifact_type}");
-                    return Err(image::Error::InvalidDocument { what, reason }.into());
+                    return Err(oci::Error::InvalidDocument { what, reason }.into());
                 };
                 document = repository.manifest(&found.digest.to_string()).await?;
             }
@@ -175,7 +175,7 @@ impl Registries {
                     "the artifact has more than {MAX_LAYERS} files or is larger than {} MiB",
                     MAX_TOTAL_BYTES >> 20
                 );
-                return Err(image::Error::InvalidDocument { what, reason }.into());
+                return Err(oci::Error::InvalidDocument { what, reason }.into());
             }
             Ok((document.descriptor.digest, manifest))
         };

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use image::Digest;
 use image::content::ContentStore;
 use image::layout::{Layout, LayoutRef};
-use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, References, parse_json};
-use image::reference::{CLUSTER_DOMAIN, Reference};
 use image::store::{Lease, Store};
+use oci::Digest;
+use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, References, parse_json};
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 use url::Url;
 
 use super::http::HttpClient;
@@ -275,7 +275,7 @@ impl CopySource {
 
                 let wanted = platform.to_string();
                 let available = vec![image_platform.to_string()];
-                return Err(image::Error::NoPlatform { image: what.to_owned(), wanted, available }.into());
+                return Err(oci::Error::NoPlatform { image: what.to_owned(), wanted, available }.into());
             }
 
             let index = Index::parse(what, &document.bytes)?;
@@ -284,7 +284,7 @@ impl CopySource {
         }
 
         let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
-        Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into())
+        Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into())
     }
 
     /// Streams a blob from byte `offset` onwards.
@@ -313,7 +313,7 @@ impl Copier {
         let what = format!("manifest {}", document.descriptor.digest);
         if depth > NESTING_LIMIT {
             let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
-            return Err(image::Error::InvalidDocument { what, reason }.into());
+            return Err(oci::Error::InvalidDocument { what, reason }.into());
         }
 
         let references: References = parse_json(&what, &document.bytes)?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::reference::DEFAULT_DOMAIN;
+use oci::reference::DEFAULT_DOMAIN;
 use serde_json::{Map, Value, json};
 
 use super::{Error, Result};

@@ -6,9 +6,9 @@ use std::io::{Seek, Write};
 use http::header::{CONTENT_DISPOSITION, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
-use image::Digest;
 use image::Limits;
 use image::content::Spool;
+use oci::Digest;
 use url::Url;
 
 use super::endpoint::{authority, display_url};
@@ -72,7 +72,7 @@ async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, m
     while let Some(chunk) = http.chunk(url, &mut body).await? {
         size += chunk.len() as u64;
         if size > limit {
-            return Err(image::Error::TooLarge { what: display_url(url), actual: size, limit }.into());
+            return Err(oci::Error::TooLarge { what: display_url(url), actual: size, limit }.into());
         }
         to.write_all(&chunk).map_err(failed)?;
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use image::reference::{DEFAULT_DOMAIN, Reference};
+use oci::reference::{DEFAULT_DOMAIN, Reference};
 use url::{Host, Url};
 
 use super::{Error, Result};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use image::Digest;
-use image::reference::Reference;
+use oci::Digest;
+use oci::reference::Reference;
 use url::Url;
 
 use super::endpoint::authority;
@@ -75,6 +75,12 @@ pub enum Error {
     NoSource { what: String },
     #[error("internal error while {0}")]
     Internal(&'static str),
+}
+
+impl From<oci::Error> for Error {
+    fn from(error: oci::Error) -> Self {
+        Self::Image(error.into())
+    }
 }
 
 impl Error {

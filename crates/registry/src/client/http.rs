@@ -303,7 +303,7 @@ impl HttpClient {
         while let Some(chunk) = self.chunk(url, &mut body).await? {
             let actual = bytes.len() as u64 + chunk.len() as u64;
             if actual > limit {
-                return Err(image::Error::TooLarge { what: what.to_owned(), actual, limit }.into());
+                return Err(oci::Error::TooLarge { what: what.to_owned(), actual, limit }.into());
             }
             bytes.extend_from_slice(&chunk);
         }

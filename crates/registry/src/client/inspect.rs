@@ -2,9 +2,9 @@
 
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
-use image::Digest;
-use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, platforms};
-use image::reference::DEFAULT_DOMAIN;
+use oci::Digest;
+use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, platforms};
+use oci::reference::DEFAULT_DOMAIN;
 use serde::Deserialize;
 use url::Url;
 

@@ -79,9 +79,9 @@ pub use push::PushRequest;
 pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
 pub use web::WebClient;
 
-use image::Digest;
-use image::manifest::{Manifest, Platform, platforms};
-use image::reference::Reference;
+use oci::Digest;
+use oci::manifest::{Manifest, Platform, platforms};
+use oci::reference::Reference;
 
 /// Maximum number of concurrent layer downloads across all pulls (Docker's default).
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;

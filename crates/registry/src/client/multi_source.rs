@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use hyper::body::Bytes;
-use image::manifest::Descriptor;
+use oci::manifest::Descriptor;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
-use image::Digest;
 use image::catalog::{ClusterTags, TagRecord};
-use image::manifest::{Manifest, Platform};
-use image::reference::{CLUSTER_DOMAIN, Reference};
 use image::snapshot::Unpacker;
 use image::store::{Lease, Store, TagInfo};
+use oci::Digest;
+use oci::manifest::{Manifest, Platform};
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 use rustls::ClientConfig;
 use url::Url;
 

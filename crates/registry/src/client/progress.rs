@@ -1,6 +1,6 @@
 //! Progress events of a pull or push.
 
-use image::Digest;
+use oci::Digest;
 use tokio::sync::mpsc;
 
 /// A progress event of a pull or push.

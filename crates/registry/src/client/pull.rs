@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::sync::{Arc, mpsc};
 
 use futures::stream::{FuturesOrdered, TryStreamExt};
-use image::manifest::{Descriptor, Platform};
-use image::reference::Reference;
 use image::snapshot::Unpacker;
 use image::store::{Image, PulledImage, Store};
-use image::{Digest, chain_ids};
+use oci::manifest::{Descriptor, Platform};
+use oci::reference::Reference;
+use oci::{Digest, chain_ids};
 
 use super::multi_source::LayerSources;
 use super::progress::{Event, LayerState, Reporter, TransferResult};
@@ -126,7 +126,7 @@ async fn all_tags(repositories: &[Arc<Repository>], reference: &Reference) -> Re
     }
     let tags = tags.map_err(|error| error.for_pull(reference))?;
     let name = |tag: &String| format!("{}:{tag}", reference.name()).parse::<Reference>();
-    let names: image::Result<Vec<Reference>> = tags.iter().map(name).collect();
+    let names: oci::Result<Vec<Reference>> = tags.iter().map(name).collect();
     Ok(names?)
 }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
-use image::Digest;
-use image::manifest::declared_media_type;
-use image::manifest::{Descriptor, Index, MEDIA_INDEX, Platform};
-use image::reference::Reference;
 use image::store::{Lease, ManifestNode, Store};
+use oci::Digest;
+use oci::manifest::declared_media_type;
+use oci::manifest::{Descriptor, Index, MEDIA_INDEX, Platform};
+use oci::reference::Reference;
 use tokio::sync::mpsc;
 use url::Url;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
-use image::Digest;
 use image::catalog::{ClusterTags, TagRecord};
-use image::manifest::{
+use image::store::TagInfo;
+use oci::Digest;
+use oci::manifest::{
     DOCUMENT_LIMIT, Descriptor, MEDIA_DOCKER_LIST, MEDIA_DOCKER_MANIFEST, MEDIA_INDEX, MEDIA_MANIFEST,
 };
-use image::reference::{CLUSTER_DOMAIN, Reference};
-use image::store::TagInfo;
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 use url::Url;
@@ -301,7 +301,7 @@ impl Repository {
         let url = self.url(&format!("blobs/{}", descriptor.digest)).await?;
         if descriptor.size > DOCUMENT_LIMIT {
             let what = format!("blob {}", descriptor.digest);
-            return Err(image::Error::TooLarge { what, actual: descriptor.size, limit: DOCUMENT_LIMIT }.into());
+            return Err(oci::Error::TooLarge { what, actual: descriptor.size, limit: DOCUMENT_LIMIT }.into());
         }
 
         with_retries(|| async {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::header::CONTENT_RANGE;
 use hyper::body::{Bytes, Incoming};
-use image::manifest::Descriptor;
+use oci::manifest::Descriptor;
 use url::Url;
 
 use super::range::{self, BodyAction};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform};
-use image::reference::Reference;
 use image::store::Store;
+use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform};
+use oci::reference::Reference;
 
 use super::peer_selection::Search;
 use super::pull::{PullRequest, blocking};
@@ -41,7 +41,7 @@ impl ManifestSelector<'_> {
             if !document.descriptor.is_index() {
                 let media_type = &document.descriptor.media_type;
                 let reason = format!("its media type {media_type:?} is not supported");
-                return Err(image::Error::InvalidDocument { what, reason }.into());
+                return Err(oci::Error::InvalidDocument { what, reason }.into());
             }
 
             let index = Index::parse(&what, &document.bytes)?;
@@ -58,7 +58,7 @@ impl ManifestSelector<'_> {
         }
 
         let reason = format!("indexes are nested more than {NESTING_LIMIT} levels deep");
-        Err(image::Error::InvalidDocument { what: name.familiar(), reason }.into())
+        Err(oci::Error::InvalidDocument { what: name.familiar(), reason }.into())
     }
 
     async fn image(&self, name: &Reference, document: Document) -> Result<SelectedManifest> {
@@ -66,7 +66,7 @@ impl ManifestSelector<'_> {
         let manifest = Manifest::parse(&what, &document.bytes)?;
         if !manifest.is_image() {
             let reason = format!("it is not an image: its config has media type {:?}", manifest.config.media_type);
-            return Err(image::Error::InvalidDocument { what, reason }.into());
+            return Err(oci::Error::InvalidDocument { what, reason }.into());
         }
 
         let cached = self.store.document(&manifest.config.digest);
@@ -82,7 +82,7 @@ impl ManifestSelector<'_> {
         if !wanted.can_run(&image_platform) {
             let wanted = wanted.to_string();
             let available = vec![image_platform.to_string()];
-            return Err(image::Error::NoPlatform { image: what, wanted, available }.into());
+            return Err(oci::Error::NoPlatform { image: what, wanted, available }.into());
         }
         Ok(SelectedManifest { document, manifest, config, config_bytes })
     }
@@ -131,17 +131,17 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         layers: Option<serde::de::IgnoredAny>,
     }
 
-    let typed: MediaTypeProbe = image::manifest::parse_json(what, &document.bytes)?;
+    let typed: MediaTypeProbe = oci::manifest::parse_json(what, &document.bytes)?;
     if typed.schema_version == Some(1) {
         let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
-        return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+        return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
     }
 
     // Reject a document with both fields. Otherwise the server could use Content-Type to serve two different images
     // under one digest (CVE-2021-41190).
     if typed.manifests.is_some() && typed.layers.is_some() {
         let reason = "it is ambiguous: it has both \"manifests\" and \"layers\"".to_owned();
-        return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+        return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
     }
 
     let served = &document.descriptor;
@@ -150,7 +150,7 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         if (served.is_manifest() || served.is_index()) && image_platform != served.media_type {
             let reason =
                 format!("it is served as {:?} but declares the media type {image_platform:?}", served.media_type);
-            return Err(image::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+            return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
         }
         return Ok(image_platform);
     }
@@ -159,6 +159,6 @@ pub fn media_type(what: &str, document: &Document) -> Result<String> {
         return Ok(served.media_type.clone());
     }
 
-    let guess = if typed.manifests.is_some() { image::manifest::MEDIA_INDEX } else { image::manifest::MEDIA_MANIFEST };
+    let guess = if typed.manifests.is_some() { oci::manifest::MEDIA_INDEX } else { oci::manifest::MEDIA_MANIFEST };
     Ok(guess.to_owned())
 }

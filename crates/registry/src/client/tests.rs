@@ -16,9 +16,9 @@ use ::http::Method;
 use futures::FutureExt;
 use image::catalog::ImageUsers;
 use image::layout::{Layout, LayoutRef};
-use image::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST, to_json};
 use image::store::ImportOptions;
 use image::{Store, Unpacker};
+use oci::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_LAYER, MEDIA_MANIFEST, to_json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::endpoint::Endpoint;

@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hyper::body::Bytes;
-use image::Digest;
 use image::content::ContentStore;
-use image::manifest::Descriptor;
 use image::store::Store;
+use oci::Digest;
+use oci::manifest::Descriptor;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;

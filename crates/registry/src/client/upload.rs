@@ -1,6 +1,6 @@
 //! Client-side state of a blob upload: tries cross-repository mounts, and finds where to resume after a failure.
 
-use image::manifest::Descriptor;
+use oci::manifest::Descriptor;
 use url::Url;
 
 use super::repository::{Repository, Upload};

@@ -7,12 +7,12 @@ use std::time::Duration;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use image::Digest;
 use image::content::verify;
-use image::manifest::DOCUMENT_LIMIT;
-use image::reference::Reference;
 use image::store::{Lease, Store};
 use image::{Error, Result};
+use oci::Digest;
+use oci::manifest::DOCUMENT_LIMIT;
+use oci::reference::Reference;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 

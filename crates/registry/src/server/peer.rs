@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode, header};
-use image::Digest;
-use image::reference::{CLUSTER_DOMAIN, Reference};
 use image::store::Store;
+use oci::Digest;
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 use tokio::sync::Semaphore;
 
 use super::response::{self, HttpResponse, with_header};

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
-use image::Digest;
+use oci::Digest;
 use serde_json::json;
 
 use super::route::{self, ByteRange, RouteError};
@@ -69,7 +69,7 @@ pub fn blob_unknown() -> HttpResponse {
 
 /// Builds the response to a `GET` or `HEAD` request for a manifest.
 pub fn manifest(method: &Method, bytes: Vec<u8>, digest: &Digest) -> HttpResponse {
-    let media_type = image::manifest::declared_media_type(&bytes);
+    let media_type = oci::manifest::declared_media_type(&bytes);
     let length = bytes.len().to_string();
     let response = Response::new(if method == Method::HEAD { empty() } else { full(bytes) });
     let response = with_header(response, CONTENT_TYPE, &media_type);

@@ -1,7 +1,7 @@
 //! Parses the paths, query parameters and `Range` headers of distribution API requests. Pure.
 
-use image::Digest;
-use image::reference::is_repository;
+use oci::Digest;
+use oci::reference::is_repository;
 
 /// An endpoint of the distribution API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ fn parse_reference(text: &str) -> Result<TagOrDigest, RouteError> {
     if text.contains(':') {
         return text.parse().map(TagOrDigest::Digest).map_err(|_| RouteError::InvalidDigest);
     }
-    if image::reference::is_tag(text) { Ok(TagOrDigest::Tag(text.to_owned())) } else { Err(RouteError::InvalidTag) }
+    if oci::reference::is_tag(text) { Ok(TagOrDigest::Tag(text.to_owned())) } else { Err(RouteError::InvalidTag) }
 }
 
 /// Returns the value of a query parameter if it occurs exactly once. The value is not percent-decoded.

@@ -18,7 +18,7 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     if let Some(name) = args.name.filter(|name| name != "default") {
         return Err(Error::NotFound { kind: "builder", name });
     }
-    let platform = image::manifest::Platform::host();
+    let platform = oci::manifest::Platform::host();
     Client::connect(host).await?;
     format::write(&format!(
         "Name:   default\nDriver: orca\n\nNodes:\nName:      default\nEndpoint:  {}\nStatus:    running\nPlatforms: {platform}\n",

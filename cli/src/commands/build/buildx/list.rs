@@ -7,7 +7,7 @@ use crate::output::table::Table;
 
 /// Lists the default builder, which is inactive if the daemon is unreachable.
 pub async fn list(host: &DaemonTarget) -> Result<()> {
-    let platform = image::manifest::Platform::host();
+    let platform = oci::manifest::Platform::host();
     let status = if Client::connect(host).await.is_ok() { "running" } else { "inactive" };
     let mut table = Table::new(&["NAME/NODE", "DRIVER/ENDPOINT", "STATUS", "PLATFORMS"]);
     table.row(["default*".to_owned(), "orca".to_owned(), String::new(), String::new()]);

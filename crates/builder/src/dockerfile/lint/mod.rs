@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use image::manifest::RunConfig;
+use oci::manifest::RunConfig;
 
 use super::{Dockerfile, Expander, Graph, Options, Reason, Span};
 

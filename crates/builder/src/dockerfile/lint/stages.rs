@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use image::manifest::RunConfig;
+use oci::manifest::RunConfig;
 
 use super::super::instruction::is_legacy;
 use super::super::suggest::nearest;

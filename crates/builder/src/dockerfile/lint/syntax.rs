@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use image::Reference;
-use image::manifest::{Platform, RunConfig};
+use oci::Reference;
+use oci::manifest::{Platform, RunConfig};
 
 use super::super::graph::global_scope;
 use super::super::suggest::hint;

@@ -114,7 +114,7 @@ fn variable_growth_is_limited() {
     for text in [doubling("ARG"), doubling("ENV"), replaced].iter().chain(&lines) {
         let file = Dockerfile::parse(&format!("FROM a\n{text}")).unwrap();
         let mut scope = Scope::default();
-        let mut config = image::manifest::RunConfig::default();
+        let mut config = oci::manifest::RunConfig::default();
         let all = file.stages[0].instructions.iter().try_for_each(|instruction| match &instruction.kind {
             Kind::Arg(args) => scope.declare(args, &Default::default(), &Scope::default(), &config, '\\'),
             kind => {

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use image::manifest::{Platform, RunConfig};
+use oci::manifest::{Platform, RunConfig};
 use proptest::prelude::*;
 
 use super::super::{Dockerfile, Finding, Graph, LintConfig, LintInput, Options, Span, lint};

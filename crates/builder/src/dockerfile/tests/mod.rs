@@ -4,7 +4,7 @@ mod files;
 mod lint;
 mod planning;
 
-use image::manifest::{ImageConfig, PORT_LIMIT};
+use oci::manifest::{ImageConfig, PORT_LIMIT};
 use proptest::prelude::*;
 
 use super::*;

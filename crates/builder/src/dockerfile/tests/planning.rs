@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use image::manifest::{Platform, RunConfig};
+use oci::manifest::{Platform, RunConfig};
 use proptest::prelude::*;
 
 use super::super::{Base, Dockerfile, Graph, Options, parse_trigger};

@@ -3,9 +3,9 @@
 use std::io::{Read, Seek, Write};
 
 use futures::stream::{self, StreamExt};
-use image::Digest;
 use image::content::Spool;
-use image::manifest::{Descriptor, Index};
+use oci::Digest;
+use oci::manifest::{Descriptor, Index};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;

@@ -13,7 +13,7 @@ use api::image::Credentials;
 use axum::http::uri::PathAndQuery;
 use docker_api::registry_auth::RegistryConfig;
 use futures::stream::{self, BoxStream, StreamExt};
-use image::Reference;
+use oci::Reference;
 use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;

@@ -23,7 +23,7 @@ pub async fn create(
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
     }
     if !body.image.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) && !body.image.starts_with("sha256:") {
-        body.image.parse::<image::Reference>().map_err(ApiError::bad_request)?;
+        body.image.parse::<oci::Reference>().map_err(ApiError::bad_request)?;
     }
 
     apply_old_defaults(&mut body.host_config, version);
@@ -76,7 +76,7 @@ async fn find_image(engine: &mut Engine, name: &str) -> Result<Image> {
 
 /// Returns status 404 if the image is for another platform, so that the client pulls the right one.
 fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
-    let wanted: image::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
+    let wanted: oci::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
     if wanted.os == image.os && wanted.architecture == image.architecture {
         return Ok(());
     }

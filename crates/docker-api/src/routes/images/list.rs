@@ -6,8 +6,8 @@ use client::{clock, images};
 use docker_types::convert;
 use docker_types::filters::Filters;
 use docker_types::types::ImageSummary;
-use image::Reference;
 use model::glob;
+use oci::Reference;
 
 use crate::http::{ApiVersion, Engine, Json, Query, Result};
 

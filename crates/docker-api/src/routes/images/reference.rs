@@ -1,7 +1,7 @@
 //! Parses the image names and platforms in query parameters.
 
-use image::Reference;
-use image::manifest::Platform;
+use oci::Reference;
+use oci::manifest::Platform;
 
 use crate::http::{ApiError, Query, Result};
 

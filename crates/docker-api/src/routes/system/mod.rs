@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use client::clock;
 use docker_types::convert;
 use docker_types::types::{ComponentVersion, SwarmInfo, SystemInfo, SystemVersion};
-use image::manifest::Platform;
+use oci::manifest::Platform;
 use tonic::{Code, Response, Status};
 
 use crate::http::{ApiVersion, Engine, Json, Result, Routes};

@@ -6,6 +6,7 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use oci::Hasher;
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
 
@@ -14,7 +15,6 @@ use super::inode::{create, mtime, open_beneath, open_root, set_metadata, set_mti
 use super::walk::walk;
 use crate::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
 use crate::content::DiskBudget;
-use crate::digest::Hasher;
 use crate::error::{Error, Result};
 use crate::fs_archive::extract::{parent_error, write_error};
 use crate::fs_archive::node::Node;

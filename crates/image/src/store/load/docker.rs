@@ -1,13 +1,13 @@
 //! Loads `docker save` archives, whose `manifest.json` lists a config and layer tars for each image. They contain no
 //! image manifest, so one is generated.
 
+use oci::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, Platform, parse_json, to_json};
+use oci::reference::Reference;
 use serde::Deserialize;
 
 use super::{ArchiveFiles, ArchiveImage};
 use crate::content::Ingested;
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, Platform, parse_json, to_json};
-use crate::reference::Reference;
 
 /// Maximum total number of images and tags in `manifest.json`.
 const NAME_LIMIT: usize = 20_000;
@@ -32,13 +32,13 @@ pub(super) fn saved_images(files: &ArchiveFiles) -> Result<Vec<SavedImage>> {
 
 impl SavedImage {
     /// Returns the image ID, or `None` if the image's config is not in the archive.
-    pub(super) fn id(&self, files: &ArchiveFiles) -> Option<crate::digest::Digest> {
+    pub(super) fn id(&self, files: &ArchiveFiles) -> Option<oci::Digest> {
         files.find(&self.config).map(|file| file.blob.digest)
     }
 
     /// Parses the image's `RepoTags` as references.
     pub(super) fn names(&self) -> Result<Vec<Reference>> {
-        self.repo_tags.iter().flatten().map(|name| name.parse()).collect()
+        self.repo_tags.iter().flatten().map(|name| name.parse().map_err(Error::Oci)).collect()
     }
 }
 
@@ -55,7 +55,7 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
 
     // The config file is usually named after its digest. If the name is a digest, it must match.
     let stem = saved.config.rsplit('/').next().unwrap_or_default().trim_end_matches(".json");
-    if let Ok(expected) = crate::digest::Digest::from_hex(stem) {
+    if let Ok(expected) = oci::Digest::from_hex(stem) {
         crate::content::verify(
             &saved.config,
             &expected,
@@ -69,11 +69,12 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
     let names = saved.names()?;
     if let Some(platform) = platform.filter(|platform| !platform.can_run(&config.platform())) {
         let image = names.first().map_or_else(|| saved.config.clone(), Reference::familiar);
-        return Err(Error::NoPlatform {
+        return Err(oci::Error::NoPlatform {
             image,
             wanted: platform.to_string(),
             available: vec![config.platform().to_string()],
-        });
+        }
+        .into());
     }
 
     let layers: Result<Vec<Descriptor>> = saved.layers.iter().map(|name| Ok(file(name)?.layer_descriptor())).collect();

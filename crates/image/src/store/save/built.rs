@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
+use oci::Digest;
+use oci::manifest::{Descriptor, Index, MEDIA_INDEX, MEDIA_MANIFEST, to_json};
+use oci::reference::Reference;
 use serde_json::json;
 
 use super::{ImageToSave, with_name_annotations};
-use crate::digest::Digest;
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, Index, MEDIA_INDEX, MEDIA_MANIFEST, to_json};
-use crate::reference::Reference;
 use crate::store::{Image, Store};
 
 impl Store {
@@ -62,8 +62,9 @@ impl Store {
 mod tests {
     use std::sync::Arc;
 
+    use oci::manifest::{ImageConfig, Platform};
+
     use super::*;
-    use crate::manifest::{ImageConfig, Platform};
 
     #[test]
     fn multi_platform_archive_loads_matching_platform() {

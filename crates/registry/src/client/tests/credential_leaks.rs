@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
-use image::Digest;
-use image::manifest::{Descriptor, Platform};
 use image::{Store, Unpacker};
+use oci::Digest;
+use oci::manifest::{Descriptor, Platform};
 use url::Url;
 
 use super::scripted::{Request, Server, content, json, response};

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use image::Digest;
-use image::manifest::{MEDIA_INDEX, MEDIA_MANIFEST, Platform};
-use image::reference::Reference;
 use image::{Store, Unpacker};
+use oci::Digest;
+use oci::manifest::{MEDIA_INDEX, MEDIA_MANIFEST, Platform};
+use oci::reference::Reference;
 use url::Url;
 
 use super::scripted::{Server, content, json, response};

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use image::Digest;
-use image::manifest::MEDIA_MANIFEST;
+use oci::Digest;
+use oci::manifest::MEDIA_MANIFEST;
 
 use super::Image;
 

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use image::Digest;
 use image::Result;
-use image::manifest::DOCUMENT_LIMIT;
+use oci::Digest;
+use oci::manifest::DOCUMENT_LIMIT;
 
 use super::Registry;
 use super::manifests::Document;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, StatusCode, header};
-use image::Digest;
 use image::{Error, Result};
 use model::Htpasswd;
+use oci::Digest;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -42,8 +42,8 @@ impl Users {
     /// Reads an htpasswd file of `USER:HASH` lines.
     ///
     /// # Errors
-    /// Returns [`Error::Io`] if the file cannot be read, or [`Error::InvalidDocument`] for a malformed line or a hash
-    /// that is not bcrypt.
+    /// Returns [`Error::Io`] if the file cannot be read, or [`oci::Error::InvalidDocument`] for a malformed line or a
+    /// hash that is not bcrypt.
     pub fn read(path: &Path) -> Result<Users> {
         let what = path.display().to_string();
         let failed = |error| Error::io("read", &what, error);

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use http::{HeaderName, Method, StatusCode, header};
-use image::Digest;
-use image::manifest::{Descriptor, MEDIA_INDEX};
 use image::{Error, Result};
+use oci::Digest;
+use oci::manifest::{Descriptor, MEDIA_INDEX};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -47,7 +47,7 @@ struct Layer {
 impl Document {
     /// Parses a manifest or index. Only schema version 2 is supported.
     pub fn parse(bytes: &[u8]) -> Result<Document> {
-        let document: Document = image::manifest::parse_json("the manifest", bytes)?;
+        let document: Document = oci::manifest::parse_json("the manifest", bytes)?;
         match document.schema_version {
             2 => Ok(document),
             other => Err(Error::document("the manifest", format!("schemaVersion {other} is not supported, only 2"))),
@@ -87,7 +87,7 @@ impl Registry {
     pub(super) fn get_manifest(&self, method: &Method, name: &str, requested: &TagOrDigest) -> Result<HttpResponse> {
         let repository = self.repository(name);
         let Some(digest) = resolve_manifest(&repository, requested) else { return Ok(response::manifest_unknown()) };
-        match self.content.read(&digest, image::manifest::DOCUMENT_LIMIT) {
+        match self.content.read(&digest, oci::manifest::DOCUMENT_LIMIT) {
             Ok(bytes) => Ok(response::manifest(method, bytes, &digest)),
             Err(Error::NoSuchBlob(_)) => Ok(response::manifest_unknown()),
             Err(error) => Err(error),
@@ -169,7 +169,7 @@ impl Registry {
             repository.remove_tag(&tag)?;
         }
 
-        let document = self.content.read(digest, image::manifest::DOCUMENT_LIMIT);
+        let document = self.content.read(digest, oci::manifest::DOCUMENT_LIMIT);
         if let Some(subject) = document.ok().and_then(|bytes| Document::parse(&bytes).ok()?.subject) {
             repository.remove_referrer(&subject.digest, digest)?;
         }
@@ -184,14 +184,14 @@ impl Registry {
             requested.map(|requested| requested.replace("%2F", "/").replace("%2f", "/").replace("%2B", "+"));
         let mut manifests = Vec::new();
         for digest in self.repository(name).referrers(subject)? {
-            let Ok(bytes) = self.content.read(&digest, image::manifest::DOCUMENT_LIMIT) else { continue };
+            let Ok(bytes) = self.content.read(&digest, oci::manifest::DOCUMENT_LIMIT) else { continue };
             let Ok(document) = Document::parse(&bytes) else { continue };
             if requested.as_deref().is_some_and(|requested| document.artifact_type() != Some(requested)) {
                 continue;
             }
 
             let mut descriptor = json!({
-                "mediaType": image::manifest::declared_media_type(&bytes),
+                "mediaType": oci::manifest::declared_media_type(&bytes),
                 "digest": digest.to_string(),
                 "size": bytes.len(),
             });

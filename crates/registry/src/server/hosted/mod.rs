@@ -40,9 +40,9 @@ use super::response::{self, HttpResponse, with_header};
 use super::route::{self, Route};
 use super::uploads::Uploads;
 use image::content::ContentStore;
-use image::manifest::DOCUMENT_LIMIT;
 use image::snapshot::remove_tree;
 use image::{Error, Result};
+use oci::manifest::DOCUMENT_LIMIT;
 
 const VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// Default and maximum number of entries in one page of a listing.

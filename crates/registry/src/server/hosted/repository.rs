@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
-use image::Digest;
 use image::content::sync_dir;
-use image::reference::is_repository;
 use image::{Error, Result};
+use oci::Digest;
+use oci::reference::is_repository;
 use sys::fs::{AtomicFile, Durability};
 
 /// Counter that makes the names of temporary tag files unique, because tags may be set concurrently.

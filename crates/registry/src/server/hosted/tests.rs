@@ -1,11 +1,11 @@
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use image::Digest;
 use image::Store;
-use image::manifest::Platform;
-use image::reference::Reference;
 use image::snapshot::Unpacker;
+use oci::Digest;
+use oci::manifest::Platform;
+use oci::reference::Reference;
 
 use super::*;
 use crate::client::{
@@ -52,7 +52,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
 
     let options = image::store::ImportOptions {
         name: Some(name.parse().unwrap()),
-        config: image::manifest::RunConfig::default(),
+        config: oci::manifest::RunConfig::default(),
         message: None,
         platform: None,
         source: "-".into(),

@@ -74,7 +74,7 @@ impl TokenIssuer {
     pub fn issue(&self, user: &str, access: Vec<Access>, now: SystemTime) -> Result<String> {
         let exp = seconds(now + TOKEN_LIFETIME);
         let access = access.into_iter().take(SCOPES_MAX).collect();
-        let claims = image::manifest::to_json("a token", &Claims { sub: user.to_owned(), exp, access })?;
+        let claims = oci::manifest::to_json("a token", &Claims { sub: user.to_owned(), exp, access })?;
         let head = URL_SAFE_NO_PAD.encode(br#"{"alg":"HS256","typ":"JWT"}"#);
         let text = format!("{head}.{}", URL_SAFE_NO_PAD.encode(claims));
         let signature = hmac::sign(&self.0, text.as_bytes());

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, StatusCode};
 use hyper::body::Incoming;
-use image::Digest;
 use image::Result;
+use oci::Digest;
 
 use super::Registry;
 use super::repository::LinkKind;
@@ -44,7 +44,7 @@ impl Registry {
 
     fn mount(&self, name: &str, from: &str, digest: &Digest) -> Result<bool> {
         let _shared = self.gc_lock.read();
-        if !image::reference::is_repository(from)
+        if !oci::reference::is_repository(from)
             || !self.repository(from).has(LinkKind::Blobs, digest)
             || !self.content.contains(digest)
         {

@@ -1,7 +1,6 @@
 //! SHA-256 content digests, as defined in the "descriptor" chapter of the OCI image specification.
 
 use std::fmt;
-use std::io::{self, Read};
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -128,7 +127,8 @@ impl Hasher {
         self.size += bytes.len() as u64;
     }
 
-    pub(crate) fn size(&self) -> u64 {
+    /// Returns the number of bytes hashed so far.
+    pub fn size(&self) -> u64 {
         self.size
     }
 
@@ -136,47 +136,6 @@ impl Hasher {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.context.finish().as_ref());
         Digest(bytes)
-    }
-}
-
-/// A reader that hashes all bytes read through it.
-pub(crate) struct HashingReader<R> {
-    inner: R,
-    hasher: Hasher,
-}
-
-impl<R: Read> HashingReader<R> {
-    pub(crate) fn new(inner: R) -> Self {
-        HashingReader { inner, hasher: Hasher::new() }
-    }
-
-    /// Returns the digest and size of the bytes read.
-    pub(crate) fn finish(self) -> (Digest, u64) {
-        let size = self.hasher.size();
-        (self.hasher.finish(), size)
-    }
-}
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        self.hasher.update(&buffer[..count]);
-        Ok(count)
-    }
-}
-
-/// Buffer size, in bytes, for streams that are only hashed or copied.
-pub(crate) const CHUNK_SIZE: usize = 256 << 10;
-
-/// Reads `source` to the end and discards the data, so that wrapping readers such as hashers see all of it.
-pub(crate) fn drain(mut source: impl Read) -> io::Result<()> {
-    let mut buffer = vec![0; CHUNK_SIZE];
-    loop {
-        match source.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
-            _ => {}
-        }
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, parse_json};
+use oci::reference::Reference;
 use serde::Deserialize;
 
 use super::{ArchiveFiles, ArchiveImage, docker};
 use crate::error::{Error, Result};
-use crate::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, parse_json};
-use crate::reference::Reference;
 
 /// The supported `imageLayoutVersion`.
 const VERSION: &str = "1.0.0";
@@ -27,7 +27,7 @@ struct LayoutMarker {
 /// Validates the content of the `oci-layout` file.
 ///
 /// # Errors
-/// Returns [`Error::InvalidDocument`] if it is malformed, or [`Error::InvalidArchive`] for an unsupported layout
+/// Returns [`oci::Error::InvalidDocument`] if it is malformed, or [`Error::InvalidArchive`] for an unsupported layout
 /// version.
 pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
     let marker: LayoutMarker = parse_json("oci-layout", bytes)?;
@@ -41,7 +41,7 @@ pub(crate) fn check_marker(bytes: &[u8]) -> Result<()> {
 /// Validates the layout version and reads `index.json`.
 ///
 /// # Errors
-/// Returns the errors of [`check_marker`], or [`Error::TooLarge`].
+/// Returns the errors of [`check_marker`], or [`oci::Error::TooLarge`].
 pub(crate) fn index(files: &ArchiveFiles) -> Result<Vec<u8>> {
     check_marker(&files.document("oci-layout")?)?;
     files.document("index.json")
@@ -81,10 +81,10 @@ fn group_by_name(index: Index) -> Result<Vec<(Option<Reference>, Vec<Descriptor>
 
 fn name(descriptor: &Descriptor) -> Result<Option<Reference>> {
     if let Some(full) = descriptor.annotation(FULL_NAME) {
-        return full.parse().map(Some);
+        return Ok(Some(full.parse()?));
     }
     match descriptor.annotation(REF_NAME) {
-        Some(text) if text.contains(['/', ':']) => text.parse().map(Some),
+        Some(text) if text.contains(['/', ':']) => Ok(Some(text.parse()?)),
         _ => Ok(None),
     }
 }
@@ -154,7 +154,7 @@ fn pick(
     available.sort();
     available.dedup();
     let image = name.map_or_else(|| "the archive".to_owned(), |name| name.familiar());
-    Err(Error::NoPlatform { image, wanted: platform.to_string(), available })
+    Err(oci::Error::NoPlatform { image, wanted: platform.to_string(), available }.into())
 }
 
 /// Takes image names from `manifest.json` if the OCI layout lacks them. `docker save` writes both formats.

@@ -267,7 +267,7 @@ impl ImageConfig {
     ///
     /// # Errors
     /// Returns [`Error::InvalidDocument`] or [`Error::TooLarge`] if the config exceeds a limit.
-    pub(crate) fn to_checked_json(&self) -> Result<Vec<u8>> {
+    pub fn to_checked_json(&self) -> Result<Vec<u8>> {
         self.check_limits("the new image")?;
         let bytes = to_json("image config", self)?;
         if bytes.len() as u64 > DOCUMENT_LIMIT {

@@ -1,0 +1,16 @@
+//! The names and documents of container images. The code is pure and portable; the `image` crate stores images.
+//!
+//! - [`Digest`]: SHA-256 content digests
+//! - [`mod@reference`]: `name[:tag][@digest]` with Docker's normalization
+//! - [`manifest`]: OCI and Docker manifests, indexes, configs and platforms
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod digest;
+mod error;
+pub mod manifest;
+pub mod reference;
+
+pub use digest::{Digest, Hasher, ParseDigestError, chain_ids};
+pub use error::{Error, Result};
+pub use reference::Reference;
