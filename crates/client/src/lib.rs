@@ -9,6 +9,7 @@ pub mod clock;
 mod conflict;
 pub mod containers;
 mod error;
+pub mod http_error;
 pub mod images;
 pub mod layers;
 pub mod log_mux;

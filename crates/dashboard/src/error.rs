@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-pub use docker_api::http::{ApiError, Result};
+pub use client::http_error::{ApiError, Result};
 
 /// A failure to start the dashboard or to create a sign-in link.
 #[derive(Debug, thiserror::Error)]

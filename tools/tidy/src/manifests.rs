@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("compose", &["model", "api", "client", "compose-spec"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
     ("manager", &["model", "api", "sys"]),
-    ("dashboard", &["model", "api", "client", "compose", "docker-api", "docker-types", "explain"]),
+    ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("agent", &["model", "api", "net", "registry", "image", "oci", "template", "sys"]),
     ("builder", &["model", "api", "agent", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),

@@ -8,13 +8,12 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use client::http_error::{ApiError, Result};
 use futures::{Stream, StreamExt};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use super::error::{ApiError, Result};
 
 /// The maximum size in bytes of a body that is read into memory. A config of 1 MB fits, in base64.
 const BODY_MAX: usize = 2 << 20;

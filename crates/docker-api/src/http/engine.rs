@@ -9,10 +9,9 @@ use api::control::LocateContainerRequest;
 use api::node::{Container, InspectContainerRequest};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use client::http_error::{ApiError, Result};
 use model::access::Principal;
 use tonic::{Code, Status};
-
-use super::error::{ApiError, Result};
 
 /// The daemon's side of one client connection.
 pub trait Caller: Send + Sync {

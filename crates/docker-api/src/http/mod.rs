@@ -3,16 +3,15 @@
 mod body;
 mod connection;
 mod engine;
-mod error;
 mod hijack;
 mod query;
 mod router;
 mod version;
 
 pub use body::{Json, json_lines, progress_lines, streaming};
+pub use client::http_error::{ApiError, Result};
 pub use connection::{Link, serve};
 pub use engine::{Caller, Engine};
-pub use error::{ApiError, Result};
 pub use hijack::{Hijack, Io, RawStream};
 pub use query::Query;
 pub use router::{Name, Routes};

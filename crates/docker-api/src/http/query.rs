@@ -4,10 +4,9 @@ use std::str::FromStr;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use client::http_error::{ApiError, Result};
 use docker_types::filters::Filters;
 use serde::de::DeserializeOwned;
-
-use super::error::{ApiError, Result};
 
 /// The decoded query of a request. As in Docker, the first value of a key counts, and an empty value means not set.
 #[derive(Debug, Clone, Default)]

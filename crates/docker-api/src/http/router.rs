@@ -10,12 +10,12 @@ use axum::handler::Handler;
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderValue};
 use axum::response::{IntoResponse, Response};
+use client::http_error::{ApiError, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::body;
 use super::engine::Caller;
-use super::error::{ApiError, Result};
 use super::query::Query;
 use super::version::ApiVersion;
 

@@ -4,8 +4,7 @@ use std::fmt;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-
-use super::error::{ApiError, Result};
+use client::http_error::{ApiError, Result};
 
 /// The minor API version of a request: `ApiVersion(41)` for a path that starts with `/v1.41`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

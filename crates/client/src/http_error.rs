@@ -1,4 +1,4 @@
-//! Errors in Docker's format.
+//! HTTP errors in Docker's format, for the Engine API and the dashboard.
 
 use std::fmt::Display;
 
@@ -9,6 +9,8 @@ use docker_types::filters::InvalidFilter;
 use docker_types::json::InvalidField;
 use docker_types::select::LookupError;
 use tonic::{Code, Status};
+
+use crate::error::Error;
 
 /// The result of a handler.
 pub type Result<T, E = ApiError> = std::result::Result<T, E>;
@@ -102,11 +104,11 @@ impl From<api::Error> for ApiError {
     }
 }
 
-impl From<client::Error> for ApiError {
-    fn from(error: client::Error) -> Self {
+impl From<Error> for ApiError {
+    fn from(error: Error) -> Self {
         match error {
-            client::Error::Request(status) => status.into(),
-            client::Error::Lookup(error) => error.into(),
+            Error::Request(status) => status.into(),
+            Error::Lookup(error) => error.into(),
             other => Self::internal(other),
         }
     }
