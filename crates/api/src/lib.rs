@@ -22,6 +22,7 @@ pub mod client;
 pub mod cloned;
 pub mod convert;
 mod error;
+#[cfg(target_os = "linux")]
 pub mod exec_fastpath;
 pub mod feature_level;
 pub mod held_task;

@@ -92,6 +92,7 @@ pub async fn connect_for_volumes(
 ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
     use rustix::net::sockopt;
     const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+    #[cfg(target_os = "linux")]
     const SILENCE_TIMEOUT_MS: u32 = 20_000;
 
     let mut config = identity.client_for_node(node).map_err(io::Error::other)?;
@@ -103,6 +104,7 @@ pub async fn connect_for_volumes(
         sockopt::set_socket_keepalive(&stream, true)?;
         sockopt::set_tcp_keepidle(&stream, PROBE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(&stream, PROBE_INTERVAL)?;
+        #[cfg(target_os = "linux")]
         sockopt::set_tcp_user_timeout(&stream, SILENCE_TIMEOUT_MS)?;
         TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), stream).await
     };

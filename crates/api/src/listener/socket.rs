@@ -12,6 +12,7 @@ use super::admission::Slot;
 
 /// The time in milliseconds after which the kernel drops a connection whose peer accepts no data (`TCP_USER_TIMEOUT`,
 /// tcp(7)).
+#[cfg(target_os = "linux")]
 const SEND_TIMEOUT_MS: u32 = 60_000;
 
 /// An admitted connection. All I/O fails once it is evicted, misses its deadline or exceeds its byte limit.
@@ -26,6 +27,7 @@ impl Socket {
     pub(super) fn new(stream: TcpStream, slot: Slot) -> Self {
         // These fail only if the peer has already gone, which the first read reports.
         let _ = stream.set_nodelay(true);
+        #[cfg(target_os = "linux")]
         let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, SEND_TIMEOUT_MS);
         Self { stream, closed: Some(Box::pin(slot.clone().closed())), slot }
     }
