@@ -64,6 +64,7 @@ use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretReques
 use model::{ServiceId, TaskId};
 use tokio::sync::{Mutex, RwLock, Semaphore};
 use tonic::{Request, Response, Status};
+use tracing::Instrument;
 
 use crate::ca::external::OptionalSigner;
 use crate::deployer::Scope;
@@ -325,7 +326,9 @@ impl Control for ControlApi {
     }
 
     async fn apply_stack(&self, request: Request<ApplyStackRequest>) -> Result<Response<ApplyStackResponse>, Status> {
-        stacks::apply(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+        let stack = request.get_ref().stack.as_ref().map_or("", |stack| stack.name.as_str());
+        let span = tracing::info_span!("deployment", stack);
+        stacks::apply(&self.for_request(&request), request.into_inner()).instrument(span).await.map(Response::new)
     }
 
     async fn remove_stack(
@@ -373,7 +376,8 @@ impl Control for ControlApi {
         &self,
         request: Request<RollbackStackRequest>,
     ) -> Result<Response<RollbackStackResponse>, Status> {
-        releases::rollback(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+        let span = tracing::info_span!("deployment", stack = request.get_ref().stack.as_str());
+        releases::rollback(&self.for_request(&request), request.into_inner()).instrument(span).await.map(Response::new)
     }
 
     async fn apply_plan(&self, request: Request<ApplyPlanRequest>) -> Result<Response<ApplyPlanResponse>, Status> {
