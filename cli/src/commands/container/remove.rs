@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
 use client::containers::compose_owned;
-use client::projects::containers::project_of_replica;
-use docker_types::convert::summary::is_up;
 use futures::stream::{self, StreamExt};
 
 use super::batch::{MAX_CONCURRENT, inspect, report_results};
@@ -58,9 +56,10 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
     }
 
-    let removed_ids = remove_replicas(&mut client, found.iter().map(|(_, container)| container), &args).await;
+    let containers = found.iter().map(|(_, container)| container).collect();
+    let removed_ids = compose_owned::remove(&mut client, containers, args.force, args.volumes).await;
     let removed_ids = removed_ids.unwrap_or_else(|error| {
-        failed("containers of Compose projects", error);
+        failed("containers of Compose projects", error.into());
         BTreeSet::new()
     });
     let client = &client;
@@ -72,22 +71,6 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     });
     let removed = report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
-}
-
-/// Removes the containers in `named` that belong to the services of Compose projects, and returns their IDs. Without
-/// `--force`, skips running containers, so that the node rejects them with its own error.
-async fn remove_replicas<'a>(
-    client: &mut Client,
-    named: impl Iterator<Item = &'a Container>,
-    args: &RemoveArgs,
-) -> Result<BTreeSet<String>> {
-    let is_removable =
-        |container: &&Container| project_of_replica(container).is_some() && (args.force || !is_up(container));
-    let replicas: Vec<&Container> = named.filter(is_removable).collect();
-    if !replicas.is_empty() {
-        compose_owned::remove(client, &replicas, args.volumes).await?;
-    }
-    Ok(replicas.into_iter().map(|container| container.id.clone()).collect())
 }
 
 async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {

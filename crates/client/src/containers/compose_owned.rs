@@ -3,7 +3,7 @@
 //! The managers would replace a container that disappears, so they are asked to remove it and to scale its service
 //! down. The next `up` restores the replica count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Connection;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
@@ -25,11 +25,22 @@ fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Con
     projects
 }
 
-/// Removes the containers and waits until they are deleted. Running containers are killed. With `volumes`, also removes
-/// their anonymous volumes.
-pub async fn remove(client: &mut Connection, containers: &[&Container], volumes: bool) -> Result<()> {
+/// Removes those of the `containers` that belong to a Compose service, waits until they are deleted, and returns their
+/// IDs. Running containers are killed with `force`, and otherwise skipped. With `volumes`, also removes their anonymous
+/// volumes.
+pub async fn remove(
+    client: &mut Connection,
+    mut containers: Vec<&Container>,
+    force: bool,
+    volumes: bool,
+) -> Result<BTreeSet<String>> {
+    containers.retain(|container| project_of_replica(container).is_some() && (force || !is_up(container)));
+    if containers.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+
     let owner = client.for_projects();
-    let anonymous = if volumes { removal::anonymous_volumes(&owner, containers).await? } else { Vec::new() };
+    let anonymous = if volumes { removal::anonymous_volumes(&owner, &containers).await? } else { Vec::new() };
     let running: Vec<_> = containers.iter().filter(|container| is_up(container)).collect();
     for container in running {
         let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
@@ -37,10 +48,11 @@ pub async fn remove(client: &mut Connection, containers: &[&Container], volumes:
         let _ = client.node.kill_container(kill).await;
     }
 
-    for (project, replicas) in by_project(containers) {
+    for (project, replicas) in by_project(&containers) {
         removal::remove_replicas(&owner, project, &replicas, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;
     }
-    Ok(removal::remove_anonymous(&owner, anonymous).await?)
+    removal::remove_anonymous(&owner, anonymous).await?;
+    Ok(containers.iter().map(|container| container.id.clone()).collect())
 }
 
 /// Removes those of the `stopped` containers that belong to a Compose service, except those that are about to be

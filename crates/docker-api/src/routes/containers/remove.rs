@@ -4,7 +4,6 @@ use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use api::types::ContainerPhase;
 use axum::http::StatusCode;
 use client::containers::{self, PruneFilter, compose_owned};
-use client::projects::containers::project_of_replica;
 use docker_types::convert::summary::phase;
 use docker_types::types::ContainerPruneResponse;
 
@@ -25,11 +24,14 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
         check_stopped(&container)?;
     }
 
-    if project_of_replica(&container).is_some() {
-        uninterrupted(async move { Ok(compose_owned::remove(&mut engine, &[&container], volumes).await?) }).await?;
-    } else {
-        engine.node.remove_container(RemoveContainerRequest { container: container.id, force, volumes }).await?;
-    }
+    uninterrupted(async move {
+        let removed = compose_owned::remove(&mut engine, vec![&container], force, volumes).await?;
+        if removed.is_empty() {
+            engine.node.remove_container(RemoveContainerRequest { container: container.id, force, volumes }).await?;
+        }
+        Ok(())
+    })
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
