@@ -61,6 +61,26 @@ fn projects_keep_running_through_init_join_and_leave() {
 }
 
 #[test]
+fn service_commands_do_not_change_a_project() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    up(cluster.host(1), 1);
+    let before = process(cluster.host(1));
+
+    let assert_refused = |host: &Host| {
+        for command in ["scale app-db=0", "update --force app-db", "rollback app-db", "rm app-db"] {
+            let error = pipe(host, &format!("service {command}"), "").unwrap_err();
+            assert!(error.contains("`orca compose scale` or `orca up`"), "{command}: {error}");
+        }
+        assert_eq!(process(host), before);
+    };
+
+    assert_refused(cluster.host(1));
+    cluster.form(1, 0);
+    assert_refused(cluster.host(1));
+}
+
+#[test]
 fn project_needs_no_quorum() {
     let mut cluster = start(2);
     with_busybox(&cluster);

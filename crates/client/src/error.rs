@@ -19,6 +19,9 @@ pub enum Error {
     /// A name does not identify one object.
     #[error(transparent)]
     Lookup(#[from] LookupError),
+    /// A command for swarm services was given a service of a Compose project.
+    #[error("service {0} not found: it belongs to a Compose project; use `orca compose scale` or `orca up`")]
+    ProjectService(String),
     /// The node could not start a task's container, and recorded this error for it.
     #[error("{0}")]
     StartFailed(String),

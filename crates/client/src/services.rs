@@ -2,12 +2,12 @@
 
 use api::client::Connection;
 use api::control::{ListServicesRequest, RemoveServiceRequest, UpdateServiceRequest, UpdateServiceResponse};
-use docker_types::select;
+use docker_types::select::{self, LookupError};
 use model::{Service, ServiceSpec};
 use tonic::Status;
 
 use crate::conflict::ConflictRetries;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// Returns at least the services that `names` can refer to, or all services if there are no names.
 pub async fn list_named(client: &mut Connection, names: &[impl ToString]) -> Result<Vec<Service>> {
@@ -19,6 +19,29 @@ pub async fn list_named(client: &mut Connection, names: &[impl ToString]) -> Res
 pub async fn fetch(client: &mut Connection, name: &str) -> Result<Service> {
     let services = list_named(client, &[name]).await?;
     Ok(select::service(&services, name)?.clone())
+}
+
+/// Like [`fetch`], but leaves out the services of Compose projects, as [`find_in_swarm`] does.
+pub async fn fetch_in_swarm(client: &mut Connection, name: &str) -> Result<Service> {
+    let services = list_named(client, &[name]).await?;
+    find_in_swarm(client, services, name).await
+}
+
+/// Finds a service by name, ID or ID prefix among those of `services` that do not belong to a Compose project.
+///
+/// # Errors
+/// Returns [`Error::ProjectService`] if only a project of the connected node has such a service.
+pub async fn find_in_swarm(client: &Connection, mut services: Vec<Service>, name: &str) -> Result<Service> {
+    services.retain(|service| !service.spec.belongs_to_node());
+    let missing = match select::service(&services, name) {
+        Err(missing @ LookupError::NotFound { .. }) => missing,
+        found => return Ok(found?.clone()),
+    };
+
+    // In a swarm, the node's projects have their own manager.
+    let mut projects = client.for_projects();
+    let is_project = fetch(&mut projects, name).await.is_ok_and(|service| service.spec.belongs_to_node());
+    Err(if is_project { Error::ProjectService(name.to_owned()) } else { missing.into() })
 }
 
 /// Builds the request that replaces the spec of this version of `service`.

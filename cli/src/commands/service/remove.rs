@@ -1,9 +1,8 @@
 //! `orca service rm`.
 
-use client::services::list_named;
+use client::services::{find_in_swarm, list_named};
 
 use super::combine_errors;
-use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -19,18 +18,17 @@ pub struct RemoveArgs {
 /// Removes services.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let mut services = list_named(&mut client, &args.services).await?;
-    services.retain(|service| !service.spec.belongs_to_node());
+    let services = list_named(&mut client, &args.services).await?;
 
     let mut failed = Vec::new();
     for name in &args.services {
-        let removed = match find(&services, name) {
-            Ok(service) => client::services::remove(&mut client, service).await.map_err(Error::from),
+        let removed = match find_in_swarm(&client, services.clone(), name).await {
+            Ok(service) => client::services::remove(&mut client, &service).await,
             Err(error) => Err(error),
         };
         match removed {
             Ok(()) => format::write(&format!("{name}\n"))?,
-            Err(error) => failed.push(error.to_string()),
+            Err(error) => failed.push(Error::from(error).to_string()),
         }
     }
     combine_errors(failed)

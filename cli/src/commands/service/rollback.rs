@@ -1,6 +1,6 @@
 //! `orca service rollback`.
 
-use client::services::{fetch, promote_request, rollback_request, update_unless_changed};
+use client::services::{fetch_in_swarm, promote_request, rollback_request, update_unless_changed};
 
 use super::progress::{self, Operation};
 use super::wait::{WaitFlags, change_failed};
@@ -29,7 +29,7 @@ pub async fn rollback_service(client: &mut Client, name: &str, wait: &WaitFlags)
 
 /// Requests a rollback or a promotion of the service's current version, and waits for the service to converge.
 pub async fn decide(client: &mut Client, name: &str, operation: Operation, wait: &WaitFlags) -> Result<()> {
-    let service = fetch(client, name).await?;
+    let service = fetch_in_swarm(client, name).await?;
     let request = if operation == Operation::Promote { promote_request(&service) } else { rollback_request(&service) };
     let reply = update_unless_changed(client, &service, request).await.map_err(change_failed)?;
 

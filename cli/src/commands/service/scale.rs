@@ -6,7 +6,7 @@ use super::combine_errors;
 use super::progress::{self, Operation};
 use super::update::update_with_retry;
 use super::wait::{WaitError, WaitFlags};
-use crate::client::{DaemonTarget, services};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -33,7 +33,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
         scales.push(parsed.filter(|(name, _)| !name.is_empty()).ok_or_else(invalid)?);
     }
 
-    let mut client = services::connect_to_owner(host, scales.first().map_or("", |(name, _)| name)).await?;
+    let mut client = Client::connect(host).await?;
     let mut failed = Vec::new();
     let mut changed = Vec::new();
     let mut version = 0;

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use api::control::plan_request::Change;
 use api::control::{PlanRequest, UpdateServiceRequest};
 use client::ConflictRetries;
-use client::services::{fetch, update_request};
+use client::services::{fetch_in_swarm, update_request};
 use model::{Service, ServiceSpec};
 
 use super::progress::{self, Operation};
@@ -27,7 +27,7 @@ pub async fn update_with_retry(
     let mut retries = ConflictRetries::default();
     let mut confirmed = Vec::new();
     loop {
-        let service = fetch(client, name).await?;
+        let service = fetch_in_swarm(client, name).await?;
         let spec = edit(&service)?;
         let scales_down = spec.mode.slots() < service.spec.mode.slots();
         let request = update_request(&service, spec);
@@ -85,7 +85,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     if args.common.with_registry_auth {
         let reference = match &args.image {
             Some(_) => image.container.image.clone(),
-            None => fetch(&mut client, &args.service).await?.spec.container.image,
+            None => fetch_in_swarm(&mut client, &args.service).await?.spec.container.image,
         };
         pull_private(&mut client, [reference].into(), !wait.shows_progress()).await?;
     }

@@ -89,18 +89,24 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
     let Some((current, mode)) = mode.slots().zip(mode.scaled(replicas)) else {
         return Err(ApiError::conflict(format!("cannot scale {name}: a global service has one task on each node")));
     };
-    let argument = format!("{name}={replicas}");
+
+    let is_project = service.spec.belongs_to_node();
+    let target = if is_project { service.spec.key() } else { name.as_str() };
+    let argument = format!("{target}={replicas}");
+    let command = match stack {
+        Some(member) if is_project => vec!["compose", "-p", &member.stack, "scale", &argument],
+        _ => vec!["service", "scale", &argument],
+    };
 
     if replicas.saturating_sub(current) > MAX_ADDED_REPLICAS {
         return Err(ApiError::bad_request(format!(
-            "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `orca service scale {argument}`"
+            "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `orca {}`",
+            command.join(" ")
         )));
     }
 
     let spec = ServiceSpec { mode, ..service.spec.clone() };
-    let is_project = !spec.is_swarm();
-    // Unlike `orca compose scale`, this command needs no Compose file.
-    Ok(propose(service, replace_spec(service, spec.clone()), &["service", "scale", &argument])
+    Ok(propose(service, replace_spec(service, spec.clone()), &command)
         .compare(&service.spec, &spec)
         .note_if(is_project, "The next `orca up` restores the number in the Compose file.")
         .note_if(

@@ -121,12 +121,12 @@ test("a project's containers restart in place with their dependents, and scale",
 
   await open(page, "Scale");
   await dialog.getByLabel("Replicas").fill("2");
-  await expect(dialog).toContainText(`service scale ${name}-db=2`);
+  await expect(dialog).toContainText(`compose -p ${name} scale db=2`);
   await confirm(dialog, "Scale");
   const running = () => cluster.orca("container", "ls", "--format={{.Names}}");
   await expect.poll(running).toContain(`${name}-db-2`);
-  // The command that the dialog shows also works for a project.
-  await cluster.orca("service", "scale", "--detach", `${name}-db=1`);
+  // The command that the dialog shows works with the Compose file.
+  await cluster.host(1).orcaWithInput(file, "compose", "-p", name, "-f", "-", "scale", "db=1");
   await expect.poll(running).not.toContain(`${name}-db-2`);
 });
 

@@ -133,7 +133,7 @@ pub async fn tasks(engine: &mut Engine, request: ListTasksRequest) -> Result<Vec
 pub async fn find_service(engine: &mut Engine, name: &str) -> Result<Service> {
     let mut services = services_named(engine, vec![name.to_owned()]).await?;
     services.retain(is_visible);
-    Ok(select::service(&services, name)?.clone())
+    Ok(client::services::find_in_swarm(engine, services, name).await?)
 }
 
 /// Finds a task by ID, name or ID prefix.
