@@ -78,7 +78,52 @@ pub enum Error {
     /// The user declined a confirmation prompt, or no prompt was possible.
     #[error("{0}")]
     Declined(String),
-    /// The application did not reach the requested state.
+    /// The arguments are incomplete or ambiguous, or name the wrong kind of object.
+    #[error("{0}")]
+    Usage(String),
+    /// An object is not in the state that the command requires.
+    #[error("{0}")]
+    Precondition(String),
+    /// The command requires a cluster.
+    #[error("this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first")]
+    NotInCluster,
+    /// The daemon's response is malformed or ended early.
+    #[error("{0}")]
+    Protocol(String),
+    /// A plugin, hook or job failed, or its output is invalid.
+    #[error("{0}")]
+    Process(String),
+    /// A diagnostic command found problems.
+    #[error("{0}")]
+    CheckFailed(String),
+    /// The command made its change, but a later step failed. The message says how to continue.
+    #[error("{0}")]
+    Incomplete(String),
+    /// The image of a Compose service could not be built.
+    #[error("service {service}: {error}")]
+    Build { service: String, error: Box<Error> },
+    /// A route's certificate could not be renewed.
+    #[error("cannot renew the certificate of {host}: {reason}; next attempt at {retry}")]
+    Renewal { host: String, reason: String, retry: String },
+    /// The background task that waits for a container panicked or was cancelled.
+    #[error("failed to wait for the container: {0}")]
+    ContainerWait(tokio::task::JoinError),
+    /// An event filter has an unknown key.
+    #[error(transparent)]
+    EventFilter(#[from] model::event::UnknownFilter),
+    /// A request failed and is not retried any more.
+    #[error(transparent)]
+    Retry(#[from] api::client::retry::RetryError),
+    /// A name matches several objects.
+    #[error(transparent)]
+    Lookup(docker_types::select::LookupError),
+    /// A client operation failed for a reason that has no variant here.
+    #[error(transparent)]
+    Client(client::Error),
+    /// A Compose workflow failed for a reason that has no variant here.
+    #[error(transparent)]
+    Workflow(compose::Error),
+    /// Tasks or volumes did not reach the requested state.
     #[error("{0}")]
     NotConverged(String),
     /// Services failed to converge, or did not converge while the command was waiting.
@@ -180,7 +225,7 @@ impl From<docker_types::select::LookupError> for Error {
     fn from(error: docker_types::select::LookupError) -> Self {
         match error {
             docker_types::select::LookupError::NotFound { kind, name } => Self::NotFound { kind, name },
-            ambiguous => Self::NotConverged(ambiguous.to_string()),
+            ambiguous => Self::Lookup(ambiguous),
         }
     }
 }
@@ -191,7 +236,7 @@ impl From<client::Error> for Error {
             client::Error::Request(status) => status.into(),
             client::Error::Api(error) => Self::Connect(error),
             client::Error::Lookup(error) => error.into(),
-            other => Self::NotConverged(other.to_string()),
+            other => Self::Client(other),
         }
     }
 }
@@ -202,7 +247,7 @@ impl From<compose::Error> for Error {
             compose::Error::Request(status) => status.into(),
             compose::Error::Client(error) => error.into(),
             compose::Error::Api(error) => Self::Connect(error),
-            other => Self::NotConverged(other.to_string()),
+            other => Self::Workflow(other),
         }
     }
 }

@@ -30,7 +30,7 @@ pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>
             Err(status) if status.code() == Code::Aborted => Status::unavailable(status.message()),
             Err(status) => status,
         };
-        window.wait_to_retry(status).await.map_err(|error| Error::NotConverged(error.to_string()))?;
+        window.wait_to_retry(status).await?;
     }
 }
 
@@ -57,7 +57,7 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
     let names = started.names();
     let mut shown = String::new();
     let lost =
-        |error| Error::NotConverged(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
+        |error| Error::Incomplete(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
     let nodes = [started.source, started.target];
     let cluster = loop {
         let cluster = persistently(async || ClusterVolumes::fetch_on(client, &nodes).await).await.map_err(lost)?;

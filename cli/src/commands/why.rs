@@ -54,7 +54,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     match tasks.as_slice() {
         [task] if !args.name.is_empty() => format::write(&(explainer(&client, &state, &tasks).await.task(task) + "\n")),
         [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
-        several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
+        several => Err(Error::Usage(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
 }
 

@@ -74,7 +74,7 @@ pub fn confirm_pruning(kind: &str, what: &str, filters: &[String]) -> Result<()>
         question.push('\n');
     }
     question.push_str("Are you sure you want to continue?");
-    if confirm(&question)? { Ok(()) } else { Err(Error::NotConverged(format!("{kind} prune has been cancelled"))) }
+    if confirm(&question)? { Ok(()) } else { Err(Error::Declined(format!("{kind} prune has been cancelled"))) }
 }
 
 /// A guard that keeps the terminal in raw mode. Dropping it restores the previous settings.

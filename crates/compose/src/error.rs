@@ -25,6 +25,9 @@ pub enum Error {
     /// The node's preflight checks found these problems.
     #[error("{}", .0.join("\n"))]
     Preflight(Vec<String>),
+    /// A service uses a namespace or the volumes of the service `owner`, which has no container.
+    #[error("cannot share {what} with service {owner}: container missing")]
+    MissingOwner { what: &'static str, owner: String },
     /// The application did not reach the requested state.
     #[error("{0}")]
     NotConverged(String),

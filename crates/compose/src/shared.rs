@@ -27,9 +27,7 @@ fn has_container(containers: &[Container], key: &str) -> bool {
 pub fn check_owners(project: &Project, stack: &Stack, containers: &[Container]) -> Result<()> {
     let exists = |key: &str| stack.services.iter().any(|spec| spec.key() == key) || has_container(containers, key);
     match stack.services.iter().flat_map(|spec| owners(project, spec.key())).find(|(_, owner)| !exists(owner)) {
-        Some((what, owner)) => {
-            Err(Error::NotConverged(format!("cannot share {what} with service {owner}: container missing")))
-        }
+        Some((what, owner)) => Err(Error::MissingOwner { what, owner: owner.to_owned() }),
         None => Ok(()),
     }
 }

@@ -205,7 +205,7 @@ impl BuildArgs {
         }
 
         if tags.is_empty() && output.is_pushed() {
-            return Err(Error::NotConverged("a tag is needed to push the image: set one with --tag".into()));
+            return Err(Error::Usage("a tag is needed to push the image: set one with --tag".into()));
         }
 
         let source_date_epoch = source_date_epoch(&args)?;

@@ -74,7 +74,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     if let Some(id) = cache {
         remote_cache::export_all(client, &id, &cache_to, quiet).await?;
     }
-    done.ok_or_else(|| Error::NotConverged("the daemon closed the build stream without a result".into()))
+    done.ok_or_else(|| Error::Protocol("the daemon closed the build stream without a result".into()))
 }
 
 /// Returns which of the user's git credentials `ADD` may use.

@@ -265,7 +265,7 @@ async fn build_service(
     overrides: &BuildOverrides,
 ) -> Result<BuildDone> {
     let job = build_job(loaded, service, build, overrides)?;
-    let failed = |error: Error| Error::NotConverged(format!("service {service}: {error}"));
+    let failed = |error: Error| Error::Build { service: service.to_owned(), error: Box::new(error) };
     let mut display = BuildProgress::new(overrides.mode(), Some(service));
     display.plain_to_stdout = overrides.plain_to_stdout;
     let done = execute(client, job, &mut display).await.map_err(failed)?;

@@ -60,7 +60,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     });
 
     if let Some(index) = index.filter(|_| containers.is_empty()) {
-        return Err(Error::NotConverged(format!(
+        return Err(Error::Precondition(format!(
             "service {:?} is not running container #{index}",
             args.services.concat()
         )));

@@ -25,14 +25,14 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
             return Ok(output.stdout);
         }
         let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        Err(Error::NotConverged(format!("{} {}: {stderr}", program.display(), args.join(" "))))
+        Err(Error::Process(format!("{} {}: {stderr}", program.display(), args.join(" "))))
     };
 
     let json = async |args: [&str; 2]| {
         let bytes = run(&args.map(str::to_owned)).await?;
         let value: Result<Value, _> = serde_json::from_slice(&bytes);
         value.map_err(|error| {
-            Error::NotConverged(format!("invalid JSON from {} {}: {error}", program.display(), args.join(" ")))
+            Error::Process(format!("invalid JSON from {} {}: {error}", program.display(), args.join(" ")))
         })
     };
 
@@ -49,7 +49,7 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
     let status = json(["status", "--json"]).await?;
     let endpoint = status["endpoint"].as_str().unwrap_or_default();
     if endpoint.is_empty() {
-        return Err(Error::NotConverged(format!("the output of {} status --json has no endpoint", program.display())));
+        return Err(Error::Process(format!("the output of {} status --json has no endpoint", program.display())));
     }
     Ok(compose_spec::model_variables(project, endpoint))
 }

@@ -97,7 +97,7 @@ fn is_executable(path: &Path) -> bool {
 
 /// Runs a provider action and returns the variables that the provider set.
 pub async fn run(project: &Project, provider: &Provider, action: ProviderAction) -> Result<ProviderEnv> {
-    let failed = |reason: String| Error::NotConverged(format!("service {}: {reason}", provider.service));
+    let failed = |reason: String| Error::Process(format!("service {}: {reason}", provider.service));
     let kind = &provider.kind;
     let program = find(kind).ok_or_else(|| {
         failed(format!("provider {kind:?} not found: there is no orca-{kind}, docker-{kind} or {kind} in PATH"))

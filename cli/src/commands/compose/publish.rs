@@ -84,7 +84,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     let bundle = Bundle::collect(&loaded)?;
     require_image_names(&loaded)?;
     if !confirm_sensitive_data(&loaded, &bundle, &args)? {
-        return Err(Error::NotConverged("publishing has been cancelled".into()).with_exit_code(INTERRUPTED));
+        return Err(Error::Declined("publishing has been cancelled".into()).with_exit_code(INTERRUPTED));
     }
 
     push::push_built_images(host, &loaded).await?;
@@ -315,7 +315,7 @@ fn require_image_names(loaded: &LoadedProject) -> Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    Err(Error::NotConverged(format!(
+    Err(Error::Compose(format!(
         "services {} have a build section and no image: set `image` on each to the name to push it as",
         names.join(", ")
     )))

@@ -253,7 +253,7 @@ fn fail_if_any(loaded: &LoadedProject, failures: Vec<(RequiredImage, Error)>) ->
         }
     };
     let messages: Vec<String> = failures.into_iter().map(describe).collect();
-    if messages.is_empty() { Ok(()) } else { Err(Error::NotConverged(messages.join("\n"))) }
+    if messages.is_empty() { Ok(()) } else { Err(Error::Multiple(messages.join("\n"))) }
 }
 
 /// Returns the images that `up` would pull for these services, without pulling them.

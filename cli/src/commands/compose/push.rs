@@ -42,7 +42,7 @@ pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) ->
         failures.iter().for_each(|failure| options::warn(failure));
         return Ok(());
     }
-    if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
+    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
 }
 
 /// Pushes the images of services that have a `build` section, and only warns about failures.

@@ -285,7 +285,7 @@ pub fn check_paths(project: &Project) -> Result<()> {
 
         if let Some(path) = binds.chain(watched).chain(context).find(|path| path.starts_with(&cache)) {
             let inside: PathBuf = path.strip_prefix(&cache).unwrap_or(&path).components().skip(2).collect();
-            return Err(Error::NotConverged(format!(
+            return Err(Error::Compose(format!(
                 "service {:?} of a published application needs ./{}, which was not published: use --project-directory to select a local directory that contains it",
                 service.name,
                 inside.display()

@@ -65,7 +65,7 @@ pub async fn containers_of_service(
             (0, false) => "is not running".to_owned(),
             _ => format!("is not running container #{index}"),
         };
-        return Err(Error::NotConverged(format!("service {name:?} {what}")));
+        return Err(Error::Precondition(format!("service {name:?} {what}")));
     }
     Ok(found)
 }

@@ -44,7 +44,7 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
             (Some(_), Some(service)) => format!("service {service:?} has no container to start"),
             _ => format!("no container found for project {:?}", target.name),
         };
-        return Err(Error::NotConverged(format!("{reason}; create the containers with `orca up`")));
+        return Err(Error::Precondition(format!("{reason}; create the containers with `orca up`")));
     }
 
     target.require_named(&graph)?;

@@ -89,7 +89,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     let loaded = project.load(&args.services)?;
     if loaded.project.services.is_empty() && !loaded.all_resources {
         let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
-        return Err(Error::NotConverged(reason.into()));
+        return Err(Error::Usage(reason.into()));
     }
 
     let mut args = UpArgs { services: loaded.project.expand(&args.services), ..args };

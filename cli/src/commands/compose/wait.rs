@@ -30,7 +30,7 @@ pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) ->
     containers.retain(|container| !containers::is_step(container));
     if containers.is_empty() {
         let services = args.services.join(", ");
-        return Err(Error::NotConverged(format!(
+        return Err(Error::Precondition(format!(
             "no containers for project {name:?}: nothing is running for {services}"
         )));
     }

@@ -90,12 +90,12 @@ fn check_attachable(container: &Container) -> Result<()> {
     match container.status.as_ref().map(api::types::ContainerStatus::phase) {
         Some(ContainerPhase::Running) => Ok(()),
         Some(ContainerPhase::Paused) => {
-            Err(Error::NotConverged(format!("cannot attach to {name}: it is paused; unpause it first")))
+            Err(Error::Precondition(format!("cannot attach to {name}: it is paused; unpause it first")))
         }
         Some(ContainerPhase::Restarting) => {
-            Err(Error::NotConverged(format!("cannot attach to {name}: it is restarting; wait until it is running")))
+            Err(Error::Precondition(format!("cannot attach to {name}: it is restarting; wait until it is running")))
         }
-        _ => Err(Error::NotConverged(format!("cannot attach to {name}: it is not running; start it first"))),
+        _ => Err(Error::Precondition(format!("cannot attach to {name}: it is not running; start it first"))),
     }
 }
 
@@ -147,7 +147,7 @@ async fn attach_and_start(
         AttachEnd::Detached => Ok(None),
         AttachEnd::OutputEnded => match exit.await {
             Ok(reply) => Ok(Some(reply?.into_inner().exit_code)),
-            Err(error) => Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
+            Err(error) => Err(Error::ContainerWait(error)),
         },
     }
 }

@@ -146,6 +146,6 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         AttachEnd::Exited(0) => Ok(()),
         AttachEnd::Detached => Err(Error::Detached),
         AttachEnd::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
-        AttachEnd::OutputEnded => Err(Error::NotConverged("the exec stream ended without an exit code".into())),
+        AttachEnd::OutputEnded => Err(Error::Protocol("the exec stream ended without an exit code".into())),
     }
 }

@@ -32,7 +32,7 @@ pub async fn wait(host: &DaemonTarget, args: ContainerNames) -> Result<()> {
                 failures += 1;
                 eprintln!("orca: {}", Error::from(status));
             }
-            Err(error) => return Err(Error::NotConverged(format!("failed to wait for the container: {error}"))),
+            Err(error) => return Err(Error::ContainerWait(error)),
         }
     }
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }

@@ -66,7 +66,7 @@ pub async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAct
     let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };
     let reply = client.control.set_firewall_rule(request).await?.into_inner();
     if access.is_none() && !reply.changed {
-        return Err(Error::NotConverged("no such firewall rule: run `orca firewall ls` to list the rules".into()));
+        return Err(Error::Precondition("no such firewall rule: run `orca firewall ls` to list the rules".into()));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ pub fn annotate(args: AnnotateArgs) -> Result<()> {
     let mut list = load_list(&name)?;
     let annotation = Annotation { architecture, os, os_version, os_features, variant };
     if !list.annotate(&manifest.to_string(), annotation) {
-        return Err(Error::NotConverged(format!("manifest for image {manifest} does not exist in {name}")));
+        return Err(Error::Precondition(format!("manifest for image {manifest} does not exist in {name}")));
     }
     store::write(&name, &list)
 }

@@ -30,7 +30,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         (None, _) => ManifestList::new(name.to_string()),
         (Some(list), true) => list,
         (Some(_), false) => {
-            return Err(Error::NotConverged("refusing to amend an existing manifest list with no --amend flag".into()));
+            return Err(Error::Usage("refusing to amend an existing manifest list with no --amend flag".into()));
         }
     };
 

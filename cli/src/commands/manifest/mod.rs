@@ -59,7 +59,7 @@ async fn entry(registries: &Registries, location: &RemoteRef) -> Result<Entry> {
     let document = registries.manifest(location).await?;
     let reference = location.reference.to_string();
     if document.descriptor.is_index() {
-        return Err(Error::NotConverged(format!("{reference} is a manifest list: name the manifests in it by digest")));
+        return Err(Error::Usage(format!("{reference} is a manifest list: name the manifests in it by digest")));
     }
     let config = registries.document(location, &config_of(&reference, &document)?).await?;
     // If the config is not an image config, the platform stays empty until `annotate` sets it.

@@ -32,7 +32,7 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
         let reason = format!(
             "manifest {incomplete} has no OS or architecture: set them with `orca manifest annotate --os --arch`"
         );
-        return Err(Error::NotConverged(reason));
+        return Err(Error::Precondition(reason));
     }
 
     for entry in &list.entries {

@@ -254,5 +254,5 @@ fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
         };
         format::write(&broken.iter().map(advice).collect::<String>())?;
     }
-    Err(Error::NotConverged(format!("{} of {} checks failed", broken.len(), findings.len())))
+    Err(Error::CheckFailed(format!("{} of {} checks failed", broken.len(), findings.len())))
 }

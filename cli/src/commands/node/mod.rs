@@ -99,9 +99,7 @@ impl ClusterNodes {
     fn new(reply: GetClusterResponse, self_id: String) -> Result<Self> {
         let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, .. } = reply;
         if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
-            return Err(Error::NotConverged(
-                "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
-            ));
+            return Err(Error::NotInCluster);
         }
         let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
         Ok(Self { nodes: nodes?, leader, unreachable, self_id, reschedule_notice })

@@ -76,7 +76,7 @@ pub async fn check_unchanged(client: &Client, planned_ids: &ResolvedImages) -> R
         return Ok(());
     }
     let names = changed.into_iter().collect::<Vec<_>>().join(", ");
-    Err(Error::NotConverged(format!(
+    Err(Error::Precondition(format!(
         "the plan was not applied because these images have changed since the plan was created: {names}. Run `orca plan` again"
     )))
 }

@@ -61,9 +61,7 @@ pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
     let time = |at: Timestamp| at.to_utc().strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
     if !error.is_empty() {
         let retry = time(next_attempt);
-        return Err(Error::NotConverged(format!(
-            "cannot renew the certificate of {host}: {error}; next attempt at {retry}"
-        )));
+        return Err(Error::Renewal { host, reason: error, retry });
     }
 
     format::write(&format!(

@@ -44,5 +44,5 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
 }
 
 fn parse_service_id(id: &str) -> Result<ServiceId> {
-    id.parse().map_err(|_| Error::NotConverged(format!("the daemon returned an invalid service ID {id:?}")))
+    id.parse().map_err(|_| Error::Protocol(format!("the daemon returned an invalid service ID {id:?}")))
 }

@@ -94,7 +94,7 @@ fn check_followable(view: &ProjectState, service: &str) -> Result<()> {
     let active = view.tasks.iter().filter(|task| !task.status.state.is_terminal());
     match BTreeSet::from_iter(active.filter_map(|task| task.node)).len() {
         0..=MAX_TUNNELS => Ok(()),
-        nodes => Err(Error::NotConverged(format!(
+        nodes => Err(Error::Precondition(format!(
             "cannot follow the logs of {service}: its tasks run on {nodes} nodes, and the limit is {MAX_TUNNELS}. \
             Omit --follow, follow a single task, or collect the logs with a logging driver"
         ))),

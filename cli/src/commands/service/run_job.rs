@@ -48,7 +48,7 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     };
 
     let message = format!("run {number} of {} {}", job.spec.name, schedule::result(&status));
-    Err(Error::NotConverged(message).with_exit_code(code))
+    Err(Error::Process(message).with_exit_code(code))
 }
 
 /// Prints the logs of the run, and the reasons why it waits. Returns its result.

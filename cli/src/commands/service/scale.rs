@@ -41,7 +41,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
         let scaled = update_with_retry(&mut client, name, |service| {
             let mode = service.spec.mode.scaled(count).ok_or_else(|| {
                 let reason = "scale can only be used with replicated or replicated-job mode";
-                Error::NotConverged(format!("{name}: {reason}, not {}", service.spec.mode.as_str()))
+                Error::Precondition(format!("{name}: {reason}, not {}", service.spec.mode.as_str()))
             })?;
             Ok(ServiceSpec { mode, ..service.spec.clone() })
         });

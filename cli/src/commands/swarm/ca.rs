@@ -80,11 +80,7 @@ pub async fn wait_for_rotation(client: &mut Client, quiet: bool) -> Result<Strin
 async fn fetch_ca_and_nodes(client: &mut Client) -> Result<(RootCa, Vec<Node>)> {
     let reply = client.control.cluster_with_all_nodes().await?;
     let cluster = reply.cluster.map(Cluster::try_from).transpose()?;
-    let identity = cluster.and_then(|cluster| cluster.identity).ok_or_else(|| {
-        Error::NotConverged(
-            "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
-        )
-    })?;
+    let identity = cluster.and_then(|cluster| cluster.identity).ok_or(Error::NotInCluster)?;
     let nodes: Result<Vec<Node>, api::Error> = reply.nodes.into_iter().map(Node::try_from).collect();
     Ok((identity, nodes?))
 }

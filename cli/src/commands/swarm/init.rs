@@ -101,7 +101,7 @@ async fn rotate_to_external_ca(client: &mut Client, rotation: RotateCaRequest) -
     let started = client.control.rotate_ca(rotation).await;
     started.map_err(|error| {
         let reason = error.message();
-        Error::NotConverged(format!(
+        Error::Incomplete(format!(
             "the swarm was initialized, but still uses its internal CA: {reason}; to retry, run `orca swarm ca --rotate` with the same --external-ca"
         ))
     })?;

@@ -111,7 +111,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     if reply.stopped_services.is_empty() {
         return Ok(());
     }
-    Err(Error::NotConverged(format!(
+    Err(Error::Incomplete(format!(
         "the cluster is restored, but these services cannot start: {}. Deploy their current versions now",
         reply.stopped_services.join(", ")
     )))

@@ -114,11 +114,7 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
 
-    cluster.ok_or_else(|| {
-        Error::NotConverged(
-            "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
-        )
-    })?;
+    cluster.ok_or(Error::NotInCluster)?;
 
     client.control.update_cluster(changes).await?;
     Ok(())

@@ -24,7 +24,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
     let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<Node>, api::Error>>()?;
     let managers: Vec<Node> = nodes.into_iter().filter(|node| node.manager.is_some()).collect();
     if managers.is_empty() {
-        return Err(Error::NotConverged(
+        return Err(Error::Precondition(
             "this node is not part of a cluster: it has the only copy of its state, so there is nothing to compare"
                 .into(),
         ));
@@ -58,7 +58,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
     format::write(&table.render())?;
     let problem = match (all_agree(&states, |state| state.version), all_agree(&states, |state| state.digest.clone())) {
         (true, true) if unreachable.is_empty() => return Ok(()),
-        (true, true) => return Err(Error::NotConverged(unreachable.join("\n"))),
+        (true, true) => return Err(Error::CheckFailed(unreachable.join("\n"))),
         (true, false) => {
             "the managers' states differ: make the manager that disagrees leave and rejoin the swarm, and report this as a bug"
         }
@@ -66,7 +66,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
             "the managers report different state versions: one is lagging, or the state is changing continuously"
         }
     };
-    Err(Error::NotConverged(problem.into()))
+    Err(Error::CheckFailed(problem.into()))
 }
 
 async fn fetch_states(client: &Client, managers: &[Node]) -> Vec<Result<GetStateResponse>> {

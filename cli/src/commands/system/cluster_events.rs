@@ -43,7 +43,7 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     }
 
     let filters = request.filters.clone().into_iter().map(|(key, values)| (key, values.values));
-    let filters = Filters::new(filters.collect()).map_err(|error| Error::NotConverged(error.to_string()))?;
+    let filters = Filters::new(filters.collect())?;
     request.filters.remove(NODE_ATTRIBUTE);
     let (sender, items) = mpsc::channel(QUEUE_CAPACITY);
     tokio::spawn(follow_managers(client.control.clone(), filters, request.clone(), sender.clone()));

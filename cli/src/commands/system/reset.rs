@@ -29,7 +29,7 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     const PROMPT: &str =
         "This will remove all containers, networks, volumes and images on this node, and its desired state. Continue?";
     if !args.force && !terminal::confirm(PROMPT)? {
-        return Err(Error::NotConverged("nothing was removed".into()));
+        return Err(Error::Declined("nothing was removed".into()));
     }
 
     let mut client = Client::connect(host).await?;

@@ -40,7 +40,7 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
     let copy = find_copy(&cluster, &args.volume, args.node.as_deref())?;
 
     match (target, cluster.move_of(copy)) {
-        (None, None) => return Err(Error::NotConverged(format!("volume {} is not being moved", args.volume))),
+        (None, None) => return Err(Error::Precondition(format!("volume {} is not being moved", args.volume))),
         (None, Some(moving)) => {
             let request = CancelVolumeMoveRequest { id: moving.id.to_string() };
             persistently(async || client.control.cancel_volume_move(request.clone()).await).await?;

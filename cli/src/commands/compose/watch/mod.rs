@@ -217,7 +217,7 @@ fn print_line(message: &str) {
 fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
     let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
     if triggers.is_empty() {
-        return Err(Error::NotConverged(
+        return Err(Error::Compose(
             "none of the services is configured for watch: add a `develop.watch` section to at least one".into(),
         ));
     }

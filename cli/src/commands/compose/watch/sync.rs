@@ -57,7 +57,7 @@ pub async fn run_hook(client: &mut Client, project: &str, service: &str, hook: &
         let code = exec(client, &container, hook).await?;
         if code != 0 {
             let command = hook.command.join(" ");
-            return Err(Error::NotConverged(format!("{}: `{command}` exited with code {code}", container.name)));
+            return Err(Error::Process(format!("{}: `{command}` exited with code {code}", container.name)));
         }
     }
     Ok(())
@@ -88,5 +88,5 @@ async fn exec(client: &mut Client, container: &Container, hook: &Hook) -> Result
             _ => {}
         }
     }
-    Err(Error::NotConverged(format!("{}: the exec stream ended without an exit code", container.name)))
+    Err(Error::Protocol(format!("{}: the exec stream ended without an exit code", container.name)))
 }
