@@ -102,6 +102,9 @@ pub enum Error {
     /// The image of a Compose service could not be built.
     #[error("service {service}: {error}")]
     Build { service: String, error: Box<Error> },
+    /// The daemon failed to pull an image. The message says so, and names the image.
+    #[error("{0}")]
+    Pull(String),
     /// A route's certificate could not be renewed.
     #[error("cannot renew the certificate of {host}: {reason}; next attempt at {retry}")]
     Renewal { host: String, reason: String, retry: String },

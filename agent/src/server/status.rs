@@ -19,6 +19,7 @@ impl From<Error> for Status {
             Error::Image(image::Error::NoSuchImage(_)) => Missing::Image.add_to(&mut status),
             Error::NoSuchNetwork(_) | Error::NetworkNotOnNode(_) => Missing::Network.add_to(&mut status),
             Error::NoSuchFile { .. } => Missing::File.add_to(&mut status),
+            Error::Registry(registry::Error::Pull { .. }) => api::failed_pull::mark(&mut status),
             _ => {}
         }
         status

@@ -24,6 +24,7 @@ pub mod convert;
 mod error;
 #[cfg(target_os = "linux")]
 pub mod exec_fastpath;
+pub mod failed_pull;
 pub mod feature_level;
 pub mod held_task;
 pub mod identity;

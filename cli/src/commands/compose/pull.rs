@@ -247,8 +247,8 @@ async fn check_platform(client: &Client, loaded: &LoadedProject, need: &Required
 fn fail_if_any(loaded: &LoadedProject, failures: Vec<(RequiredImage, Error)>) -> Result<()> {
     let describe = |(need, error): (RequiredImage, Error)| {
         let (at, path) = loaded.project.locate(&need.service, &["image", "volumes"], &need.image);
-        match error.to_string() {
-            error if error.starts_with("cannot pull ") => format!("{at}{path}: {error}"),
+        match error {
+            Error::Pull(message) => format!("{at}{path}: {message}"),
             error => format!("{at}{path}: cannot pull {}: {error}", need.image),
         }
     };
@@ -392,8 +392,8 @@ async fn pull_image(
     let line = line_id(&need.image);
     let result = async {
         let request = registry::pull_request(&need.image, need.platform.clone())?;
-        let mut stream = client.images.pull(request).await?.into_inner();
-        while let Some(progress) = stream.message().await? {
+        let mut stream = client.images.pull(request).await.map_err(pull_error)?.into_inner();
+        while let Some(progress) = stream.message().await.map_err(pull_error)? {
             // The receiver outlives this task, so sending cannot fail.
             let _ = progress_tx.send((line.clone(), progress)).await;
         }
@@ -402,6 +402,10 @@ async fn pull_image(
 
     let result = result.await;
     (need, result)
+}
+
+fn pull_error(status: tonic::Status) -> Error {
+    if api::failed_pull::is_marked(&status) { Error::Pull(api::client::status_message(&status)) } else { status.into() }
 }
 
 fn show_progress(bars: &mut ProgressBars, line: &str, progress: &Progress) {
