@@ -29,7 +29,21 @@ pub enum WaitStatus {
     /// The condition is met.
     Reached,
     /// The condition cannot be met, for the given reason.
-    Failed(String),
+    Failed(Failure),
+}
+
+/// The reason why a wait condition cannot be met.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// A problem of the service as a whole. The text starts with the service's key.
+    #[error("service {0}")]
+    Service(String),
+    /// A problem of one container.
+    #[error("{0}")]
+    Container(String),
+    /// A `depends_on` entry cannot be satisfied.
+    #[error("{0}")]
+    Dependency(String),
 }
 
 impl FromIterator<Self> for WaitStatus {
@@ -46,7 +60,7 @@ impl FromIterator<Self> for WaitStatus {
 /// Evaluates a wait condition for the service with this key.
 pub fn evaluate(view: &ProjectState, key: &str, condition: WaitCondition) -> WaitStatus {
     let Some(service) = view.service(key).filter(|service| !service.removing) else {
-        return WaitStatus::Failed(format!("service {key} no longer exists"));
+        return WaitStatus::Failed(Failure::Service(format!("{key} no longer exists")));
     };
     if service.is_scheduled() {
         return WaitStatus::Reached;
@@ -75,7 +89,7 @@ fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> Wa
     let name = &task.name;
     let state = task.status.state;
     if let Some(reason) = start_error(task) {
-        return WaitStatus::Failed(reason);
+        return WaitStatus::Failed(Failure::Container(reason));
     }
     if condition == WaitCondition::Created {
         return if state >= TaskState::Ready { WaitStatus::Reached } else { WaitStatus::Pending };
@@ -88,21 +102,22 @@ fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> Wa
     let has_exited = state.is_terminal() || task.intent.stopped && container.phase == ContainerPhase::Exited;
     let test = task.spec.container.healthcheck.as_ref().and_then(|check| check.test.as_ref());
     let needs_health = condition == WaitCondition::Healthy || test.is_some_and(|test| *test != HealthTest::Disabled);
-    let unhealthy = || WaitStatus::Failed(format!("container {name} is unhealthy"));
+    let unhealthy = || WaitStatus::Failed(Failure::Container(format!("container {name} is unhealthy")));
 
     match (condition, container.phase, container.health) {
         (WaitCondition::Completed, ..) if !has_exited => WaitStatus::Pending,
         (WaitCondition::Completed, ..) if code == 0 => WaitStatus::Reached,
-        (WaitCondition::Completed, ..) => {
-            WaitStatus::Failed(format!("service {:?} didn't complete successfully: exit {code}", service.spec.key()))
-        }
-        _ if has_exited => WaitStatus::Failed(format!("container {name} exited ({code})")),
+        (WaitCondition::Completed, ..) => WaitStatus::Failed(Failure::Service(format!(
+            "{:?} didn't complete successfully: exit {code}",
+            service.spec.key()
+        ))),
+        _ if has_exited => WaitStatus::Failed(Failure::Container(format!("container {name} exited ({code})"))),
         (_, _, Health::Unhealthy) => unhealthy(),
         (_, ContainerPhase::Restarting, _) if needs_health && container.restart_count >= RESTARTS_UNTIL_UNHEALTHY => {
             unhealthy()
         }
         (WaitCondition::Healthy, ContainerPhase::Running, Health::None) => {
-            WaitStatus::Failed(format!("container {name} has no healthcheck configured"))
+            WaitStatus::Failed(Failure::Container(format!("container {name} has no healthcheck configured")))
         }
         (_, ContainerPhase::Running, Health::None | Health::Healthy) => WaitStatus::Reached,
         _ => WaitStatus::Pending,
@@ -182,7 +197,7 @@ mod tests {
             (Failed, Health::None, Some(3), Completed, "service \"web\" didn't complete successfully: exit 3"),
         ] {
             let found = match evaluate(&view(task(state, health, code)), "web", condition) {
-                WaitStatus::Failed(reason) => reason,
+                WaitStatus::Failed(reason) => reason.to_string(),
                 other => format!("{other:?}").to_lowercase(),
             };
             assert_eq!(found, expected, "{state} {health:?} {condition:?}");

@@ -118,7 +118,7 @@ impl<'a> Lifecycle<'a> {
             match if view.version < since { WaitStatus::Pending } else { check(&view) } {
                 WaitStatus::Pending => {}
                 WaitStatus::Reached => return Ok(()),
-                WaitStatus::Failed(reason) => return Err(self.failure(reason).await),
+                WaitStatus::Failed(reason) => return Err(self.failure(reason.to_string()).await),
             }
         }
     }

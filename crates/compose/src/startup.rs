@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::projects::ProjectState;
 use model::{ContainerPhase, Dependency, DependencyCondition, Service, Task, TaskId, TaskState, Timestamp};
 
-use crate::converge::{WaitCondition, WaitStatus, evaluate, start_error};
+use crate::converge::{Failure, WaitCondition, WaitStatus, evaluate, start_error};
 use crate::graph::ServiceGraph;
 use crate::progress::Progress;
 
@@ -149,10 +149,10 @@ impl Startup {
             }
 
             match check_dependency(view, key, other, dependency, progress) {
-                WaitStatus::Failed(reason) if !dependency.required => requests.warnings.push(reason),
+                WaitStatus::Failed(reason) if !dependency.required => requests.warnings.push(reason.to_string()),
                 WaitStatus::Reached => {}
                 _ if is_released => {}
-                WaitStatus::Failed(reason) => return Err(reason),
+                WaitStatus::Failed(reason) => return Err(reason.to_string()),
                 WaitStatus::Pending => {
                     are_met = false;
                     continue;
@@ -255,7 +255,7 @@ fn check_dependency(
     };
 
     let Some(service) = view.service(other) else {
-        return WaitStatus::Failed(format!("{key} is missing dependency {other}"));
+        return WaitStatus::Failed(Failure::Dependency(format!("{key} is missing dependency {other}")));
     };
     let status = report_wait(view, other, condition, progress);
     let WaitStatus::Failed(reason) = status else { return status };
@@ -267,9 +267,12 @@ fn check_dependency(
             let summary = format!("optional dependency {other:?} failed to start");
             (summary.clone(), format!("{summary}: {reason}"))
         }
-        (_, true) => (reason.clone(), reason),
+        (_, true) => (reason.to_string(), reason.to_string()),
         (_, false) => {
-            let reason = format!("optional dependency {}", reason.trim_start_matches("service "));
+            let reason = match reason {
+                Failure::Service(problem) => format!("optional dependency {problem}"),
+                failure => format!("optional dependency {failure}"),
+            };
             (reason.clone(), reason)
         }
     };
@@ -280,7 +283,7 @@ fn check_dependency(
             false => progress.done(&task.name, &format!("Skipped: {summary}")),
         }
     }
-    WaitStatus::Failed(reason)
+    WaitStatus::Failed(Failure::Dependency(reason))
 }
 
 /// Evaluates a condition, and shows that the service's containers are awaited or have met it.
