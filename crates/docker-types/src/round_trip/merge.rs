@@ -7,18 +7,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{AttachmentSpec, ContainerSpec, NetworkMode, ServiceSpec};
 
-macro_rules! take_changed {
-    ($stored:ident, $unchanged:ident, $given:ident: $($($field:ident).+),+) => {$(
-        if $given.$($field).+ != $unchanged.$($field).+ {
-            $stored.$($field).+ = $given.$($field).+;
-        }
-    )+};
+/// Merges a struct of the model. Every field must be listed: under `take` if a changed value replaces the stored one,
+/// under `custom` if other code merges it, or under `keep` if Docker's format cannot express it.
+macro_rules! merge_fields {
+    ($type:ident, $stored:expr, $unchanged:expr, $given:expr;
+        take: $($take:ident),+; $(custom: $($custom:ident),+;)? $(keep: $($keep:ident),+;)?) => {{
+        let model::$type { $($take,)+ $($($custom: _,)+)? $($($keep: _,)+)? } = $given;
+        $(take_changed(&mut $stored.$take, &$unchanged.$take, $take);)+
+    }};
+}
+
+fn take_changed<T: PartialEq>(stored: &mut T, unchanged: &T, given: T) {
+    if given != *unchanged {
+        *stored = given;
+    }
 }
 
 pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceSpec) -> ServiceSpec {
-    take_changed!(
-        stored, unchanged, given: name, labels, mode, endpoint_mode, kind, force_update, placement.constraints,
-        placement.preferences, placement.max_replicas, placement.platforms
+    merge_fields!(ServiceSpec, stored, unchanged, given;
+        take: name, labels, mode, endpoint_mode, kind, force_update;
+        custom: placement, rollback, ports, network, container, singleton, verbatim;
+        keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available;
+    );
+    merge_fields!(Placement, stored.placement, unchanged.placement, given.placement;
+        take: constraints, preferences, max_replicas, platforms;
+        keep: node;
     );
 
     // `insertDefaults` makes the default explicit.
@@ -37,6 +50,33 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
         stored.stop_grace_period = given.stop_grace_period;
     }
 
+    merge_fields!(ContainerSpec, stored, unchanged, given;
+        take: image, labels, entrypoint, command, hostname, env, unset_env, working_dir, user, group_add, tty,
+            open_stdin, read_only, stop_signal, healthcheck, extra_hosts, dns, dns_search, dns_options, init, sysctls,
+            ulimits, oom_score_adj, log;
+        custom: stop_grace_period, cap_add, cap_drop, mounts, secrets, configs, restart, security, resources;
+        keep: domainname, annotations, privileged, shm_size, devices, device_requests, device_cgroup_rules, pid, ipc,
+            uts, userns, cgroupns, cgroup_parent, runtime, exposed, systemd, post_start, pre_stop;
+    );
+    merge_fields!(RestartPolicy, stored.restart, unchanged.restart, given.restart;
+        take: condition, max_attempts, delay, window;
+        keep: ends_unhealthy;
+    );
+    merge_fields!(SecurityOptions, stored.security, unchanged.security, given.security;
+        take: labels, seccomp, apparmor, no_new_privileges;
+        keep: systempaths_unconfined, writable_cgroups;
+    );
+
+    merge_fields!(Resources, stored.resources, unchanged.resources, given.resources;
+        take: reservations;
+        custom: limits;
+    );
+    merge_fields!(Limits, stored.resources.limits, unchanged.resources.limits, given.resources.limits;
+        take: nano_cpus, memory, pids;
+        keep: cpu_shares, cpuset, memory_swap, cpu_period, cpu_quota, cpu_rt_period, cpu_rt_runtime, cpuset_mems,
+            memory_swappiness, oom_kill_disable, block_io;
+    );
+
     // Docker's CLI sorts these lists, and normalizes capabilities, even if they do not change.
     if capabilities(&given.cap_add) != capabilities(&unchanged.cap_add) {
         stored.cap_add = given.cap_add;
@@ -48,13 +88,6 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
     stored.mounts = list(stored.mounts, &unchanged.mounts, given.mounts, |mount| mount.target.clone());
     stored.secrets = list(stored.secrets, &unchanged.secrets, given.secrets, |secret| secret.file.path.clone());
     stored.configs = list(stored.configs, &unchanged.configs, given.configs, |config| config.file.path.clone());
-    take_changed!(
-        stored, unchanged, given: image, labels, entrypoint, command, hostname, env, unset_env, working_dir, user,
-        group_add, tty, open_stdin, read_only, stop_signal, healthcheck, extra_hosts, dns, dns_search, dns_options,
-        init, sysctls, ulimits, oom_score_adj, restart, log, security.labels, security.seccomp, security.apparmor,
-        security.no_new_privileges, resources.limits.nano_cpus, resources.limits.memory, resources.limits.pids,
-        resources.reservations
-    );
     stored
 }
 
@@ -67,7 +100,11 @@ fn network(stored: NetworkMode, unchanged: &NetworkMode, given: NetworkMode) -> 
         let mut known = stored.attachments().iter().zip(unchanged.attachments());
         let Some((stored, unchanged)) = known.find(|(known, _)| known.network == given.network) else { return given };
         let mut stored = stored.clone();
-        take_changed!(stored, unchanged, given: aliases, interface_name, sysctls);
+        merge_fields!(AttachmentSpec, stored, unchanged, given;
+            take: aliases, interface_name, sysctls;
+            custom: network;
+            keep: links, ipv4_address, ipv6_address, mac_address, link_local, gateway_priority, local;
+        );
         stored
     };
 
