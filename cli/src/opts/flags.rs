@@ -71,10 +71,16 @@ pub fn environment(
     Ok(map)
 }
 
-/// Returns the variables that are given as a bare `KEY` and for which `lookup` finds no value. These must be unset in
-/// the container, even if its image sets them.
-pub fn unset_variables(items: &[String], lookup: impl Fn(&str) -> Option<String>) -> Vec<String> {
-    items.iter().filter(|item| !item.contains('=') && lookup(item).is_none()).cloned().collect()
+/// Returns Docker's `Env` for the entries of `--env-file` and `--env`. A name for which `lookup` finds no value is
+/// dropped from a file, but kept from a flag, where it unsets the variable.
+pub fn env_entries(from_files: &[String], items: &[String], lookup: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let resolve = |entry: &String| match entry.contains('=') {
+        true => Some(entry.clone()),
+        false => lookup(entry).map(|value| format!("{entry}={value}")),
+    };
+
+    let given = items.iter().map(|entry| resolve(entry).unwrap_or_else(|| entry.clone()));
+    from_files.iter().filter_map(resolve).chain(given).collect()
 }
 
 /// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
@@ -263,7 +269,8 @@ mod tests {
         let lookup = |key: &str| (key == "HOME").then(|| "/root".to_owned());
         let items = ["A=1=2".into(), "HOME".into(), "NONE".into()];
         let map = environment(&items, lookup).unwrap();
-        assert_eq!((map.len(), unset_variables(&items, lookup)), (2, vec!["NONE".into()]));
+        assert_eq!(map.len(), 2);
+        assert_eq!(env_entries(&["GONE".into()], &items, lookup), ["A=1=2", "HOME=/root", "NONE"]);
         assert_eq!(map["A"], "1=2");
     }
 }

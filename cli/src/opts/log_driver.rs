@@ -7,14 +7,9 @@ use crate::error::{Error, Result};
 /// Parses `--log-driver` and `--log-opt`, and validates each option on its own. The options can be validated together
 /// only after the daemon's defaults have been merged in.
 pub fn config(driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
-    updated_config(LogDriver::Default, driver, options)
-}
-
-/// Like [`config`], but keeps the `current` driver if `--log-driver` is not given.
-pub fn updated_config(current: LogDriver, driver: Option<&str>, options: &[String]) -> Result<LogConfig> {
     let invalid = |flag, value: &str, reason: String| Error::Flag { flag, value: value.into(), reason };
     let driver = match driver {
-        None => current,
+        None => LogDriver::Default,
         Some(name) => LogDriver::parse(name).map_err(|error| invalid("--log-driver", name, error.to_string()))?,
     };
     if driver == LogDriver::None && !options.is_empty() {

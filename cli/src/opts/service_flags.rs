@@ -1,10 +1,18 @@
 //! Parsers for the values of service flags. Pure.
 
-use model::{AttachmentSpec, ConfigFile, FileTarget, PortSpec, Protocol, PublishMode, SecretFile, ServiceMode};
+use docker_types::parse::task_spec::restart_condition;
+use docker_types::types::{
+    ConfigFileReference, FileTarget, NetworkAttachmentConfig, PlacementPreference, SecretReference, SpreadOver,
+};
+use model::{PortSpec, Protocol, PublishMode, ServiceMode};
 
 use super::ValueError;
 use super::flags;
-pub use docker_types::parse::task_spec::{network_mode as networks, restart_condition as condition};
+
+/// Validates `--restart-condition`.
+pub fn condition(value: &str) -> Result<String, ValueError> {
+    restart_condition(value).map(|_| value.to_owned())
+}
 
 /// Parses `--publish`: `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
 pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
@@ -53,31 +61,31 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
 }
 
 /// Parses `--network`: `NAME`, or `name=NAME,alias=ALIAS`.
-pub fn network(value: &str) -> Result<AttachmentSpec, ValueError> {
+pub fn network(value: &str) -> Result<NetworkAttachmentConfig, ValueError> {
     if !value.contains('=') {
-        return Ok(AttachmentSpec { network: value.to_owned(), ..AttachmentSpec::default() });
+        return Ok(NetworkAttachmentConfig { target: value.to_owned(), ..NetworkAttachmentConfig::default() });
     }
 
-    let mut attachment = AttachmentSpec::default();
+    let mut attachment = NetworkAttachmentConfig::default();
     for field in value.split(',') {
         match field.split_once('=') {
-            Some(("name", name)) => attachment.network = name.to_owned(),
+            Some(("name", name)) => attachment.target = name.to_owned(),
             Some(("alias", alias)) => attachment.aliases.push(alias.to_owned()),
             _ => return Err(format!("invalid option {field:?}: expected name= or alias=").into()),
         }
     }
-    if attachment.network.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
+    if attachment.target.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
 }
 
 /// Parses `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0444`. A relative target is resolved against `base`.
 fn file(value: &str, base: &str) -> Result<(String, FileTarget), ValueError> {
     let mut source = String::new();
-    let mut file = FileTarget { path: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+    let mut file = FileTarget { name: String::new(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
     if value.contains('=') {
         for field in value.split(',') {
             match field.split_once('=') {
                 Some(("source" | "src", name)) => source = name.to_owned(),
-                Some(("target", path)) => file.path = path.to_owned(),
+                Some(("target", path)) => file.name = path.to_owned(),
                 Some(("uid", uid)) => file.uid = uid.to_owned(),
                 Some(("gid", gid)) => file.gid = gid.to_owned(),
                 Some(("mode", mode)) => {
@@ -99,25 +107,25 @@ fn file(value: &str, base: &str) -> Result<(String, FileTarget), ValueError> {
     if source.is_empty() {
         return Err("missing source: expected source=NAME".into());
     }
-    if file.path.is_empty() {
-        file.path.clone_from(&source);
+    if file.name.is_empty() {
+        file.name.clone_from(&source);
     }
-    if !file.path.starts_with('/') {
-        file.path = format!("{base}{}", file.path);
+    if !file.name.starts_with('/') {
+        file.name = format!("{base}{}", file.name);
     }
     Ok((source, file))
 }
 
 /// Parses `--secret`. The target is relative to `/run/secrets`.
-pub fn secret(value: &str) -> Result<SecretFile, ValueError> {
+pub fn secret(value: &str) -> Result<SecretReference, ValueError> {
     let (secret, file) = file(value, "/run/secrets/")?;
-    Ok(SecretFile { secret, id: None, template: false, file })
+    Ok(SecretReference { secret_name: secret, secret_id: String::new(), file })
 }
 
 /// Parses `--config`. The target is relative to the container's root directory.
-pub fn config(value: &str) -> Result<ConfigFile, ValueError> {
+pub fn config(value: &str) -> Result<ConfigFileReference, ValueError> {
     let (config, file) = file(value, "/")?;
-    Ok(ConfigFile { config, id: None, template: false, file })
+    Ok(ConfigFileReference { config_name: config, config_id: String::new(), file })
 }
 
 /// Parses a generic resource reservation: `KIND=COUNT`.
@@ -130,9 +138,10 @@ pub fn generic(value: &str) -> Result<(String, u64), ValueError> {
 }
 
 /// Parses a placement preference such as `spread=node.labels.rack`.
-pub fn preference(value: &str) -> Result<model::Attribute, ValueError> {
+pub fn preference(value: &str) -> Result<PlacementPreference, ValueError> {
     let attribute = value.strip_prefix("spread=").ok_or("expected spread=node.labels.KEY")?;
-    attribute.parse().map_err(|error: model::PlacementError| error.to_string().into())
+    let attribute = attribute.parse::<model::Attribute>().map_err(|error| error.to_string())?;
+    Ok(PlacementPreference { spread: SpreadOver { spread_descriptor: attribute.to_string() } })
 }
 
 /// Parses a ratio from 0 to 1 and returns it in millionths.
@@ -173,8 +182,6 @@ pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use model::NetworkMode;
-
     use super::*;
 
     #[test]
@@ -191,16 +198,16 @@ mod tests {
     #[test]
     fn parses_secrets_configs_and_networks() {
         let file = secret("key").unwrap();
-        assert_eq!((file.secret.as_str(), file.file.path.as_str(), file.file.mode), ("key", "/run/secrets/key", 0o444));
+        assert_eq!(
+            (file.secret_name.as_str(), file.file.name.as_str(), file.file.mode),
+            ("key", "/run/secrets/key", 0o444)
+        );
         let file = config("source=c,target=/etc/c,uid=7,mode=0400").unwrap();
-        assert_eq!((file.file.path.as_str(), file.file.uid.as_str(), file.file.mode), ("/etc/c", "7", 0o400));
+        assert_eq!((file.file.name.as_str(), file.file.uid.as_str(), file.file.mode), ("/etc/c", "7", 0o400));
         assert!(secret("target=x").is_err());
         assert!(secret("source=a,mode=9").is_err());
         let attachment = network("name=back,alias=db").unwrap();
-        assert_eq!((attachment.network.as_str(), attachment.aliases.len()), ("back", 1));
-        let combine = |names: &[&str]| networks(names.iter().map(|name| network(name).unwrap()).collect());
-        assert_eq!(combine(&["host"]), Ok(NetworkMode::Host));
-        assert!(combine(&["host", "back"]).is_err());
+        assert_eq!((attachment.target.as_str(), attachment.aliases.len()), ("back", 1));
     }
 
     #[test]

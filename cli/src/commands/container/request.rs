@@ -42,7 +42,7 @@ impl CreateArgs {
             image: self.image_and_command.first().cloned().unwrap_or_default(),
             cmd: list(self.image_and_command.iter().skip(1).cloned().collect()),
             entrypoint: self.entrypoint.clone().map(|program| vec![program]),
-            env: self.environment()?,
+            env: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, |key| std::env::var(key).ok()),
             hostname: self.hostname.clone().unwrap_or_default(),
             domainname: self.domainname.clone().unwrap_or_default(),
             user: self.user.clone().unwrap_or_default(),
@@ -117,18 +117,6 @@ impl CreateArgs {
             resources,
             ..HostConfig::default()
         })
-    }
-
-    /// Returns the entries of `--env-file` and `--env`. A name that has no value here is dropped from a file, but kept
-    /// from a flag, where it unsets the variable.
-    fn environment(&self) -> Result<Vec<String>> {
-        let resolve = |entry: &String| match entry.contains('=') {
-            true => Some(entry.clone()),
-            false => std::env::var(entry).ok().map(|value| format!("{entry}={value}")),
-        };
-
-        let given = self.env.iter().map(|entry| resolve(entry).unwrap_or_else(|| entry.clone()));
-        Ok(flags::env_files(&self.env_file)?.iter().filter_map(resolve).chain(given).collect())
     }
 
     fn healthcheck(&self) -> HealthConfig {

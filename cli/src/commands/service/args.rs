@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use model::{EndpointMode, FailureAction, HostEntry, RestartCondition, Ulimit, UpdateOrder};
+use docker_types::types;
+use model::{FailureAction, HostEntry, Ulimit, UpdateOrder};
 
 use super::wait;
 use crate::opts::{flags, service_flags};
@@ -14,7 +15,7 @@ pub struct CommonFlags {
     pub wait: wait::WaitFlags,
     /// Endpoint mode (vip or dnsrr)
     #[arg(long, value_name = "MODE", value_parser = endpoint_mode)]
-    pub endpoint_mode: Option<EndpointMode>,
+    pub endpoint_mode: Option<String>,
     /// Overwrite the default ENTRYPOINT of the image
     #[arg(long, value_name = "COMMAND", value_parser = service_flags::argv)]
     pub entrypoint: Option<Argv>,
@@ -90,7 +91,7 @@ pub struct CommonFlags {
     pub replicas_max_per_node: Option<u32>,
     /// Restart when condition is met: none, on-failure or any
     #[arg(long, value_name = "CONDITION", value_parser = service_flags::condition)]
-    pub restart_condition: Option<RestartCondition>,
+    pub restart_condition: Option<String>,
     /// Delay between restart attempts
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub restart_delay: Option<Duration>,
@@ -200,7 +201,7 @@ pub struct CreateArgs {
     pub cap_drop: Vec<String>,
     /// Specify configurations to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "CONFIG", value_parser = service_flags::config)]
-    pub config: Vec<model::ConfigFile>,
+    pub config: Vec<types::ConfigFileReference>,
     /// Placement constraints, such as node.role==worker
     #[arg(long, value_name = "CONSTRAINT")]
     pub constraint: Vec<model::Constraint>,
@@ -246,10 +247,10 @@ pub struct CreateArgs {
     pub name: Option<String>,
     /// Network attachments: NAME, or name=NAME,alias=ALIAS
     #[arg(long, value_name = "NETWORK", value_parser = service_flags::network)]
-    pub network: Vec<model::AttachmentSpec>,
+    pub network: Vec<types::NetworkAttachmentConfig>,
     /// Add a placement preference: spread=node.labels.KEY
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
-    pub placement_pref: Vec<model::Attribute>,
+    pub placement_pref: Vec<types::PlacementPreference>,
     /// Publish a port as a node port: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
@@ -258,7 +259,7 @@ pub struct CreateArgs {
     pub route: Vec<model::RouteSpec>,
     /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
-    pub secret: Vec<model::SecretFile>,
+    pub secret: Vec<types::SecretReference>,
     /// Set namespaced kernel parameters (sysctls)
     #[arg(long, value_name = "KEY=VALUE")]
     pub sysctl: Vec<String>,
@@ -270,10 +271,9 @@ pub struct CreateArgs {
     pub image_and_command: Vec<String>,
 }
 
-fn endpoint_mode(value: &str) -> Result<EndpointMode, String> {
+fn endpoint_mode(value: &str) -> Result<String, String> {
     match value {
-        "vip" => Ok(EndpointMode::Vip),
-        "dnsrr" => Ok(EndpointMode::Dnsrr),
+        "vip" | "dnsrr" => Ok(value.into()),
         _ => Err("expected vip or dnsrr".into()),
     }
 }

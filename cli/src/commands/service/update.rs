@@ -91,7 +91,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     }
 
     let edit = |service: &Service| {
-        let mut spec = args.edit(service)?;
+        let mut spec = args.edit(&service.spec)?;
         if args.image.is_some() {
             spec.container.image.clone_from(&image.container.image);
             spec.placement.platforms.clone_from(&image.placement.platforms);

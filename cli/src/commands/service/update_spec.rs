@@ -1,18 +1,18 @@
-//! Applies the flags of `orca service update` to a service spec.
+//! Edits Docker's service spec with the flags of `orca service update`. The converter of the Engine API then gives the
+//! result its meaning. `orca service create` is an update of an empty spec.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use model::{
-    AttachmentSpec, Constraint, HostEntry, NetworkMode, PortSpec, Protocol, RouteSpec, Service, ServiceMode,
-    ServiceSpec, Ulimit,
-};
+use docker_types::{convert, parse, round_trip, types};
+use model::{Constraint, HostEntry, PortSpec, Protocol, RouteSpec, ServiceSpec, Ulimit};
 
-use super::args::{Argv, CommonFlags};
+use super::args::{Argv, CommonFlags, CreateArgs};
 use crate::error::{Error, Result};
-use crate::opts::{ValueError, flags, invalid, mounts, service_flags};
+use crate::opts::{ValueError, flags, invalid, service_flags};
 
 /// Arguments of `orca service update`.
-#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, Default, PartialEq, clap::Args)]
 pub struct UpdateArgs {
     #[command(flatten)]
     pub common: CommonFlags,
@@ -30,7 +30,7 @@ pub struct UpdateArgs {
     cap_drop: Vec<String>,
     /// Add or update a config file on a service
     #[arg(long, value_name = "CONFIG", value_parser = service_flags::config)]
-    config_add: Vec<model::ConfigFile>,
+    config_add: Vec<types::ConfigFileReference>,
     /// Remove a configuration file
     #[arg(long, value_name = "NAME")]
     config_rm: Vec<String>,
@@ -108,16 +108,16 @@ pub struct UpdateArgs {
     mount_rm: Vec<String>,
     /// Add a network
     #[arg(long, value_name = "NETWORK", value_parser = service_flags::network)]
-    network_add: Vec<AttachmentSpec>,
+    network_add: Vec<types::NetworkAttachmentConfig>,
     /// Remove a network
     #[arg(long, value_name = "NAME")]
     network_rm: Vec<String>,
     /// Add a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
-    placement_pref_add: Vec<model::Attribute>,
+    placement_pref_add: Vec<types::PlacementPreference>,
     /// Remove a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
-    placement_pref_rm: Vec<model::Attribute>,
+    placement_pref_rm: Vec<types::PlacementPreference>,
     /// Add or update a published port
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
@@ -135,7 +135,7 @@ pub struct UpdateArgs {
     route_rm: Vec<String>,
     /// Add or update a secret on a service
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
-    secret_add: Vec<model::SecretFile>,
+    secret_add: Vec<types::SecretReference>,
     /// Remove a secret
     #[arg(long, value_name = "NAME")]
     secret_rm: Vec<String>,
@@ -153,6 +153,9 @@ pub struct UpdateArgs {
     ulimit_rm: Vec<String>,
     /// Service name or ID
     pub service: String,
+    /// Whether the flags are those of `service create`, whose names have no `-add`.
+    #[arg(skip)]
+    is_new: bool,
 }
 
 /// Parses `80`, `80/udp` or `8080:80` and returns the container port and protocol.
@@ -177,6 +180,59 @@ fn edit_map<T>(map: &mut BTreeMap<String, T>, removed: &[String], added: impl In
     map.extend(added);
 }
 
+/// Appends `added` in place of the items that have the same key. The server rejects conflicts within `added`.
+fn replace_by<T: Clone, K: Ord>(items: &mut Vec<T>, added: &[T], key: impl Fn(&T) -> K) {
+    let keys: BTreeSet<K> = added.iter().map(&key).collect();
+    items.retain(|item| !keys.contains(&key(item)));
+    items.extend_from_slice(added);
+}
+
+impl CreateArgs {
+    /// Builds the spec of the service that these flags describe.
+    pub fn spec(self, name: String) -> Result<ServiceSpec> {
+        let common = self.common;
+        let mode = service_flags::mode(&self.mode, common.replicas, common.max_concurrent);
+        let mode = mode.map_err(invalid("--mode", &self.mode))?;
+
+        let mut argv = self.image_and_command.into_iter();
+        let mut empty = types::ServiceSpec { name, ..types::ServiceSpec::default() };
+        empty.task_template.container_spec.image = argv.next().unwrap_or_default();
+        // A scheduled job is retried only on request.
+        if common.schedule.schedule.is_some() && common.restart_max_attempts.is_none() {
+            empty.task_template.restart_policy.condition = "none".into();
+        }
+        let empty = parse::service::service_spec(&empty, &[], &mut Vec::new())?;
+
+        let update = UpdateArgs {
+            common,
+            args: Some(argv.collect()),
+            cap_add: self.cap_add,
+            cap_drop: self.cap_drop,
+            env_add: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, |key| std::env::var(key).ok()),
+            config_add: self.config,
+            constraint_add: self.constraint,
+            container_label_add: self.container_label,
+            dns_add: self.dns,
+            dns_option_add: self.dns_option,
+            dns_search_add: self.dns_search,
+            generic_resource_add: self.generic_resource,
+            group_add: self.group,
+            host_add: self.host,
+            label_add: self.label,
+            mount_add: self.mount,
+            network_add: self.network,
+            placement_pref_add: self.placement_pref,
+            publish_add: self.publish,
+            secret_add: self.secret,
+            sysctl_add: self.sysctl,
+            ulimit_add: self.ulimit,
+            is_new: true,
+            ..UpdateArgs::default()
+        };
+        update.edit(&ServiceSpec { mode, routes: self.route, ..empty })
+    }
+}
+
 impl UpdateArgs {
     /// Rejects `--rollback` in combination with flags that change the service, as Docker does. A rollback restores the
     /// entire previous spec.
@@ -196,43 +252,47 @@ impl UpdateArgs {
         }
     }
 
-    /// Returns the spec of `service` with these flags applied.
-    pub fn edit(&self, service: &Service) -> Result<ServiceSpec> {
-        let mut spec = service.spec.clone();
-        spec.mode = self.mode(spec.mode)?;
-        spec.force_update += u64::from(self.force);
-        spec.schedule.take_if(|_| self.schedule_rm);
-        edit_map(&mut spec.labels, &self.label_rm, flags::labels(&self.label_add));
+    /// Returns `current` with these flags applied, and prints the converter's warnings.
+    pub fn edit(&self, current: &ServiceSpec) -> Result<ServiceSpec> {
+        let mut given = convert::service_spec(current, &[]);
+        edit_map(&mut given.labels, &self.label_rm, flags::labels(&self.label_add));
+        self.mode(&mut given.mode, current.mode.as_str())?;
+        let port_ranges = self.ports(&mut given.endpoint_spec.ports)?;
+        self.networks(&mut given.task_template.networks, current);
+        self.task(&mut given.task_template)?;
+        self.common.apply(&mut given)?;
 
-        let placement = &mut spec.placement;
-        edit_list(&mut placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
-        edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
-        spec.ports = self.ports(spec.ports)?;
+        // The flags edit the canonical form, and leave the spelling of an Engine API client as it was recorded.
+        let canonical = ServiceSpec { verbatim: String::new(), ..current.clone() };
+        let mut warnings = Vec::new();
+        let mut spec = round_trip::accept(&given, Some(&canonical), &[], &mut warnings)?;
+        spec.verbatim.clone_from(&current.verbatim);
+        warnings.iter().for_each(|warning| crate::output::options::warn(warning));
+
+        // The merge ignores a grace period that equals the default, but a flag makes it explicit.
+        spec.container.stop_grace_period = self.common.stop_grace_period.or(spec.container.stop_grace_period);
+        edit_list(&mut spec.ports, &[], port_ranges);
+        spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
-        spec.network = self.networks(spec.network)?;
-        self.container(&mut spec)?;
-        self.common.apply(&mut spec)?;
+        self.common.apply_extensions(&mut spec, current)?;
+        spec.normalize_job_restart();
         Ok(spec)
     }
 
-    fn mode(&self, mode: ServiceMode) -> Result<ServiceMode> {
+    fn mode(&self, mode: &mut types::ServiceMode, name: &str) -> Result<()> {
         let replicas = self.common.replicas;
         let concurrent = self.common.max_concurrent;
-        Ok(match mode {
-            ServiceMode::Replicated { replicas: before } if concurrent.is_none() => {
-                ServiceMode::Replicated { replicas: replicas.unwrap_or(before) }
-            }
-            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => ServiceMode::ReplicatedJob {
-                max_concurrent: concurrent.unwrap_or(max_concurrent),
-                total_completions: replicas.unwrap_or(total_completions),
-            },
-            _ if replicas.is_none() && concurrent.is_none() => mode,
-            _ => {
-                let reason = format!("not valid for a service in {} mode", mode.as_str());
-                let flag = if concurrent.is_some() { "--max-concurrent" } else { "--replicas" };
-                return Err(invalid(flag, &concurrent.or(replicas).unwrap_or_default().to_string())(reason.into()));
-            }
-        })
+
+        if let Some(job) = &mut mode.replicated_job {
+            job.max_concurrent = concurrent.or(job.max_concurrent);
+            job.total_completions = replicas.or(job.total_completions);
+        } else if let Some(size) = mode.replicated.as_mut().filter(|_| concurrent.is_none()) {
+            size.replicas = replicas.or(size.replicas);
+        } else if let Some(count) = concurrent.or(replicas) {
+            let flag = if concurrent.is_some() { "--max-concurrent" } else { "--replicas" };
+            return Err(invalid(flag, &count.to_string())(format!("not valid for a service in {name} mode").into()));
+        }
+        Ok(())
     }
 
     fn routes(&self, mut routes: Vec<RouteSpec>) -> Result<Vec<RouteSpec>> {
@@ -253,108 +313,108 @@ impl UpdateArgs {
         Ok(routes)
     }
 
-    fn ports(&self, mut ports: Vec<PortSpec>) -> Result<Vec<PortSpec>> {
-        for removed in &self.publish_rm {
-            ports.retain(|port| (port.target, port.protocol) != *removed);
+    /// Edits `ports`, and returns the added ports that are chosen from a range, which Docker's format cannot express.
+    fn ports(&self, ports: &mut Vec<types::EndpointPortConfig>) -> Result<Vec<PortSpec>> {
+        for (target, protocol) in &self.publish_rm {
+            let protocol = protocol.to_string();
+            ports.retain(|port| port.target_port != *target || port.protocol != protocol);
         }
 
+        let flag = if self.is_new { "--publish" } else { "--publish-add" };
+        let mut added: Vec<PortSpec> = Vec::new();
         for text in &self.publish_add {
-            for port in service_flags::publish(text).map_err(invalid("--publish-add", text))? {
-                let same = |other: &PortSpec| {
-                    (other.published, other.protocol) == (port.published, port.protocol) && port.published.is_some()
-                        || *other == port
-                };
-                ports.retain(|other| !same(other));
-                ports.push(port);
-            }
+            added.extend(service_flags::publish(text).map_err(invalid(flag, text))?);
         }
-        Ok(ports)
+
+        let (ranges, plain): (Vec<PortSpec>, _) = added.into_iter().partition(|port| port.choose_from.is_some());
+        let plain: Vec<_> = plain.iter().map(convert::port).collect();
+        replace_by(ports, &plain, |port| {
+            let dynamic = port.published_port.is_none().then(|| (port.target_port, port.publish_mode.clone()));
+            (port.published_port, port.protocol.clone(), dynamic)
+        });
+        Ok(ranges)
     }
 
-    fn networks(&self, network: NetworkMode) -> Result<NetworkMode> {
-        if self.network_add.is_empty() && self.network_rm.is_empty() {
-            return Ok(network);
+    fn networks(&self, networks: &mut Vec<types::NetworkAttachmentConfig>, current: &ServiceSpec) {
+        // Docker's format omits the default network, on which an existing service stays.
+        if let [only] = current.network.attachments()
+            && networks.is_empty()
+            && !self.is_new
+            && !self.network_add.is_empty()
+        {
+            networks.push(types::NetworkAttachmentConfig { target: only.network.clone(), ..Default::default() });
         }
 
-        let mut attachments = match network {
-            NetworkMode::Networks(attachments) => attachments,
-            NetworkMode::Host => vec![service_flags::network("host").map_err(invalid("--network-add", "host"))?],
-            _ => Vec::new(),
-        };
-
-        attachments.retain(|attachment| !self.network_rm.contains(&attachment.network));
-        for added in &self.network_add {
-            attachments.retain(|attachment| attachment.network != added.network);
-            attachments.push(added.clone());
-        }
-        service_flags::networks(attachments).map_err(invalid("--network-add", ""))
+        networks.retain(|it| !self.network_rm.contains(&it.target));
+        networks.retain(|it| it.target != "none" || self.network_add.is_empty());
+        replace_by(networks, &self.network_add, |it| it.target.clone());
     }
 
-    fn container(&self, spec: &mut ServiceSpec) -> Result<()> {
-        let container = &mut spec.container;
+    fn task(&self, task: &mut types::TaskSpec) -> Result<()> {
+        task.force_update += u64::from(self.force);
+
+        let placement = &mut task.placement;
+        let removed: Vec<String> = self.constraint_rm.iter().map(ToString::to_string).collect();
+        edit_list(&mut placement.constraints, &removed, self.constraint_add.iter().map(ToString::to_string));
+        edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
+
+        let generic = &mut task.resources.reservations.generic_resources;
+        let removed = &self.generic_resource_rm;
+        generic.retain(|it| it.discrete_resource_spec.as_ref().is_none_or(|count| !removed.contains(&count.kind)));
+        generic.extend(convert::generic_resources(&self.generic_resource_add.iter().cloned().collect()));
+
+        self.container(&mut task.container_spec);
+        self.files(&mut task.container_spec)
+    }
+
+    fn container(&self, container: &mut types::ContainerSpec) {
         if let Some(image) = &self.image {
             container.image.clone_from(image);
         }
         if let Some(args) = &self.args {
-            container.command = (!args.is_empty()).then(|| args.clone());
+            container.args.clone_from(args);
         }
+
+        // In these lists, the last entry for a name applies.
+        container.env.retain(|entry| !self.env_rm.contains(&parse::key_value(entry).0));
+        container.env.extend(flags::env_entries(&[], &self.env_add, |key| std::env::var(key).ok()));
+        container.ulimits.retain(|limit| !self.ulimit_rm.contains(&limit.name));
+        container.ulimits.extend(convert::ulimits(&self.ulimit_add.iter().cloned().collect()));
 
         edit_map(&mut container.labels, &self.container_label_rm, flags::labels(&self.container_label_add));
-        let env = flags::environment(&self.env_add, |key| std::env::var(key).ok());
-        edit_map(&mut container.env, &self.env_rm, env.map_err(invalid("--env-add", &self.env_add.join(" ")))?);
-        for key in flags::unset_variables(&self.env_add, |key| std::env::var(key).ok()) {
-            container.env.remove(&key);
-            container.unset_env.extend((!container.unset_env.contains(&key)).then_some(key));
-        }
-
-        container.unset_env.retain(|key| !container.env.contains_key(key) && !self.env_rm.contains(key));
         edit_map(&mut container.sysctls, &self.sysctl_rm, flags::labels(&self.sysctl_add));
-        edit_map(&mut container.ulimits, &self.ulimit_rm, self.ulimit_add.iter().cloned());
-        let generic = &mut container.resources.reservations.generic;
-        edit_map(generic, &self.generic_resource_rm, self.generic_resource_add.iter().cloned());
-        edit_list(&mut container.group_add, &self.group_rm, self.group_add.iter().cloned());
-        edit_list(&mut container.dns, &self.dns_rm, self.dns_add.iter().cloned());
-        edit_list(&mut container.dns_options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
-        edit_list(&mut container.dns_search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
+        edit_list(&mut container.groups, &self.group_rm, self.group_add.iter().cloned());
+
+        let dns = &mut container.dns_config;
+        edit_list(&mut dns.nameservers, &self.dns_rm, self.dns_add.iter().cloned());
+        edit_list(&mut dns.options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
+        edit_list(&mut dns.search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
 
         // Adding a capability removes it from the drop list, and vice versa.
-        edit_list(&mut container.cap_add, &self.cap_drop, self.cap_add.iter().cloned());
-        edit_list(&mut container.cap_drop, &self.cap_add, self.cap_drop.iter().cloned());
-        self.hosts(&mut container.extra_hosts);
-        container.secrets.retain(|file| !self.secret_rm.contains(&file.secret));
+        edit_list(&mut container.capability_add, &self.cap_drop, self.cap_add.iter().cloned());
+        edit_list(&mut container.capability_drop, &self.cap_add, self.cap_drop.iter().cloned());
 
-        for added in &self.secret_add {
-            container.secrets.retain(|file| file.file.path != added.file.path);
-            container.secrets.push(added.clone());
-        }
-
-        container.configs.retain(|file| !self.config_rm.contains(&file.config));
-        for added in &self.config_add {
-            container.configs.retain(|file| file.file.path != added.file.path);
-            container.configs.push(added.clone());
-        }
-        self.mounts(spec)
-    }
-
-    fn hosts(&self, hosts: &mut Vec<HostEntry>) {
         for removed in &self.host_rm {
             match flags::extra_host(removed) {
-                Ok(entry) => hosts.retain(|host| *host != entry),
-                Err(_) => hosts.retain(|host| host.host != *removed),
+                Ok(entry) => container.hosts.retain(|line| *line != convert::host_line(&entry)),
+                Err(_) => container.hosts.retain(|line| line.split(' ').nth(1) != Some(removed.as_str())),
             }
         }
-        edit_list(hosts, &[], self.host_add.iter().cloned());
+        edit_list(&mut container.hosts, &[], self.host_add.iter().map(convert::host_line));
     }
 
-    fn mounts(&self, spec: &mut ServiceSpec) -> Result<()> {
+    fn files(&self, container: &mut types::ContainerSpec) -> Result<()> {
+        container.secrets.retain(|it| !self.secret_rm.contains(&it.secret_name));
+        replace_by(&mut container.secrets, &self.secret_add, |it| Path::new("/run/secrets").join(&it.file.name));
+        container.configs.retain(|it| !self.config_rm.contains(&it.config_name));
+        replace_by(&mut container.configs, &self.config_add, |it| Path::new("/").join(&it.file.name));
+
         let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
-        let mounts = &mut spec.container.mounts;
-        mounts.retain(|mount| !self.mount_rm.contains(&mount.target));
-        for text in &self.mount_add {
-            let mount = mounts::parse_mount(text, &cwd).map_err(invalid("--mount-add", text))?;
-            mounts.retain(|other| other.target != mount.target);
-            mounts.push(mount);
-        }
+        let flag = if self.is_new { "--mount" } else { "--mount-add" };
+        let added = self.mount_add.iter().map(|text| parse::mount_flag(text, &cwd).map_err(invalid(flag, text)));
+        let added = added.collect::<Result<Vec<_>>>()?;
+        container.mounts.retain(|mount| !self.mount_rm.contains(&mount.target));
+        replace_by(&mut container.mounts, &added, |mount| mount.target.clone());
         Ok(())
     }
 }
@@ -363,7 +423,7 @@ impl UpdateArgs {
 mod tests {
     use super::*;
     use clap::Parser;
-    use model::{FailureAction, Meta, ServiceId, ServiceKind, UpdateConfig, UpdateOrder};
+    use model::{FailureAction, ServiceKind, ServiceMode, UpdateConfig, UpdateOrder};
     use std::time::Duration;
 
     #[derive(Debug, Parser)]
@@ -372,16 +432,27 @@ mod tests {
         args: UpdateArgs,
     }
 
-    fn edited(spec: ServiceSpec, line: &str) -> Result<ServiceSpec> {
+    fn edited(mut spec: ServiceSpec, line: &str) -> Result<ServiceSpec> {
         let argv = ["update"].into_iter().chain(line.split_whitespace()).chain(["web"]);
         let args = TestCli::try_parse_from(argv).unwrap().args;
-        args.edit(&Service::new(ServiceId::from_random(1), Meta::default(), spec, false))
+        spec.container.image = "web".into();
+        args.edit(&spec)
+    }
+
+    #[test]
+    fn monitor_period_of_zero_survives_other_changes() {
+        let spec = ServiceSpec { kind: ServiceKind::Swarm(UpdateConfig::default()), ..ServiceSpec::default() };
+        let spec = edited(spec, "--update-monitor 0s --rollback-monitor 0s").unwrap();
+        let spec = edited(spec, "--update-delay 1s --rollback-delay 1s").unwrap();
+        assert_eq!(spec.update_config().unwrap().monitor, Duration::ZERO);
+        assert_eq!(spec.rollback.unwrap().monitor, Duration::ZERO);
     }
 
     #[test]
     fn no_flags_leave_spec_unchanged() {
         let mut spec = ServiceSpec::default();
         (spec.kind, spec.rollback) = (ServiceKind::Swarm(Default::default()), Some(Default::default()));
+        spec.container.image = "web".into();
         assert_eq!(edited(spec.clone(), "").unwrap(), spec);
     }
 

@@ -45,11 +45,13 @@ pub fn meta(meta: &model::Meta) -> Meta {
     }
 }
 
+/// Converts the counts of generic resources.
 pub fn generic_resources(counts: &BTreeMap<String, u64>) -> Vec<GenericResource> {
     let specs = counts.iter().map(|(kind, count)| DiscreteResourceSpec { kind: kind.clone(), value: *count });
     specs.map(|spec| GenericResource { discrete_resource_spec: Some(spec), named_resource_spec: None }).collect()
 }
 
+/// Converts ulimits to a list that is sorted by name.
 pub fn ulimits(limits: &BTreeMap<String, model::Ulimit>) -> Vec<Ulimit> {
     limits.iter().map(|(name, limit)| Ulimit { name: name.clone(), hard: limit.hard, soft: limit.soft }).collect()
 }

@@ -75,7 +75,8 @@ fn mode(mode: model::ServiceMode) -> ServiceMode {
     shown
 }
 
-fn update_config(config: model::UpdateConfig) -> UpdateConfig {
+/// Converts the strategy of a rolling update or rollback.
+pub fn update_config(config: model::UpdateConfig) -> UpdateConfig {
     UpdateConfig {
         parallelism: config.parallelism,
         delay: nanos(config.delay),
@@ -100,7 +101,8 @@ fn endpoint_spec(spec: &model::ServiceSpec) -> EndpointSpec {
     EndpointSpec { mode: mode.into(), ports: spec.ports.iter().map(port).collect() }
 }
 
-pub(super) fn port(port: &PortSpec) -> EndpointPortConfig {
+/// Converts a published port of a service.
+pub fn port(port: &PortSpec) -> EndpointPortConfig {
     EndpointPortConfig {
         name: port.name.clone().unwrap_or_default(),
         protocol: port.protocol.to_string(),

@@ -28,11 +28,15 @@ pub fn task_spec(spec: &ServiceSpec, known: &[Network]) -> TaskSpec {
     }
 }
 
-fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
-    let host = |entry: &model::HostEntry| match &entry.address {
+/// Formats an entry as a line of `hosts(5)`.
+pub fn host_line(entry: &model::HostEntry) -> String {
+    match &entry.address {
         HostAddress::Ip(ip) => format!("{ip} {}", entry.host),
         HostAddress::HostGateway => format!("host-gateway {}", entry.host),
-    };
+    }
+}
+
+fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
     let secret = |secret: &model::SecretFile| SecretReference {
         file: file_target(&secret.file, secret.file.path.strip_prefix("/run/secrets/")),
         secret_id: secret.id.map(|id| id.to_string()).unwrap_or_default(),
@@ -63,7 +67,7 @@ fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
         stop_signal: container.stop_signal.clone().unwrap_or_default(),
         stop_grace_period: container.stop_grace_period.map(nanos),
         healthcheck: container.healthcheck.as_ref().map(health_config).unwrap_or_default(),
-        hosts: container.extra_hosts.iter().map(host).collect(),
+        hosts: container.extra_hosts.iter().map(host_line).collect(),
         dns_config: DnsConfig {
             nameservers: container.dns.clone(),
             search: container.dns_search.clone(),

@@ -241,7 +241,7 @@ pub(crate) fn networks(
 
 /// Combines the network attachments of a service into a network mode. If there are none, the service's containers can
 /// reach external hosts but not other containers.
-pub fn network_mode(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode> {
+fn network_mode(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode> {
     let contains = |name: &str| attachments.iter().any(|attachment| attachment.network == name);
     match attachments.len() {
         0 => Ok(NetworkMode::Networks(vec![AttachmentSpec { network: "bridge".into(), ..AttachmentSpec::default() }])),

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Parser;
-use model::{EndpointMode, FailureAction, UpdateOrder};
+use model::{EndpointMode, FailureAction, HealthTest, Healthcheck, NetworkMode, RestartCondition, UpdateOrder};
 
+use super::super::args::CreateArgs;
 use super::*;
 
 #[derive(Parser)]
@@ -109,4 +110,12 @@ fn container_flags_set_spec() {
     assert_sets("--dns 192.0.2.1", |service| service.container.dns = vec!["192.0.2.1".parse().unwrap()]);
     assert_sets("--stop-grace-period 7s", |service| service.container.stop_grace_period = Some(seconds(7)));
     assert_sets("--oom-score-adj 8", |service| service.container.oom_score_adj = Some(8));
+}
+
+#[test]
+fn host_network_excludes_other_networks() {
+    assert_sets("--network host", |service| service.network = NetworkMode::Host);
+
+    let args = TestCli::try_parse_from(["create", "--network=host", "--network=back", "image"]).unwrap().args;
+    assert!(args.spec("web".into()).is_err());
 }
