@@ -11,15 +11,20 @@
 //! - [`routes`]: check HTTP routes and report their status
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
+//! - [`exits`]: derive the exits of containers from snapshots
+//! - [`secret_scan`]: detect secrets in files before they are published
+//! - [`debounce`]: group file changes into batches
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod converge;
 pub mod create;
+pub mod debounce;
 mod deployment;
 pub mod down;
 pub mod dry_run;
 mod error;
+pub mod exits;
 mod external;
 mod failure_logs;
 mod findings;
@@ -37,6 +42,7 @@ mod plan;
 mod progress;
 mod reporter;
 pub mod routes;
+pub mod secret_scan;
 mod session;
 mod shared;
 mod stale_images;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use api::node::{GetNodeRequest, LogsRequest};
 use client::projects::{ProjectState, StateWatch};
+use compose::exits::{Exit, ExitTracker};
 use compose::lifecycle::Lifecycle;
 use compose::{Progress, ServiceGraph, Session};
 use model::{ContainerId, LogDriver, Service, ServiceSpec, Stack, Task, Timestamp};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::exits::{Exit, ExitTracker};
 use super::interrupt::INTERRUPTED;
 use super::logs::{LogPrinter, has_ended, label};
 use crate::client::Client;

@@ -6,10 +6,10 @@ use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
 use client::projects::{ProjectState, StateWatch, containers};
+use compose::exits::{Exit, ExitTracker};
 use docker_types::convert::summary;
 use model::{ContainerPhase, ContainerStatus, Task, Timestamp};
 
-use super::exits::{Exit, ExitTracker};
 use super::project::ProjectArgs;
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};

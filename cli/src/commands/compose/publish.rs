@@ -8,6 +8,7 @@ use ::registry::artifact::{ArtifactLayer, ArtifactType, NewArtifact};
 use ::registry::{CopyEndpoint, Document, Registries, RemoteRef};
 use clap::Args;
 use compose::DryRunStep;
+use compose::secret_scan::find_secrets;
 use compose_spec::publish::{FileReference, FileSummary, rewrite_references, summarize};
 use oci::manifest::{Descriptor, MEDIA_INDEX};
 use oci::{Digest, Reference};
@@ -19,7 +20,6 @@ use super::remote::{
     EMPTY_CONFIG_MEDIA_TYPE, ENV_FILE_MEDIA_TYPE, ENV_FILE_NAME_ANNOTATION, EXTENDS_ANNOTATION, FILE_MEDIA_TYPE,
     FILE_NAME_ANNOTATION, PROJECT_ARTIFACT_TYPE,
 };
-use super::secret_scan::find_secrets;
 use super::{consent, digests, push};
 use crate::client::DaemonTarget;
 use crate::error::{Error, Result};

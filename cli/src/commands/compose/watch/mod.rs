@@ -1,9 +1,8 @@
 //! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 //!
-//! [`watcher`] reports changed files, [`debounce`] groups the changes into batches, [`rules`] selects the actions for a
+//! [`watcher`] reports changed files, [`Batch`] groups the changes into batches, [`rules`] selects the actions for a
 //! batch, and [`sync`] and [`rebuild`] perform those actions.
 
-mod debounce;
 mod rebuild;
 mod rules;
 mod sync;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 
 use builder::dockerfile::IgnoreRules;
 use clap::Args;
+use compose::debounce::Batch;
 use compose::lifecycle::Lifecycle;
 use compose::{DryRunStep, ServiceGraph};
 use compose_spec::Service;
@@ -32,7 +32,6 @@ use super::project::{LoadedProject, LocalFiles, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{dry_run, reporter};
-use debounce::Batch;
 use rules::{Context, Plan, Rule, initial_plan, plan};
 use watcher::FileWatcher;
 

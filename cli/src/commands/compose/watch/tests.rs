@@ -1,16 +1,14 @@
-//! Property tests for the watch rules and debouncing, and tests of the file watcher on a real filesystem.
+//! Property tests for the watch rules, and tests of the file watcher on a real filesystem.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
 use proptest::prelude::*;
 
-use super::debounce::{Batch, MAX_DELAY, QUIET_PERIOD};
 use super::rules::{self, Context, Rule, initial_plan, plan, topmost};
 use super::watcher::FileWatcher;
 
@@ -163,40 +161,6 @@ proptest! {
             prop_assert!(!rule.matches(&below));
         }
     }
-
-    #[test]
-    fn debouncing_keeps_every_change_and_respects_max_delay(steps in prop::collection::vec((paths(), 0u64..900), 1..20)) {
-        let (mut batch, mut now) = (Batch::default(), Duration::ZERO);
-        let (mut added, mut taken, mut oldest) = (BTreeSet::new(), BTreeSet::new(), None);
-        for (paths, pause) in steps {
-            now += Duration::from_millis(pause);
-            if batch.deadline().is_some_and(|due| due <= now) {
-                taken.extend(batch.take());
-                oldest = None;
-            }
-            if !paths.is_empty() {
-                oldest.get_or_insert(now);
-            }
-            added.extend(paths.clone());
-            batch.add(paths, now);
-            prop_assert_eq!(batch.deadline().is_some(), oldest.is_some());
-            if let (Some(due), Some(oldest)) = (batch.deadline(), oldest) {
-                prop_assert!(due <= oldest + MAX_DELAY && due <= now + QUIET_PERIOD && due >= oldest + QUIET_PERIOD.min(MAX_DELAY));
-            }
-        }
-        taken.extend(batch.take());
-        prop_assert_eq!(taken, added);
-        prop_assert_eq!(batch.deadline(), None);
-    }
-}
-
-#[test]
-fn requeued_paths_wait_for_next_change() {
-    let mut batch = Batch::default();
-    batch.requeue(["/a".into()].into());
-    assert_eq!(batch.deadline(), None);
-    batch.add(["/b".into()], Duration::from_secs(1));
-    assert_eq!(batch.take().len(), 2);
 }
 
 struct WatchedDir {
