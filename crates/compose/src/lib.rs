@@ -14,6 +14,7 @@
 //! - [`exits`]: derive the exits of containers from snapshots
 //! - [`secret_scan`]: detect secrets in files before they are published
 //! - [`debounce`]: group file changes into batches
+//! - [`stack`]: apply Swarm's defaults to a stack
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -45,6 +46,7 @@ pub mod routes;
 pub mod secret_scan;
 mod session;
 mod shared;
+pub mod stack;
 mod stale_images;
 mod startup;
 mod volumes;

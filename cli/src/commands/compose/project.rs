@@ -470,15 +470,6 @@ impl LoadedProject {
         Ok(kept)
     }
 
-    /// Returns whether the Compose file sets `restart` or `deploy.restart_policy` for a service.
-    pub fn has_restart_policy(&self, key: &str) -> bool {
-        let service = self.project.services().find(|service| service.name == key);
-        service.is_some_and(|service| {
-            let policy = service.node.get("deploy").and_then(|deploy| deploy.as_map()?.get("restart_policy"));
-            service.node.get("restart").is_some() || policy.is_some()
-        })
-    }
-
     /// Returns the keys of all services, including those disabled by profiles.
     pub fn all_services(&self) -> BTreeSet<String> {
         self.project.all_services().map(|service| service.name.to_owned()).collect()

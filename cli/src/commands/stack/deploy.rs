@@ -1,12 +1,11 @@
 //! `orca stack deploy`.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use api::control::{ApplyStackRequest, Recreate};
 use compose::routes;
 use compose_spec::Project;
-use model::{DependencyCondition, RestartCondition, Service, ServiceSpec};
+use model::{Service, ServiceSpec};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
@@ -40,12 +39,6 @@ pub struct DeployArgs {
     stack: String,
 }
 
-/// The maximum number of restarts of a service that other services wait for with `service_completed_successfully`.
-/// After the last restart, the release fails.
-///
-/// The restart delays add up to about 30 seconds, which gives the service's own dependencies time to start.
-const MAX_RESTARTS: u64 = 8;
-
 /// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
 /// managers and registries. Also returns the loaded project.
 pub async fn build_request(
@@ -58,30 +51,7 @@ pub async fn build_request(
     let loaded = files.as_stack().load(&[])?;
     let mut stack = loaded.cluster_stack()?;
     let keep_replicas = loaded.kept_replicas()?;
-    let complete = DependencyCondition::ServiceCompletedSuccessfully;
-    let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());
-    let awaited: BTreeSet<String> =
-        dependencies.filter(|(_, on)| on.condition == complete).map(|(key, _)| key).collect();
-
-    for service in &mut stack.services {
-        service.name = format!("{name}_{}", service.key());
-        // As in Swarm, the default restart condition in a stack is to always restart. The exceptions are jobs and
-        // services that other services wait to complete, which restart only on failure, and scheduled jobs, which do
-        // not restart.
-        if service.step_of.is_none() && service.schedule.is_none() && !loaded.has_restart_policy(service.key()) {
-            let is_awaited = awaited.contains(service.key());
-            service.container.restart.condition = match service.mode.is_job() || is_awaited {
-                true => RestartCondition::OnFailure,
-                false => RestartCondition::Always,
-            };
-            service.container.restart.max_attempts = is_awaited.then_some(MAX_RESTARTS);
-        }
-    }
-
-    // Networks default to the overlay driver, as with `network create -d overlay`.
-    for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_shared_link()) {
-        network.driver = "overlay".into();
-    }
+    compose::stack::apply_defaults(&mut stack, &loaded.project, name);
 
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
