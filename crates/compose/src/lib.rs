@@ -15,6 +15,8 @@
 //! - [`secret_scan`]: detect secrets in files before they are published
 //! - [`debounce`]: group file changes into batches
 //! - [`stack`]: apply Swarm's defaults to a stack
+//! - [`teardown`]: plan and run `down`
+//! - [`rm`]: stop and select the containers that `rm` removes
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -42,13 +44,16 @@ pub mod orphans;
 mod plan;
 mod progress;
 mod reporter;
+pub mod rm;
 pub mod routes;
 pub mod secret_scan;
+mod selection;
 mod session;
 mod shared;
 pub mod stack;
 mod stale_images;
 mod startup;
+pub mod teardown;
 mod volumes;
 
 pub use deployment::Deployment;
@@ -58,4 +63,5 @@ pub use hooks::{Hooks, PendingImages};
 pub use plan::{DryRunStep, Plan};
 pub use progress::Progress;
 pub use reporter::{Reporter, StepDisplay, StepStatus};
+pub use selection::Selection;
 pub use session::Session;

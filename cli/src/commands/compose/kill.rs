@@ -29,7 +29,7 @@ pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) ->
     let target = Target::new(project, &args.services)?;
     let mut client = Client::connect(host).await?;
     let mut containers = containers::list(&client, &target.name, &target.named, false).await?;
-    containers.retain(|container| args.remove_orphans || target.enables(containers::service(container)));
+    containers.retain(|container| args.remove_orphans || target.selection().enables(containers::service(container)));
     if containers.is_empty() {
         eprintln!("No container to kill");
     }

@@ -54,7 +54,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     let request = args.flags.request(String::new())?;
     let mut client = Client::connect(host).await?;
     let exits = ExitTracker::new(crate::clock::now());
-    let mut containers = target.replicas(&reporter::session(&client), true).await?;
+    let mut containers = target.selection().replicas(&reporter::session(&client), true).await?;
     containers.retain(|it| {
         is_shown(&target, containers::service(it)) && index.is_none_or(|index| containers::replica_index(it) == index)
     });
@@ -118,7 +118,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
 fn is_shown(target: &Target, service: &str) -> bool {
     match target.named.is_empty() {
         true => {
-            target.enables(service)
+            target.selection().enables(service)
                 && target.file.as_ref().is_none_or(|file| !file.unattached_services().contains(service))
         }
         false => target.named.iter().any(|name| name == service),

@@ -73,7 +73,7 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
         let state = container.status.as_ref().map_or("created", summary::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
     });
-    containers.retain(|container| args.orphans || target.enables(service(container)));
+    containers.retain(|container| args.orphans || target.selection().enables(service(container)));
 
     let now = clock::now();
     if args.quiet {

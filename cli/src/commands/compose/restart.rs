@@ -31,11 +31,11 @@ pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartAr
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = session.state_with_containers(&target.name).await?;
-    let graph = target.graph(&view).restart_edges();
+    let graph = target.selection().graph(&view).restart_edges();
     target.require_named(&graph)?;
 
     let graph = if no_deps { graph.only(&target.named) } else { graph.with_dependents(&target.named) };
-    let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || graph.contains(key));
+    let foreign = ForeignReplicas::select(&containers, |key| target.selection().selects(key) || graph.contains(key));
     foreign.apply(lifecycle, Action::Restart, host.dry_run).await?;
     let graph = foreign.remove_from(graph, &view);
     match host.dry_run {

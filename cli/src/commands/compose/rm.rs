@@ -3,10 +3,9 @@
 use api::node::Container;
 use clap::Args;
 use client::projects::{containers, removal};
+use compose::DryRunStep;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
-use compose::{DryRunStep, Progress};
-use docker_types::convert::summary;
 
 use super::project::ProjectArgs;
 use super::target::Target;
@@ -35,27 +34,11 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
     if args.stop {
-        let (view, containers) = session.state_with_containers(&target.name).await?;
-        let lifecycle = Lifecycle::new(&session, &target.name);
-        let graph = target.graph(&view);
-        ForeignReplicas::select(&containers, |key| target.selects(key))
-            .apply(lifecycle, Action::Stop, host.dry_run)
-            .await?;
-        match host.dry_run {
-            true => lifecycle.dry_run_stop(&view, &graph, &target.named).await?,
-            false => lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?,
-        }
+        compose::rm::stop(&session, target.selection(), host.dry_run).await?;
     }
 
-    let replicas = target.replicas(&session, true).await?;
-    // The containers of `pre_start` steps are removed with the last container of their service.
-    let is_removable = |container: &&Container| {
-        let is_stopped = !summary::is_up(container) || host.dry_run && args.stop;
-        let is_replica = containers::project_of_replica(container).is_some() || containers::is_foreign(container);
-        is_stopped && is_replica && !containers::is_step(container)
-    };
-
-    let stopped: Vec<&Container> = replicas.iter().filter(is_removable).collect();
+    let replicas = compose::rm::removable(&session, target.selection(), host.dry_run && args.stop).await?;
+    let stopped: Vec<&Container> = replicas.iter().collect();
     let names: Vec<&str> = stopped.iter().map(|container| container.name.as_str()).collect();
     if names.is_empty() {
         eprintln!("No stopped containers");

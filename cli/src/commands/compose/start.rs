@@ -28,10 +28,10 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
     let (view, containers) = session.state_with_containers(&target.name).await?;
-    let graph = target.graph(&view);
+    let graph = target.selection().graph(&view);
     let needed = graph.clone().with_dependencies(&target.named);
     let lifecycle = Lifecycle::new(&session, &target.name);
-    let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || needed.contains(key));
+    let foreign = ForeignReplicas::select(&containers, |key| target.selection().selects(key) || needed.contains(key));
     foreign.apply(lifecycle, Action::Start, host.dry_run).await?;
 
     let is_empty = view.tasks.is_empty() && !view.services.iter().any(|service| service.is_scheduled());

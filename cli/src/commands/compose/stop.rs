@@ -32,8 +32,8 @@ pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) ->
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = session.state_with_containers(&target.name).await?;
-    let graph = target.graph(&view);
-    ForeignReplicas::select(&containers, |key| target.selects(key))
+    let graph = target.selection().graph(&view);
+    ForeignReplicas::select(&containers, |key| target.selection().selects(key))
         .apply(lifecycle, Action::Stop, host.dry_run)
         .await?;
 

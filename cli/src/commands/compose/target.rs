@@ -1,16 +1,11 @@
 //! Determines the project and the services that a command on existing containers operates on.
 
-use api::node::Container;
-use client::projects::{ProjectState, containers};
-use compose::{ServiceGraph, Session};
+use compose::{Selection, ServiceGraph};
 
 use super::project::{LoadedProject, ProjectArgs};
 use crate::error::{Error, Result};
 
 /// A project, and the services that the user has named.
-///
-/// As in Compose, a command applies only to the services that the Compose files enable, so it leaves alone the services
-/// of other files and of inactive profiles. With `-p` and no `-f`, it applies to all containers of the project.
 #[derive(Debug)]
 pub struct Target {
     pub name: String,
@@ -40,21 +35,9 @@ impl Target {
         Ok(Self { file, ..selected })
     }
 
-    /// Returns whether the Compose files enable a service. Without files, every service is enabled.
-    pub fn enables(&self, service: &str) -> bool {
-        self.file.as_ref().is_none_or(|file| file.project.service(service).is_some())
-    }
-
-    /// Returns whether a service is named, or is enabled while none is named.
-    pub fn selects(&self, service: &str) -> bool {
-        self.enables(service) && (self.named.is_empty() || self.named.iter().any(|key| key == service))
-    }
-
-    /// Returns the enabled services and their dependencies.
-    pub fn graph(&self, view: &ProjectState) -> ServiceGraph {
-        self.file
-            .as_ref()
-            .map_or_else(|| ServiceGraph::deployed(view), |file| ServiceGraph::declared(&file.project, view))
+    /// Returns the selection that the workflows take.
+    pub fn selection(&self) -> Selection<'_> {
+        Selection { name: &self.name, named: &self.named, file: self.file.as_ref().map(|file| &file.project) }
     }
 
     /// Fails if a named service is neither in the Compose files nor in `graph`.
@@ -64,13 +47,5 @@ impl Target {
             Some(name) => Err(Error::Compose(format!("no such service: {name}"))),
             None => Ok(()),
         }
-    }
-
-    /// Returns the containers of the named services, or else of the enabled services, sorted by name. Omits one-off
-    /// containers, and includes stopped containers only if `all` is set.
-    pub async fn replicas(&self, session: &Session, all: bool) -> Result<Vec<Container>> {
-        let mut found = containers::list(session.connection(), &self.name, &self.named, all).await?;
-        found.retain(|container| self.enables(containers::service(container)) && !containers::is_one_off(container));
-        Ok(found)
     }
 }

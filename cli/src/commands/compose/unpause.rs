@@ -13,7 +13,7 @@ use crate::output::reporter;
 pub async fn unpause(host: &DaemonTarget, project: &ProjectArgs, args: ServiceNames) -> Result<()> {
     let target = Target::new(project, &args.services)?;
     let mut client = Client::connect(host).await?;
-    let containers = target.replicas(&reporter::session(&client), false).await?;
+    let containers = target.selection().replicas(&reporter::session(&client), false).await?;
     select::for_each_container(host, &mut client, containers, "Unpaused", async |client, container| {
         client.node.unpause_container(UnpauseContainerRequest { container }).await?;
         Ok(())
