@@ -96,6 +96,9 @@ pub fn with_docker_flag_syntax(command: Command) -> Command {
         let id = arg.get_id().clone();
         match arg.get_action() {
             ArgAction::SetTrue => bool_flag(arg).overrides_with(id),
+            ArgAction::Set if matches!(arg.get_value_names(), Some([name]) if name.as_str() == "BOOL") => {
+                arg.value_parser(go_bool).overrides_with(id)
+            }
             ArgAction::Set if !arg.is_positional() && !SINGLE_USE_FLAGS.contains(&id.as_str()) => {
                 arg.overrides_with(id)
             }

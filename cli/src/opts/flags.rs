@@ -1,7 +1,7 @@
 //! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
 //! env and label files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use docker_types::parse::{bytes, exposed, extra_host, ports, split_protocol, ulimit};
@@ -41,6 +41,12 @@ pub fn restart(text: &str) -> Result<RestartPolicy, ValueError> {
     let count = if max.is_empty() { Ok(0) } else { max.parse() };
     let maximum_retry_count = count.map_err(|_| format!("{max:?} is not a number of retries"))?;
     Ok(RestartPolicy { name: name.into(), maximum_retry_count })
+}
+
+/// Returns capability names sorted, and in the form `CAP_NAME`.
+pub fn capabilities(names: &[String]) -> Vec<String> {
+    let full = |name: String| if name == "ALL" { name } else { format!("CAP_{name}") };
+    BTreeSet::from_iter(names.iter().map(|name| full(model::capability::normalize(name)))).into_iter().collect()
 }
 
 /// Returns `None` for an empty list, which Docker's CLI sends as `null`.

@@ -9,8 +9,9 @@ use model::{PortSpec, Protocol, PublishMode, ServiceMode};
 use super::ValueError;
 use super::flags;
 
-/// Validates `--restart-condition`.
+/// Validates `--restart-condition`. An empty value means `any`.
 pub fn condition(value: &str) -> Result<String, ValueError> {
+    let value = if value.is_empty() { "any" } else { value };
     restart_condition(value).map(|_| value.to_owned())
 }
 
@@ -162,7 +163,7 @@ pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Resul
     let mode = match name {
         "replicated" => ServiceMode::Replicated { replicas: replicas.unwrap_or(1) },
         "replicated-job" => {
-            let total = replicas.unwrap_or(1);
+            let total = replicas.or(concurrent).unwrap_or(1);
             ServiceMode::ReplicatedJob { max_concurrent: concurrent.unwrap_or(total), total_completions: total }
         }
         "global" => ServiceMode::Global,

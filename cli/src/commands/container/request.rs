@@ -13,7 +13,7 @@ use docker_types::types::{
 
 use super::create::CreateArgs;
 use crate::error::{Error, Result};
-use crate::opts::flags::{self, DeviceFlag, list};
+use crate::opts::flags::{self, DeviceFlag, capabilities, list};
 use crate::opts::{invalid, mounts};
 
 impl CreateArgs {
@@ -177,12 +177,6 @@ fn port_bindings(values: &[String]) -> Result<PortMap> {
         bindings.0.entry(key).or_default().get_or_insert_default().push(binding);
     }
     Ok(bindings)
-}
-
-/// Returns the names sorted, and in the form `CAP_NAME`.
-fn capabilities(names: &[String]) -> Vec<String> {
-    let full = |name: String| if name == "ALL" { name } else { format!("CAP_{name}") };
-    BTreeSet::from_iter(names.iter().map(|name| full(model::capability::normalize(name)))).into_iter().collect()
 }
 
 /// Writes an `--add-host` value as `HOST:ADDRESS`, without brackets.

@@ -1,5 +1,6 @@
 //! Command-line flags that define a service.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use docker_types::types;
@@ -143,7 +144,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_delay: Option<Duration>,
     /// Action on update failure: pause, continue or rollback
-    #[arg(long, value_name = "ACTION")]
+    #[arg(long, value_name = "ACTION", value_parser = or_default::<FailureAction>)]
     pub update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update, from 0 to 1
     #[arg(long, value_name = "RATIO", value_parser = service_flags::ratio)]
@@ -152,7 +153,7 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_monitor: Option<Duration>,
     /// Update order: start-first or stop-first
-    #[arg(long, value_name = "ORDER")]
+    #[arg(long, value_name = "ORDER", value_parser = or_default::<UpdateOrder>)]
     pub update_order: Option<UpdateOrder>,
     /// Maximum number of tasks updated simultaneously (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
@@ -178,7 +179,7 @@ pub struct RollbackFlags {
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub rollback_monitor: Option<Duration>,
     /// Rollback order: start-first or stop-first
-    #[arg(long, value_name = "ORDER")]
+    #[arg(long, value_name = "ORDER", value_parser = or_default::<UpdateOrder>)]
     pub rollback_order: Option<UpdateOrder>,
     /// Maximum number of tasks rolled back simultaneously (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
@@ -215,7 +216,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "OPTION")]
     pub dns_option: Vec<String>,
     /// Set custom DNS search domains
-    #[arg(long, value_name = "DOMAIN")]
+    #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub dns_search: Vec<String>,
     /// Set environment variables; a KEY without a value is taken from the current environment
     #[arg(short, long, value_name = "KEY[=VALUE]")]
@@ -272,14 +273,20 @@ pub struct CreateArgs {
 }
 
 fn endpoint_mode(value: &str) -> Result<String, String> {
-    match value {
-        "vip" | "dnsrr" => Ok(value.into()),
+    match value.to_ascii_lowercase().as_str() {
+        "" | "vip" => Ok("vip".into()),
+        "dnsrr" => Ok("dnsrr".into()),
         _ => Err("expected vip or dnsrr".into()),
     }
 }
 
+/// Parses a keyword. As in Docker, an empty value means the default.
+fn or_default<T: FromStr + Default>(value: &str) -> Result<T, T::Err> {
+    if value.is_empty() { Ok(T::default()) } else { value.parse() }
+}
+
 fn rollback_action(value: &str) -> Result<FailureAction, String> {
-    match value.parse() {
+    match or_default::<FailureAction>(value) {
         Ok(action @ (FailureAction::Pause | FailureAction::Continue)) => Ok(action),
         _ => Err("expected pause or continue".into()),
     }

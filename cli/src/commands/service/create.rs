@@ -18,8 +18,8 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let wait = args.common.wait.clone();
     let mut client = Client::connect_or_start(host).await?;
     let name = match &args.name {
-        Some(name) => name.clone(),
-        None => generate_name(
+        Some(name) if !name.is_empty() => name.clone(),
+        _ => generate_name(
             &list_all(&mut client, None).await?,
             args.image_and_command.first().map_or("", String::as_str),
         ),

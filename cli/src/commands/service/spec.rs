@@ -115,7 +115,11 @@ impl CommonFlags {
             check.clone_from(&disabled);
         }
 
-        set_if_given(&mut check.test, self.health_cmd.clone().map(|command| vec!["CMD-SHELL".into(), command]));
+        match self.health_cmd.as_deref() {
+            Some("") if !self.no_healthcheck => check.test.clear(),
+            Some("") | None => {}
+            Some(command) => check.test = vec!["CMD-SHELL".into(), command.into()],
+        }
         check.interval = self.health_interval.map(nanos).or(check.interval);
         check.timeout = self.health_timeout.map(nanos).or(check.timeout);
         check.start_period = self.health_start_period.map(nanos).or(check.start_period);

@@ -59,7 +59,7 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "OPTION")]
     dns_option_rm: Vec<String>,
     /// Add a custom DNS search domain
-    #[arg(long, value_name = "DOMAIN")]
+    #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     dns_search_add: Vec<String>,
     /// Remove a DNS search domain
     #[arg(long, value_name = "DOMAIN")]
@@ -164,14 +164,13 @@ fn target(value: &str) -> Result<(u16, Protocol), ValueError> {
     ports.first().map(|port| (port.target, port.protocol)).ok_or_else(|| "expected a port".into())
 }
 
-/// Removes the items in `removed`, then appends the items of `added` that are not present yet.
-fn edit_list<T: PartialEq>(items: &mut Vec<T>, removed: &[T], added: impl IntoIterator<Item = T>) {
-    items.retain(|item| !removed.contains(item));
-    for item in added {
-        if !items.contains(&item) {
-            items.push(item);
-        }
-    }
+/// Returns the normalized `names` that are not in `removed`. `ALL` replaces the other names.
+fn capabilities_without(names: &[String], removed: &[String]) -> Vec<String> {
+    let removed = flags::capabilities(removed);
+    let mut names = flags::capabilities(names);
+    names.retain(|name| !removed.contains(name));
+
+    if names.iter().any(|name| name == "ALL") { vec!["ALL".into()] } else { names }
 }
 
 /// Removes the keys in `removed`, then inserts or overwrites the entries of `added`.
@@ -193,6 +192,13 @@ impl CreateArgs {
         let common = self.common;
         let mode = service_flags::mode(&self.mode, common.replicas, common.max_concurrent);
         let mode = mode.map_err(invalid("--mode", &self.mode))?;
+
+        let mut kinds = BTreeSet::new();
+        for (kind, _) in &self.generic_resource {
+            if !kinds.insert(kind.clone()) {
+                return Err(invalid("--generic-resource", kind)("the kind is given more than once".into()));
+            }
+        }
 
         let mut argv = self.image_and_command.into_iter();
         let mut empty = types::ServiceSpec { name, ..types::ServiceSpec::default() };
@@ -271,12 +277,22 @@ impl UpdateArgs {
 
         // The merge ignores a grace period that equals the default, but a flag makes it explicit.
         spec.container.stop_grace_period = self.common.stop_grace_period.or(spec.container.stop_grace_period);
-        edit_list(&mut spec.ports, &[], port_ranges);
+        self.edit_list(&mut spec.ports, &[], port_ranges);
         spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
         self.common.apply_extensions(&mut spec, current)?;
         spec.normalize_job_restart();
         Ok(spec)
+    }
+
+    /// Removes the items in `removed`, then appends `added`. As in Docker, only an update skips duplicates.
+    fn edit_list<T: PartialEq>(&self, items: &mut Vec<T>, removed: &[T], added: impl IntoIterator<Item = T>) {
+        items.retain(|item| !removed.contains(item));
+        for item in added {
+            if self.is_new || !items.contains(&item) {
+                items.push(item);
+            }
+        }
     }
 
     fn mode(&self, mode: &mut types::ServiceMode, name: &str) -> Result<()> {
@@ -355,8 +371,8 @@ impl UpdateArgs {
 
         let placement = &mut task.placement;
         let removed: Vec<String> = self.constraint_rm.iter().map(ToString::to_string).collect();
-        edit_list(&mut placement.constraints, &removed, self.constraint_add.iter().map(ToString::to_string));
-        edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
+        self.edit_list(&mut placement.constraints, &removed, self.constraint_add.iter().map(ToString::to_string));
+        self.edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
 
         let generic = &mut task.resources.reservations.generic_resources;
         let removed = &self.generic_resource_rm;
@@ -383,16 +399,20 @@ impl UpdateArgs {
 
         edit_map(&mut container.labels, &self.container_label_rm, flags::labels(&self.container_label_add));
         edit_map(&mut container.sysctls, &self.sysctl_rm, flags::labels(&self.sysctl_add));
-        edit_list(&mut container.groups, &self.group_rm, self.group_add.iter().cloned());
+        self.edit_list(&mut container.groups, &self.group_rm, self.group_add.iter().cloned());
 
         let dns = &mut container.dns_config;
-        edit_list(&mut dns.nameservers, &self.dns_rm, self.dns_add.iter().cloned());
-        edit_list(&mut dns.options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
-        edit_list(&mut dns.search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
+        self.edit_list(&mut dns.nameservers, &self.dns_rm, self.dns_add.iter().cloned());
+        self.edit_list(&mut dns.options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
+        self.edit_list(&mut dns.search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
 
-        // Adding a capability removes it from the drop list, and vice versa.
-        edit_list(&mut container.capability_add, &self.cap_drop, self.cap_add.iter().cloned());
-        edit_list(&mut container.capability_drop, &self.cap_add, self.cap_drop.iter().cloned());
+        // Adding a capability removes it from the drop list, and vice versa. If both flags name it, it is added.
+        if !self.cap_add.is_empty() || !self.cap_drop.is_empty() {
+            let kept = capabilities_without(&container.capability_add, &self.cap_drop);
+            container.capability_add = capabilities_without(&[kept, self.cap_add.clone()].concat(), &[]);
+            container.capability_drop.extend_from_slice(&self.cap_drop);
+            container.capability_drop = capabilities_without(&container.capability_drop, &self.cap_add);
+        }
 
         for removed in &self.host_rm {
             match flags::extra_host(removed) {
@@ -400,7 +420,7 @@ impl UpdateArgs {
                 Err(_) => container.hosts.retain(|line| line.split(' ').nth(1) != Some(removed.as_str())),
             }
         }
-        edit_list(&mut container.hosts, &[], self.host_add.iter().map(convert::host_line));
+        self.edit_list(&mut container.hosts, &[], self.host_add.iter().map(convert::host_line));
     }
 
     fn files(&self, container: &mut types::ContainerSpec) -> Result<()> {
@@ -498,9 +518,9 @@ mod tests {
 
         let spec = edited(spec, "--constraint-rm node.role==worker --cap-add NET_ADMIN").unwrap();
         assert!(spec.placement.constraints.is_empty());
-        let spec = edited(spec, "--cap-drop NET_ADMIN").unwrap();
+        let spec = edited(spec, "--cap-drop net_admin").unwrap();
         assert!(spec.container.cap_add.is_empty());
-        assert!(spec.container.cap_drop == ["NET_ADMIN"]);
+        assert!(spec.container.cap_drop == ["CAP_NET_ADMIN"]);
 
         let spec = edited(spec, "--network-add back").unwrap();
         let spec = edited(spec, "--network-add front --network-rm back").unwrap();

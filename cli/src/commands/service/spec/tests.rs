@@ -102,7 +102,7 @@ fn container_flags_set_spec() {
     assert_sets("--cap-add NET_ADMIN --cap-drop CHOWN --group g --dns-search s --dns-option o", |service| {
         let container = &mut service.container;
         [container.cap_add, container.cap_drop, container.group_add, container.dns_search, container.dns_options] =
-            ["NET_ADMIN", "CHOWN", "g", "s", "o"].map(|text| vec![text.into()]);
+            ["CAP_NET_ADMIN", "CAP_CHOWN", "g", "s", "o"].map(|text| vec![text.into()]);
     });
     assert_sets("--init", |service| service.container.init = true);
     assert_sets("--read-only", |service| service.container.read_only = true);
