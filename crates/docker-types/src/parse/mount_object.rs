@@ -70,7 +70,12 @@ fn volume(name: Option<String>, options: VolumeOptions) -> Result<MountSource, V
 
 fn tmpfs(given: &TmpfsOptions) -> Result<MountSource, ValueError> {
     let options: Vec<String> = given.options.iter().map(|option| option.join("=")).collect();
-    if let Some(option) = options.iter().find(|option| !is_tmpfs_option(option)) {
+    // `SizeBytes` cannot hold the relative size that a stack file may give.
+    let is_relative_size = |option: &str| {
+        let percent = option.strip_prefix("size=").and_then(|size| size.strip_suffix('%'));
+        percent.is_some_and(|percent| percent.parse::<u32>().is_ok())
+    };
+    if let Some(option) = options.iter().find(|option| !is_tmpfs_option(option) && !is_relative_size(option)) {
         return Err(format!("tmpfs option {option:?} is not supported").into());
     }
     let size = given.size_bytes.and_then(non_zero);

@@ -122,3 +122,12 @@ fn invalid_specs_are_rejected() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn tmpfs_with_a_relative_size_survives_an_update() {
+    let mut spec = orca_spec();
+    spec.container.mounts = vec![crate::parse::mounts::tmpfs("/run:size=10%").unwrap()];
+
+    let updated = accept(&inspect(&spec), Some(&spec), &[], &mut Vec::new()).unwrap();
+    assert_eq!(updated.container.mounts, spec.container.mounts);
+}
