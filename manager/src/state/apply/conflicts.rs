@@ -101,8 +101,14 @@ impl Draft<'_> {
     }
 
     fn check_attachments(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let mut seen = std::collections::BTreeSet::new();
         // Node-local networks are known only to the node's agent.
         for attachment in spec.network.attachments().iter().filter(|attachment| !attachment.local) {
+            if !seen.insert(&attachment.network) {
+                let reason = format!("network {} is given more than once", attachment.network);
+                return Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason });
+            }
+
             let Some(network) = self.state.network_named(&attachment.network) else {
                 return Err(ApplyError::NotFound { kind: "network", name: attachment.network.clone() });
             };

@@ -471,3 +471,13 @@ fn force_recreates_named_services_and_renews_anonymous_volumes() {
         "the volumes of version 2 are inherited"
     );
 }
+
+#[test]
+fn repeated_network_is_rejected() {
+    let mut web = service("web");
+    let attachments = web.network.attachments();
+    web.network = model::NetworkMode::Networks([attachments, attachments].concat());
+
+    let error = TestCluster::new(1).up(stack([web])).unwrap_err();
+    assert!(error.to_string().contains("more than once"), "{error}");
+}
