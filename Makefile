@@ -141,7 +141,7 @@ bench-swarm: bench-peers build ## Benchmark a cluster against Docker Swarm and N
 
 bench-images: bench-peers build ## Benchmark builds, pulls and image distribution (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
-	cargo build --locked -q -p chaos-tests --bin cluster
+	cargo build --locked -q -p testkit --bin cluster
 	@tools/benches/run images $(ORCA) $(ARGS)
 
 bench-scale: build ## Benchmark three managers with stub agents (needs root): make bench-scale [NODES="100 1000"]

@@ -6,11 +6,11 @@ use std::time::Duration;
 use manager::state::{Command, UserCa};
 use model::ApiUser;
 use model::access::Role;
+use testkit::Random;
 
 use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
-use crate::random::Random;
 use crate::world::World;
 
 const STEPS: u32 = 60;

@@ -10,9 +10,9 @@ use model::{
     AttachmentSpec, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition, RouteSpec,
     RouteTls, Service, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
 };
+use testkit::Random;
 
 use crate::event::Author;
-use crate::random::Random;
 use crate::stacks::{Behaviour, deployment};
 use crate::world::World;
 use crate::{CHAOS_DURATION, Failure, RunConfig, Summary, converge, run_phases, simulate_with};

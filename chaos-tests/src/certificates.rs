@@ -14,8 +14,7 @@ use manager::state::certificates::{AcmeOrder, CertificateChange, HostCertificate
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::proxy::KeyedCertificate;
 use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceKind, ServiceSpec, Timestamp};
-
-use crate::random::Random;
+use testkit::Random;
 
 const STEP: Duration = Duration::from_secs(4 * 3600);
 const FAULTY_STEPS: u32 = 6 * 365;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
 use model::{RouteSpec, STACK_LABEL, ServiceKind, ServiceSpec, UpdateConfig};
+use testkit::Random;
 
 use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
-use crate::random::Random;
 use crate::rollout::converge;
 use crate::world::World;
 

@@ -10,9 +10,9 @@ use model::{
     RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig,
     UpdateOrder,
 };
+use testkit::Random;
 
 use crate::event::Author;
-use crate::random::Random;
 use crate::rollout::healthcheck;
 use crate::stacks::{Behaviour, deployment, volume_mount};
 use crate::world::World;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use manager::state::{Command, IdSource};
 use model::{OverlapPolicy, RestartCondition, Schedule, Service, ServiceKind, ServiceMode, ServiceSpec};
+use testkit::Random;
 
 use crate::event::Author;
-use crate::random::Random;
 use crate::stacks::Behaviour;
 use crate::world::World;
 use crate::{CHAOS_DURATION, Failure, RunConfig, Summary, converge, run_phases, simulate_with};

@@ -10,8 +10,7 @@ use model::{
     RestartCondition, RestartPolicy, RouteSpec, RouteTls, SecretData, SecretFile, SecretSpec, ServiceKind, ServiceMode,
     ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder, VolumeSpec,
 };
-
-use crate::random::Random;
+use testkit::Random;
 
 /// The behaviour of a simulated container process. It is encoded in the spec's command, where the executor reads it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use manager::liveness::{Down, Event, Liveness, heartbeat_interval, step};
 use model::NodeId;
-
-use crate::random::Random;
+use testkit::Random;
 
 const HEALTHY: NodeId = NodeId::from_random(1);
 const DEAD: NodeId = NodeId::from_random(2);

@@ -1,7 +1,6 @@
-//! Entry point for this crate's tests: the simulations and the cluster harness.
+//! Entry point for this crate's simulation tests.
 #![allow(clippy::unwrap_used)]
 
-mod cluster;
 mod malicious;
 mod rollout;
 mod simulation;

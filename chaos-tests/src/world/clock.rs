@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
-
-use crate::random::Random;
+use testkit::Random;
 
 /// The rate of a clock without drift, in milliseconds per second.
 const NOMINAL_RATE: u32 = 1000;

@@ -38,7 +38,6 @@ use model::{NodeId, Stack, Timestamp};
 use crate::RunConfig;
 use crate::event::{Event, Queue};
 use crate::mutant::Mutant;
-use crate::random::Random;
 use crate::trace::Trace;
 
 pub use executor::Shim;
@@ -47,6 +46,7 @@ use invariants::{Invariant, Observation};
 pub use leader::Manager;
 pub use node::{ContainerRecord, Node};
 pub use removal::Membership;
+use testkit::Random;
 
 /// Maximum number of events per node in one run. A run that exceeds it is considered a livelock. The longest correct
 /// runs use less than a third of this limit.

@@ -12,6 +12,7 @@ use model::{
     Assignments, AttachmentSpec, ContainerId, ContainerStatus, NodeId, RunRequest, ServiceId, Task, TaskId, TaskState,
     TaskStatus, Timestamp,
 };
+use testkit::Random;
 
 use super::World;
 use super::clock::Clock;
@@ -20,7 +21,6 @@ use super::invariants::{Observation, ports};
 use super::removal::Membership;
 use crate::event::{Event, short_id};
 use crate::mutant::Mutant;
-use crate::random::Random;
 use crate::stacks::named_volumes;
 
 /// A simulated cluster node.

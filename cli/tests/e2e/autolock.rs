@@ -1,7 +1,8 @@
 //! Tests for autolock: managers that need an unlock key to start.
 
+use testkit::Cluster;
+
 use crate::cluster::{node_ls, start, with_busybox};
-use crate::hosts::Cluster;
 
 /// Returns the line of a host's Raft key file that says whether the key is wrapped.
 fn raft_key_kind(cluster: &Cluster, number: usize) -> String {

@@ -70,7 +70,7 @@ fn debian_build_runs_on_single_node_and_cluster() {
     let proxy = format!("http://{}", start_apt_proxy(&first.network()));
     let project = dir.path().join("compose.yml");
     let project = project.to_str().unwrap();
-    let up = |cluster: &crate::hosts::Cluster| {
+    let up = |cluster: &testkit::Cluster| {
         let mut command = cluster.host(1).orca_command(&["compose", "-f", project, "up", "-d", "--build"]);
         let output = command.env("http_proxy", &proxy).output().unwrap();
         let progress = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster_identity::certificate;
-use crate::hosts::{Cluster, Host};
 use crate::support::busybox;
 
 pub fn start(hosts: usize) -> Cluster {

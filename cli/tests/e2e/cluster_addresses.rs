@@ -1,7 +1,8 @@
 //! Tests for nodes whose address changes. A node is identified by its key, not its address.
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
-use crate::hosts::{Cluster, Host};
 
 /// Replaces the IP address of a host.
 fn change_address(host: &Host, address: &str) {

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use testkit::Cluster;
+
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
-use crate::hosts::Cluster;
 use crate::volume_moves::ok;
 
 /// Waits until the three hosts have these conditions. Memory pressure is ignored, because it depends on the machine.

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::with_busybox;
-use crate::hosts::{Cluster, Host};
 
 /// Duration of the simulated hang: six times the heartbeat timeout.
 const HANG_DURATION: Duration = Duration::from_secs(30);

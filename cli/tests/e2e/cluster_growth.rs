@@ -10,11 +10,11 @@ use api::swarm::membership_client::MembershipClient;
 use api::tls::Identity;
 use futures::{StreamExt, stream};
 use model::{Availability, JoinToken, NodeDescription};
+use testkit::TIMEOUT;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::cluster::{start, with_busybox};
-use crate::hosts::TIMEOUT;
 
 /// The size of the largest cluster that has no reconnect window.
 const SMALL_CLUSTER: usize = 250;

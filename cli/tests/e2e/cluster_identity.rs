@@ -8,9 +8,9 @@ use std::time::Duration;
 use api::identity::NodeKey;
 use manager::state::State;
 use model::Timestamp;
+use testkit::{Cluster, Host};
 
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
-use crate::hosts::{Cluster, Host};
 
 /// Returns a host's persisted cluster membership, `swarm/node.json`.
 pub fn read_membership(host: &Host) -> serde_json::Value {

@@ -2,8 +2,9 @@
 
 use std::process::Stdio;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{start, task_nodes};
-use crate::hosts::{Cluster, Host};
 use crate::support::busybox;
 
 fn with_busybox(host: &Host) {

@@ -4,8 +4,9 @@
 use std::io::Write;
 use std::os::unix::net::UnixStream;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
-use crate::hosts::{Cluster, Host};
 
 /// Number of Raft log entries to write. It exceeds the number that the log retains after a snapshot.
 const ENTRY_COUNT: usize = 6_400;
@@ -249,7 +250,7 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
     let own_public_key = api::identity::NodeKey::from_pem(&worker.key).unwrap().public;
     let config = std::sync::Arc::new(worker.client().unwrap());
     let address = format!("{manager}:2377").parse().unwrap();
-    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, testkit::TIMEOUT).await.unwrap();
     let denied = |status: tonic::Status, reason: &str| {
         assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
         assert!(status.message().contains(reason), "{status}");
@@ -290,7 +291,7 @@ async fn assert_cannot_impersonate_node(token: &str, manager: &str, victim: api:
     let token: model::JoinToken = token.trim().parse().unwrap();
     let config = api::tls::pinned_client(token.digest).unwrap().into();
     let address = format!("{manager}:2377").parse().unwrap();
-    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, testkit::TIMEOUT).await.unwrap();
     let request = api::swarm::IssueNodeCertificateRequest {
         secret: token.secret.reveal().to_vec(),
         node: api::identity::peer(&api::identity::certificate(&victim.cert).unwrap()).unwrap().node.to_string(),
@@ -370,7 +371,7 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
 async fn assert_stream_denied_after_demotion(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
     let config = manager.client().unwrap().into();
     let address = format!("{other}:2377").parse().unwrap();
-    let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
+    let channel = api::remote::connect_manager(address, config, testkit::TIMEOUT).await.unwrap();
     let (sender, messages) = futures::channel::mpsc::unbounded();
     let mut client = api::swarm::raft_client::RaftClient::new(channel);
     let mut responses = client.append_stream(messages).await.unwrap().into_inner();

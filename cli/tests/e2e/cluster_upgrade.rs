@@ -4,8 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{node_ls, with_busybox};
-use crate::hosts::{Cluster, Host};
 use crate::traffic::start_load;
 
 /// Copies the `orca` binary into `dir`, because an upgrade overwrites the executable.

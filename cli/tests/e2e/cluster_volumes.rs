@@ -1,7 +1,8 @@
 //! Tests that the tasks of a cluster never start without their data.
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{start, with_busybox};
-use crate::hosts::{Cluster, Host};
 
 /// Creates the service `db`, which appends a line to a file in `volume` at every start.
 pub fn create_database(manager: &Host, volume: &str, flags: &[&str]) {

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::hosts::{Cluster, Host};
+use testkit::{Cluster, Host};
+
 use crate::mesh::{count_plaintext_packets, netd_pid, replace_netd};
 use crate::support::busybox;
 

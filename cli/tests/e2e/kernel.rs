@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
+use testkit::Cluster;
 
-use crate::hosts::Cluster;
 use crate::support::busybox;
 
 /// AppArmor profile that allows everything except reading `/etc/passwd`.

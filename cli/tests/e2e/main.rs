@@ -44,9 +44,6 @@ mod files;
 mod format;
 mod full_disk;
 mod hooks;
-#[allow(dead_code, reason = "the interactive prompt of chaos-tests uses all of this module")]
-#[path = "../../../chaos-tests/cluster/mod.rs"]
-mod hosts;
 mod image_names;
 mod images;
 mod ingress;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
+use testkit::{Cluster, Host};
 
-use crate::hosts::{Cluster, Host};
 use crate::metrics;
 use crate::support::busybox;
 

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{node_ls, start, with_busybox};
-use crate::hosts::{Cluster, Host};
 
 const SECRET_MARKER: &str = "pl4nted-for-a-reb00t";
 /// Container lifetime in seconds, longer than any partition.

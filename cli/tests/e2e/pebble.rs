@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::hosts::{Host, TIMEOUT};
+use testkit::{Host, TIMEOUT};
 
 const START: &str = r#"
 cd "$0"

@@ -1,7 +1,8 @@
 //! Tests that a Compose project belongs to its node, whatever happens to the swarm (ADR 85).
 
+use testkit::Host;
+
 use crate::cluster::{start, with_busybox};
-use crate::hosts::Host;
 
 const SERVICE: &str = "image: busybox, command: sleep 600, stop_grace_period: 0s, restart: always";
 

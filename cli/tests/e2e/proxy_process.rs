@@ -8,9 +8,9 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use testkit::{Cluster, Host};
 
 use crate::cluster::with_busybox;
-use crate::hosts::{Cluster, Host};
 use crate::support::Node;
 
 const HTTP: &str = "http://plain.localhost/";

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use testkit::Cluster;
+
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::cluster_identity::CfsslServer;
-use crate::hosts::Cluster;
 
 fn container_pid(cluster: &Cluster, number: usize) -> String {
     let host = cluster.host(number);

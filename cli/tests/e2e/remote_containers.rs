@@ -3,9 +3,10 @@
 use std::io::Read;
 use std::process::{Child, Stdio};
 
+use testkit::Host;
+
 use crate::attach::PtySession;
 use crate::cluster::{node_ls, start, task_nodes, with_busybox};
-use crate::hosts::Host;
 
 const STACK: &str = "services:
   web:

@@ -3,8 +3,9 @@
 use std::process::Output;
 use std::time::Duration;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{start, with_busybox};
-use crate::hosts::{Cluster, Host};
 use crate::pebble::{Fault, Pebble};
 
 const SHOP: &str = "shop.example.com";

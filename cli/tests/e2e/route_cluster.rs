@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{self, task_nodes, with_busybox};
-use crate::hosts::{Cluster, Host};
 use crate::traffic::{SERVER, start_load};
 
 const CLIENT: &str = "10.77.0.200";

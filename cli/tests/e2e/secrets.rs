@@ -5,7 +5,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::hosts::{Cluster, Host};
+use testkit::{Cluster, Host};
+
 use crate::support::busybox;
 
 const SECRET_MARKER: &str = "pl4nted-in-s3cret";

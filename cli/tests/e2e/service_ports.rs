@@ -2,8 +2,9 @@
 
 use std::net::{TcpListener, TcpStream, UdpSocket};
 
+use testkit::{Host, TIMEOUT};
+
 use crate::cluster::{start, with_busybox};
-use crate::hosts::{Host, TIMEOUT};
 
 /// Returns the arguments that create a service on host1 which runs `script`.
 fn create<'a>(name: &'a str, flags: &[&'a str], script: &'a str) -> Vec<&'a str> {

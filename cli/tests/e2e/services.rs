@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::hosts::{Cluster, Host};
+use testkit::{Cluster, Host};
+
 use crate::support::busybox;
 
 fn start(hosts: usize) -> Cluster {

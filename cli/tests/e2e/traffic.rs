@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{start, task_nodes, with_busybox};
-use crate::hosts::{Cluster, Host};
 use crate::load::LoadGenerator;
 
 /// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. It exits at

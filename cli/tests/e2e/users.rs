@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::hosts::Cluster;
+use testkit::Cluster;
+
 use crate::support::Node;
 
 pub const ORCA: &str = env!("CARGO_BIN_EXE_orca");

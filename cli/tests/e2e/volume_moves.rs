@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use testkit::{Cluster, Host};
+
 use crate::cluster::{start, with_busybox};
 use crate::cluster_volumes::{create_database, volumes, wait_for_starts};
-use crate::hosts::{Cluster, Host};
 
 /// Runs a command whose arguments contain no spaces.
 pub fn ok(host: &Host, command: &str) -> String {

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use testkit::Host;
+
 use crate::cluster::{start, with_busybox};
-use crate::hosts::Host;
 use crate::pebble::Pebble;
 
 const DOMAIN: &str = "shop.example.com";

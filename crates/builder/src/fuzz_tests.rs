@@ -1,11 +1,8 @@
 //! Tests that randomly mutated input causes nothing worse than an error. `make mutate` runs them for longer.
 
-#[path = "../../image/src/mutator.rs"]
-mod mutator;
-
 use oci::manifest::Platform;
+use testkit::rounds;
 
-use self::mutator::rounds;
 use crate::dockerfile::{Dockerfile, Graph, IgnoreRules, Options};
 
 #[test]

@@ -10,12 +10,12 @@ use std::path::Path;
 use oci::Digest;
 use oci::manifest::{ImageConfig, Index, Manifest};
 use oci::reference::Reference;
+use testkit::{Random, rounds};
 
 use crate::archive::{Decoder, Entry, Kind, Limits, TarWriter};
 use crate::content::ingest;
 use crate::error::{Error, Result};
 use crate::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
-use crate::mutator::{Random, rounds};
 use crate::snapshot::{Layer, unpack_in_process};
 
 fn entry(path: &str, kind: Kind) -> Entry {
@@ -272,15 +272,13 @@ fn decompression_bomb_is_rejected_early() {
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 }
 
-impl Random {
-    /// Fixes the checksums of most mutated tar headers, so that the code after the checksum check is exercised.
-    fn fix_checksums(&mut self, bytes: &mut [u8]) {
-        for block in bytes.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
-            if self.below(4) > 0 {
-                block[148..156].fill(b' ');
-                let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
-                block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-            }
+/// Fixes the checksums of most mutated tar headers, so that the code after the checksum check is exercised.
+fn fix_checksums(random: &mut Random, bytes: &mut [u8]) {
+    for block in bytes.chunks_exact_mut(512).filter(|block| &block[257..262] == b"ustar") {
+        if random.below(4) > 0 {
+            block[148..156].fill(b' ');
+            let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
+            block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
         }
     }
 }
@@ -306,7 +304,7 @@ fn mutated_archives_never_panic_or_escape() {
     let (mut random, count) = rounds(300);
     for round in 0..count {
         let mut bytes = random.mutate(&whole);
-        random.fix_checksums(&mut bytes);
+        fix_checksums(&mut random, &mut bytes);
         // The result does not matter, as long as nothing worse than an error happens.
         let _ = unpack(dir.path(), &bytes, limits);
         if round % 4 == 0 {

@@ -41,8 +41,6 @@ pub mod gc;
 mod hashing;
 pub mod layout;
 pub mod lookup;
-#[cfg(test)]
-mod mutator;
 pub mod permissions;
 pub mod rootfs;
 pub mod snapshot;

@@ -84,6 +84,11 @@ fn every_file_is_compiled() {
 }
 
 #[test]
+fn path_attributes_stay_in_their_crate() {
+    assert_no_violations(&modules::paths_outside_crate());
+}
+
+#[test]
 fn no_todo_dbg_or_ignored_tests() {
     let mut found = Vec::new();
     for path in rust_files() {

@@ -29,6 +29,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("shim", &["model", "sys"]),
     ("sys", &[]),
     ("template", &[]),
+    ("testkit", &[]),
     ("tidy", &[]),
     (
         "daemon",
@@ -71,13 +72,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
-    ("chaos-tests", &["model", "manager", "agent"]),
+    ("chaos-tests", &["model", "manager", "agent", "testkit"]),
     ("benches", &["model", "api", "agent", "compose-spec", "net"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image", "oci"]),
 ];
 
 /// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
-/// read backups and issue certificates.
+/// read backups and issue certificates. In addition, the tests of any crate may use `testkit`.
 const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager")];
 
 pub fn violations() -> Vec<String> {
@@ -92,7 +93,7 @@ pub fn violations() -> Vec<String> {
         };
 
         for (line, dependency, is_dev) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
-            if is_dev && ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str())) {
+            if is_dev && (dependency == "testkit" || ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str()))) {
                 continue;
             }
             if members.contains(&dependency.as_str()) && !allowed.contains(&dependency.as_str()) {

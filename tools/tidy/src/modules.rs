@@ -1,11 +1,11 @@
 //! Checks that every source file is reachable from a crate root. A file that no `mod` declares is never compiled, and
-//! its tests never run.
+//! its tests never run. Also checks that no crate compiles a file of another crate.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::source::{code, crates, files, location};
+use super::source::{code, crates, files, location, rust_files};
 
 pub fn violations() -> Vec<String> {
     let mut found = Vec::new();
@@ -21,6 +21,31 @@ pub fn violations() -> Vec<String> {
         }
     }
     found
+}
+
+/// Returns the `#[path]` attributes that name a file outside their crate.
+pub fn paths_outside_crate() -> Vec<String> {
+    let mut found = Vec::new();
+    for path in rust_files() {
+        let text = fs::read_to_string(&path).unwrap();
+        if !text.contains("#[path") {
+            continue;
+        }
+
+        for target in declared_modules(&text, &code(&path)).into_iter().filter_map(|(_, target)| target) {
+            if owning_crate(&path.parent().unwrap().join(&target)) != owning_crate(&path) {
+                let place = location(&path, 1);
+                found.push(format!("{place}: {target} is outside this crate; move shared test code to testkit"));
+            }
+        }
+    }
+    found
+}
+
+/// Returns the directory of the innermost crate that contains `file`.
+fn owning_crate(file: &Path) -> Option<PathBuf> {
+    let file = file.canonicalize().ok()?;
+    file.ancestors().find(|directory| directory.join("Cargo.toml").is_file()).map(Path::to_path_buf)
 }
 
 /// Returns the crate roots that Cargo discovers automatically, and those that the manifest names.
@@ -76,4 +101,11 @@ fn declared_modules(text: &str, code: &str) -> Vec<(String, Option<String>)> {
         }
     }
     found
+}
+
+#[test]
+fn file_belongs_to_the_innermost_crate() {
+    let outer = super::source::root().join("chaos-tests").canonicalize().unwrap();
+    assert_eq!(owning_crate(&outer.join("src/../testkit/src/lib.rs")), Some(outer.join("testkit")));
+    assert_eq!(owning_crate(&outer.join("testkit/../src/lib.rs")), Some(outer));
 }

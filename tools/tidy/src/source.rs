@@ -45,7 +45,7 @@ pub fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
 /// Returns every Rust file of every crate: sources, tests, fuzz targets and build scripts.
 pub fn rust_files() -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = crates().iter().flat_map(|krate| files(krate, ".rs")).collect();
-    // One crate is nested in another, so its files are found twice.
+    // Some crates are nested in others, so their files are found twice.
     found.sort();
     found.dedup();
     found

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use testkit::Cluster;
 
-use crate::hosts::Cluster;
 use crate::support::{Node, busybox};
 use crate::users::{LISTEN, ORCA, as_user, assert_fails, create, curl, run};
 

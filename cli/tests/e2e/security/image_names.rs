@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use api::tls::{ClientAuth, Identity, ServerConfig};
 use serde_json::{Value, json};
+use testkit::{Cluster, Host};
 use tokio_rustls::rustls::{ServerConnection, StreamOwned};
 
 use super::crafted;
 use crate::cluster::start;
 use crate::cluster_images::peer_request;
-use crate::hosts::{Cluster, Host};
 
 /// An image in the registry on the first manager's loopback.
 const BANK: &str = "127.0.0.1:5005/bank:1";

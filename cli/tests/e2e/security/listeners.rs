@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use api::swarm::IssueNodeCertificateRequest;
 use api::swarm::membership_client::MembershipClient;
+use testkit::TIMEOUT;
 use tokio::task::JoinSet;
 
 use crate::cluster::{node_ls, start};
-use crate::hosts::TIMEOUT;
 use crate::support::Node;
 
 /// A child process that is killed on drop.

@@ -13,13 +13,13 @@ use futures::channel::mpsc::{UnboundedSender, unbounded};
 use model::{
     AssignmentsDiff, MeshKey, NodeDescription, NodeId, Task, TaskId, TaskState, TaskStatus, WireGuardEndpoint,
 };
+use testkit::{Cluster, Host, TIMEOUT};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
 use crate::cluster::{start, with_busybox};
 use crate::cluster_identity::read_cluster_state;
 use crate::cluster_managers::identity;
-use crate::hosts::{Cluster, Host, TIMEOUT};
 
 /// Returns the node ID that a host currently uses. `.Swarm.NodeID` is empty outside a cluster.
 fn node_id(host: &Host) -> NodeId {

@@ -13,8 +13,6 @@ mod log;
 #[path = "../membership.rs"]
 mod membership;
 mod network;
-#[path = "../../../../chaos-tests/src/random.rs"]
-mod random;
 #[path = "../record.rs"]
 mod record;
 #[path = "../rpc_timeout.rs"]

@@ -18,10 +18,10 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use prost::Message;
+use testkit::Random;
 
 use super::OpenRaft;
 use super::batcher::ProposalBatcher;
-use super::random::Random;
 use super::record;
 use super::rpc_timeout::{append_timeout, coalesce_commits};
 use super::runtime::Runtime;

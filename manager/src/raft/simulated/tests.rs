@@ -8,6 +8,7 @@ use std::time::Duration;
 use model::{ClusterId, ConfigSpec, NetworkId, Timestamp};
 use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
 use openraft::{ChangeMembers, Config, ServerState, SnapshotPolicy};
+use testkit::Random;
 use tokio::sync::watch;
 
 use super::batcher::{COMMIT_SIBLINGS, ProposalBatcher};
@@ -15,7 +16,6 @@ use super::encryption::tests::test_cipher;
 use super::log::Log;
 use super::membership;
 use super::network::{Connector, Member, Network};
-use super::random::Random;
 use super::rpc_timeout::wait_for_stall;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotStore;

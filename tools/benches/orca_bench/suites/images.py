@@ -22,7 +22,7 @@ class Suite(SingleHostSuite):
         """Distributing an image to four nodes, compared with distributing it to one."""
         harness = self.orca_binary.parent.parent / "debug/cluster"
         if not harness.is_file():
-            raise Failed(f"{harness} does not exist; run: cargo build -p chaos-tests --bin cluster")
+            raise Failed(f"{harness} does not exist; run: cargo build -p testkit --bin cluster")
         return {**distribution.measure(self.sandbox, self.orca_binary, harness), "target_ratio": 2}
 
 

@@ -1,4 +1,4 @@
-// Drives the prompt of the `cluster` program (chaos-tests/src/bin/cluster.rs), which owns the hosts' namespaces.
+// Drives the prompt of the `cluster` program (chaos-tests/testkit), which owns the hosts' namespaces.
 // Playwright runs tests in other processes than the setup, so the prompt is shared over a Unix socket.
 
 import { type ChildProcess, spawn } from "node:child_process";

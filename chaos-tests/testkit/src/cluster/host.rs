@@ -100,6 +100,7 @@ pub struct Host {
     /// The `orca` binary for CLI commands, and for the daemon from its next start.
     pub program: PathBuf,
     number: usize,
+    has_demo_image: bool,
     /// Extra daemon arguments, used from the next start.
     pub args: Vec<String>,
     namespaces: Option<Namespaces>,
@@ -110,9 +111,17 @@ pub struct Host {
 const BALLAST: &str = "ballast";
 
 impl Host {
-    pub(super) fn new(dir: &Path, program: &Path, number: usize) -> Self {
+    pub(super) fn new(dir: &Path, program: &Path, number: usize, has_demo_image: bool) -> Self {
         std::fs::create_dir_all(dir).unwrap();
-        Self { dir: dir.into(), program: program.into(), number, args: Vec::new(), namespaces: None, daemon: None }
+        Self {
+            dir: dir.into(),
+            program: program.into(),
+            number,
+            has_demo_image,
+            args: Vec::new(),
+            namespaces: None,
+            daemon: None,
+        }
     }
 
     /// Returns the host's IP address on the switch.
@@ -208,9 +217,7 @@ impl Host {
             .arg("--run-dir")
             .arg(self.run_dir())
             .args(&self.args)
-            // Skip the demo image in tests, where it would cost several seconds per host. It is only useful at the
-            // interactive prompt.
-            .env("ORCA_NO_DEMO_IMAGE", cfg!(test).to_string())
+            .env("ORCA_NO_DEMO_IMAGE", (!self.has_demo_image).to_string())
             .stdout(Stdio::null())
             .stderr(log)
             .process_group(0)

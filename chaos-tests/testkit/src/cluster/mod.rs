@@ -19,6 +19,8 @@ pub struct Cluster {
     program: PathBuf,
     switch: host::Namespaces,
     disk: Option<String>,
+    /// Whether the hosts that are added from now on create the demo image, which takes seconds per host.
+    pub has_demo_image: bool,
     /// The hosts. Host number N is at index N - 1.
     pub hosts: Vec<Host>,
 }
@@ -44,7 +46,7 @@ impl Cluster {
         switch.run(&["ip", "link", "add", "switch", "type", "bridge"]);
         switch.run(&["ip", "link", "set", "switch", "up"]);
         let disk = disk.map(str::to_owned);
-        Self { dir, program: program.into(), switch, disk, hosts: Vec::new() }
+        Self { dir, program: program.into(), switch, disk, has_demo_image: false, hosts: Vec::new() }
     }
 
     /// Returns whether each host has a size-limited data disk.
@@ -55,7 +57,7 @@ impl Cluster {
     /// Adds a host and starts its daemon with the extra arguments `args`.
     pub fn add(&mut self, args: &[&str]) {
         let number = self.hosts.len() + 1;
-        let mut host = Host::new(&self.dir.path().join(number.to_string()), &self.program, number);
+        let mut host = Host::new(&self.dir.path().join(number.to_string()), &self.program, number, self.has_demo_image);
         if let Some(size) = &self.disk {
             host.mount_disk(&self.switch, size);
         }

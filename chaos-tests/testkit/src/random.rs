@@ -1,4 +1,5 @@
 //! Seeded randomness: splitmix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", 2014).
+//! Pure.
 
 use std::time::Duration;
 
@@ -43,7 +44,11 @@ impl Random {
 
     /// Returns a random element of a slice, or `None` if it is empty.
     pub fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
-        let index = self.below(items.len() as u64);
-        items.get(usize::try_from(index).unwrap_or_default()).cloned()
+        items.get(self.index(items.len())).cloned()
+    }
+
+    /// Returns an index below `length`, or 0 if `length` is 0.
+    pub(crate) fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.below(length as u64)).unwrap_or_default()
     }
 }

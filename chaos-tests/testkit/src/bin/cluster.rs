@@ -1,21 +1,11 @@
 //! `cluster up HOSTS`: starts a cluster of daemons on simulated hosts and opens a prompt for injecting faults.
 //! Everything is removed on exit.
 
-#[path = "../../cluster/mod.rs"]
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::expect_used,
-    reason = "test harness code, which reports failures by panicking"
-)]
-mod cluster;
-
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 
-use cluster::Cluster;
+use testkit::{Cluster, Host};
 
 const USAGE: &str = "usage: cluster up HOSTS [--managers N] [--disk SIZE] [--orca PROGRAM] [-- DAEMON FLAGS...]\n\nStarts HOSTS daemons, each in separate namespaces, and joins them into one cluster.\n  --managers N    number of managers (default: 3, or 1 with fewer than 3 hosts)\n  --disk SIZE     give each host a data disk of this size, such as 256m, for use with fill\n  --orca PROGRAM  the orca binary (default: the one next to this program, which `cargo run` builds first)";
 
@@ -51,6 +41,7 @@ fn main() -> ExitCode {
     }
 
     let mut cluster = Cluster::empty(&options.orca, options.disk.as_deref());
+    cluster.has_demo_image = true;
     let daemon_flags: Vec<&str> = options.daemon_flags.iter().map(String::as_str).collect();
     (0..options.hosts).for_each(|_| cluster.add(&daemon_flags));
     cluster.form(options.managers, options.hosts - options.managers);
@@ -201,7 +192,7 @@ fn host_command(cluster: &mut Cluster, command: &str, number: usize) -> Result<(
     }
 }
 
-fn powered_host(cluster: &Cluster, number: usize) -> Result<&cluster::Host, String> {
+fn powered_host(cluster: &Cluster, number: usize) -> Result<&Host, String> {
     let host = cluster.host(number);
     if host.has_power() { Ok(host) } else { Err(format!("host {number} has no power")) }
 }

@@ -1,4 +1,4 @@
-//! Tests `cargo run -p chaos-tests -- up 5`: it starts a cluster, executes prompt commands and cleans up on exit.
+//! Tests `cargo run -p testkit -- up 5`: it starts a cluster, executes prompt commands and cleans up on exit.
 
 use std::io::Write;
 use std::path::Path;
