@@ -4,9 +4,17 @@
 #![allow(clippy::unwrap_used, reason = "a test harness reports failures by panicking")]
 
 mod cluster;
+mod command;
+mod host_dir;
 mod mutator;
 mod random;
+mod rootfs;
+mod wait;
 
-pub use cluster::{Cluster, Host, TIMEOUT};
+pub use cluster::{Cluster, Host};
+pub use command::{netns_command, stdout_of};
+pub use host_dir::HostDir;
 pub use mutator::rounds;
 pub use random::Random;
+pub use rootfs::busybox;
+pub use wait::{TIMEOUT, Wait};

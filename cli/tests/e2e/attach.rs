@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
+use testkit::TIMEOUT;
 
-use crate::support::{Node, TIMEOUT};
+use crate::support::Node;
 
 /// An `orca` process running on a dedicated pseudo-terminal.
 pub struct PtySession {

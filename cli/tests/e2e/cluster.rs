@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use testkit::{Cluster, Host};
+use testkit::{Cluster, Host, busybox};
 
 use crate::cluster_identity::certificate;
-use crate::support::busybox;
 
 pub fn start(hosts: usize) -> Cluster {
     Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts)

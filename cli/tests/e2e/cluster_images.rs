@@ -2,10 +2,9 @@
 
 use std::process::Stdio;
 
-use testkit::{Cluster, Host};
+use testkit::{Cluster, Host, busybox};
 
 use crate::cluster::{start, task_nodes};
-use crate::support::busybox;
 
 fn with_busybox(host: &Host) {
     let dir = tempfile::tempdir().unwrap();
@@ -232,7 +231,7 @@ fn push_keeps_digest_and_private_image_reaches_all_nodes() {
     };
     let users = file("users", &first.run(&["htpasswd", "-Bbn", "-C", "4", "ana", "secret"]));
     file("config.json", r#"{"auths": {"127.0.0.1:5005": {"auth": "YW5hOnNlY3JldA=="}}}"#);
-    let mut registry = first.run_command(first.program().to_str().unwrap());
+    let mut registry = first.command(first.program().to_str().unwrap());
     registry.args(["registry", "serve", "--listen", "127.0.0.1:5005", "--htpasswd", &users, "--data-dir"]);
     let mut registry = registry.arg(dir.path().join("served")).stderr(Stdio::null()).spawn().unwrap();
     let as_ana = |args: &[&str]| {

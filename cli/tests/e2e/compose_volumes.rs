@@ -1,6 +1,8 @@
 //! Tests for anonymous volumes in Compose: how recreated containers inherit them, and when they are removed.
 
-use crate::support::{Node, busybox};
+use testkit::busybox;
+
+use crate::support::Node;
 
 const FILE: &str = "
 name: shop

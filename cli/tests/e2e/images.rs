@@ -1,6 +1,8 @@
 //! Tests for importing images from archives.
 
-use crate::support::{Node, busybox};
+use testkit::busybox;
+
+use crate::support::Node;
 
 #[test]
 fn imported_image_can_be_listed_inspected_and_removed() {

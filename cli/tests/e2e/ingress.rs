@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use testkit::{Cluster, Host};
+use testkit::{Cluster, Host, busybox};
 
 use crate::mesh::{count_plaintext_packets, netd_pid, replace_netd};
-use crate::support::busybox;
 
 /// Server script for port 80, TCP and UDP over IPv4 and IPv6. It replies with the client's address, and then echoes TCP
 /// input.
@@ -134,7 +133,7 @@ struct Server(Child);
 impl Server {
     fn start(host: &Host, container: &str) -> Self {
         let pid = host.ok(&["inspect", "-f", "{{.State.Pid}}", container]);
-        let mut command = host.run_command("nsenter");
+        let mut command = host.command("nsenter");
         command.args(["-t", pid.trim(), "--net", "--", "python3", "-c", SERVER]).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let mut line = String::new();
@@ -263,7 +262,7 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
             client_arg("tcp", "::1", 8080),
         ]);
 
-        let replies = run_script(&mut host.run_command("python3"), CLIENT, &args);
+        let replies = run_script(&mut host.command("python3"), CLIENT, &args);
         assert!(replies.iter().all(|text| !text.ends_with("Error")), "{index}: {replies:?}");
         // A container on another node sees the requesting node's address, whichever node was contacted.
         let has_node_address =

@@ -9,9 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
-use testkit::Cluster;
-
-use crate::support::busybox;
+use testkit::{Cluster, busybox};
 
 /// AppArmor profile that allows everything except reading `/etc/passwd`.
 const APPARMOR_PROFILE: &str = "profile orca-test flags=(attach_disconnected,mediate_deleted) {

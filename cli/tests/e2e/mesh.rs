@@ -6,10 +6,9 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
-use testkit::{Cluster, Host};
+use testkit::{Cluster, Host, busybox};
 
 use crate::metrics;
-use crate::support::busybox;
 
 /// Starts a cluster of `hosts` hosts with the first as manager, and imports busybox on all of them.
 fn start(hosts: usize) -> Cluster {
@@ -167,7 +166,7 @@ pub fn count_plaintext_packets(host: &Host, work: impl FnOnce()) -> u64 {
 /// Returns a command that runs iperf3 in a container's network namespace.
 fn iperf3(host: &Host, container: &str) -> Command {
     let pid = host.ok(&["inspect", "-f", "{{.State.Pid}}", container]);
-    let mut command = host.run_command("nsenter");
+    let mut command = host.command("nsenter");
     command.args(["-t", pid.trim(), "--net", "--", "timeout", "30", "iperf3"]);
     command
 }
@@ -356,7 +355,7 @@ struct Pinger(Child, BufReader<std::process::ChildStdout>);
 impl Pinger {
     fn start(host: &Host, container: &str, to: &str) -> Self {
         let pid = host.ok(&["inspect", "-f", "{{.State.Pid}}", container]);
-        let mut command = host.run_command("nsenter");
+        let mut command = host.command("nsenter");
         command.args(["-t", pid.trim(), "--net", "--", "python3", "-c", PING_SCRIPT, to]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
@@ -393,7 +392,7 @@ pub fn netd_pid(host: &Host) -> String {
 /// Starts a new netd that takes over from the host's current one, as in an upgrade.
 pub fn replace_netd(cluster: &Cluster, host: &Host) -> Child {
     let before = netd_pid(host);
-    let mut command = host.run_command(host.program().to_str().unwrap());
+    let mut command = host.command(host.program().to_str().unwrap());
     let successor = command.args(["netd", "--run-dir", &run_dir(host), "--takeover"]).spawn().unwrap();
     cluster.wait_for("the new netd has taken over", || {
         let now = netd_pid(host);

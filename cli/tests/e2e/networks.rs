@@ -2,7 +2,9 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Node, busybox};
+use testkit::busybox;
+
+use crate::support::Node;
 
 const APP: &str = r#"
 name: net

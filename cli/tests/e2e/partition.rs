@@ -116,7 +116,7 @@ fn node_restarts_tasks_after_boot_without_managers() {
     assert_eq!(worker.ok(&["exec", &web, "cat", "/run/secrets/key"]), SECRET_MARKER);
     assert_eq!(worker.ok(&["exec", &web, "cat", "/etc/conf"]), format!("shop_web with {SECRET_MARKER}"));
     assert!(worker.ok(&["exec", &web, "nslookup", "db"]).contains("Name:"));
-    let on_disk = worker.run_command("grep").args(["-rlaF", SECRET_MARKER]).arg(worker.data_dir()).output().unwrap();
+    let on_disk = worker.command("grep").args(["-rlaF", SECRET_MARKER]).arg(worker.data_dir()).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&on_disk.stdout), "", "a secret is on disk in plain text");
 
     // When the manager returns, it adopts the running tasks unchanged.

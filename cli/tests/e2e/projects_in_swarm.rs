@@ -239,7 +239,7 @@ fn swarm_does_not_take_the_ports_of_a_project_during_a_boot() {
     cluster.cut_power(2);
     cluster.boot(2);
     for port in [80, 8080] {
-        let mut curl = cluster.host(1).run_command("curl");
+        let mut curl = cluster.host(1).command("curl");
         curl.args(["-sm2", "--noproxy", "*", &format!("http://{}:{port}/", cluster.host(2).address())]);
         cluster.wait_for("the project answers", || curl.output().unwrap().stdout == b"project");
     }

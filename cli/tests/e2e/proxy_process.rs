@@ -266,7 +266,7 @@ fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
                   chmod +x cgi-bin/slow; exec httpd -f";
     manager.ok(&create.split(' ').chain([script, SLOW_CGI]).collect::<Vec<_>>());
     let curl = |host: &Host, path: &str| {
-        let mut command = host.run_command(CURL[0]);
+        let mut command = host.command(CURL[0]);
         command.args(&CURL[1..]).arg(format!("{HTTP}{path}")).stdout(Stdio::piped());
         command
     };
@@ -291,7 +291,7 @@ fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
 
     worker.ok(&["swarm", "leave"]);
     cluster.wait_for("the worker's proxy has exited", || {
-        !worker.run_command("pgrep").args(["-f", "^orca proxy"]).output().unwrap().status.success()
+        !worker.command("pgrep").args(["-f", "^orca proxy"]).output().unwrap().status.success()
     });
 }
 
@@ -310,7 +310,7 @@ fn requests_finish_before_up_replaces_their_task_on_a_worker() {
     let up = ["compose", "-f", file.path().to_str().unwrap(), "up", "-d", "--force-recreate"];
     worker.ok(&up);
     let curl = |path: &str| {
-        let mut command = worker.run_command(CURL[0]);
+        let mut command = worker.command(CURL[0]);
         command.args(&CURL[1..]).arg(format!("{HTTP}{path}")).stdout(Stdio::piped());
         command
     };

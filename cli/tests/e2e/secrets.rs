@@ -5,9 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use testkit::{Cluster, Host};
-
-use crate::support::busybox;
+use testkit::{Cluster, Host, busybox};
 
 const SECRET_MARKER: &str = "pl4nted-in-s3cret";
 
@@ -168,7 +166,7 @@ fn secret_reaches_only_nodes_that_use_it_and_is_never_plaintext_on_disk() {
 
     for (number, host) in (1..).zip(&cluster.hosts) {
         let base = host.data_dir().parent().unwrap().display().to_string();
-        let mut found = stdout_lines(host.run_command("grep").args(["-rlaF", SECRET_MARKER, &base]));
+        let mut found = stdout_lines(host.command("grep").args(["-rlaF", SECRET_MARKER, &base]));
         // The secret is only in memory, only on the node whose task uses it, and only while that task exists.
         let secrets_dir = format!("{base}/run/secrets/");
         if number == 2 {
@@ -178,13 +176,13 @@ fn secret_reaches_only_nodes_that_use_it_and_is_never_plaintext_on_disk() {
         found.retain(|path| number != 2 || !path.starts_with(&secrets_dir));
         assert!(found.is_empty(), "host {number}: {found:?}");
         let all = "cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ 2>/dev/null | tr '\\0' '\\n'";
-        let process_info = stdout_lines(host.run_command("sh").args(["-c", all]));
+        let process_info = stdout_lines(host.command("sh").args(["-c", all]));
         assert!(!process_info.iter().any(|line| line.contains(SECRET_MARKER)), "host {number}: {process_info:?}");
     }
     leader.ok(&["service", "rm", "web"]);
     cluster.wait_for("the task's container is removed", || worker.ok(&["ps", "-aq"]).is_empty());
     let base = worker.data_dir().parent().unwrap().display().to_string();
-    assert_eq!(stdout_lines(worker.run_command("grep").args(["-rlaF", SECRET_MARKER, &base])), Vec::<String>::new());
+    assert_eq!(stdout_lines(worker.command("grep").args(["-rlaF", SECRET_MARKER, &base])), Vec::<String>::new());
 }
 
 fn stdout_lines(command: &mut std::process::Command) -> Vec<String> {

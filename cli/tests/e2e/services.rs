@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use testkit::{Cluster, Host};
-
-use crate::support::busybox;
+use testkit::{Cluster, Host, busybox};
 
 fn start(hosts: usize) -> Cluster {
     let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);

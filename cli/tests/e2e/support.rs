@@ -1,20 +1,17 @@
 //! A single-node test fixture with its own directory, network namespace and daemon. Dropping the fixture removes all
 //! three.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-
-/// Timeout for any wait in a test.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+use testkit::{HostDir, TIMEOUT, Wait, busybox, netns_command, stdout_of};
 
 /// A test node. Dropping it resets the node and removes its files.
 pub struct Node {
     dir: TempDir,
+    host_dir: HostDir,
     daemon: Option<Child>,
     args: Vec<String>,
     env_vars: Vec<(String, String)>,
@@ -49,6 +46,7 @@ impl Node {
         let prefix = format!("orca-t{}-{}-", std::process::id(), NEXT_ID.fetch_add(1, Ordering::Relaxed));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir().unwrap();
         let node = Self {
+            host_dir: HostDir(dir.path().into()),
             dir,
             daemon: None,
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
@@ -78,9 +76,7 @@ impl Node {
 
     /// Returns the directory for the test's files, creating it if needed.
     pub fn files(&self) -> PathBuf {
-        let path = self.dir.path().join("files");
-        std::fs::create_dir_all(&path).unwrap();
-        path
+        self.host_dir.files()
     }
 
     /// Writes a file under [`files`](Self::files) and returns its path.
@@ -93,7 +89,7 @@ impl Node {
 
     /// Returns the daemon's data directory.
     pub fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
+        self.host_dir.data_dir()
     }
 
     /// Mounts a tmpfs of `size` as the data directory. Call this before the daemon starts.
@@ -137,7 +133,7 @@ impl Node {
 
     /// Returns the directory of the daemon's sockets and namespace files.
     pub fn run_dir(&self) -> PathBuf {
-        self.dir.path().join("run")
+        self.host_dir.run_dir()
     }
 
     /// Starts the daemon and waits until it responds.
@@ -147,24 +143,11 @@ impl Node {
 
     /// Like [`start_daemon`](Self::start_daemon), with another binary.
     pub fn start_daemon_from(&mut self, program: &str) {
-        let log = File::options().create(true).append(true).open(self.dir.path().join("daemon.log")).unwrap();
-        let daemon = self
-            .host_command(program)
-            .args(["daemon", "--log", "debug", "--data-dir"])
-            .arg(self.data_dir())
-            .arg("--run-dir")
-            .arg(self.run_dir())
-            .args(&self.args)
-            // Skip the demo image, which takes seconds to create from a test build of the binary.
-            .env("ORCA_NO_DEMO_IMAGE", "true")
-            .envs(self.env_vars.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .unwrap();
+        let mut daemon = self.host_dir.daemon_command(self.host_command(program), &self.args);
+        // Skip the demo image, which takes seconds to create from a test build of the binary.
+        daemon.env("ORCA_NO_DEMO_IMAGE", "true").envs(self.env_vars.iter().map(|(name, value)| (name, value)));
 
-        self.daemon = Some(daemon);
+        self.daemon = Some(daemon.spawn().unwrap());
         self.wait_for("the daemon responds", || self.orca(&["ps"]).status.success());
     }
 
@@ -183,40 +166,27 @@ impl Node {
 
     /// Returns the last 60 lines of the daemon's log, for assertion messages.
     pub fn daemon_log(&self) -> String {
-        let text = std::fs::read_to_string(self.dir.path().join("daemon.log")).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(60)..].join("\n")
+        self.host_dir.log_tail(60)
     }
 
     /// Returns a command that runs `program` in the host's network namespace.
     pub fn host_command(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.netns_path().display())).arg("--").arg(program);
-        command
+        netns_command(&self.netns_path(), program)
     }
 
     /// Runs a program in the host's network namespace, asserts that it succeeds, and returns its stdout.
     pub fn in_host(&self, args: &[&str]) -> String {
-        let output = self.host_command(args[0]).args(&args[1..]).stdin(Stdio::null()).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        stdout_of(self.host_command(args[0]).args(&args[1..]))
     }
 
     /// Returns the address of the daemon's socket.
     pub fn address(&self) -> String {
-        format!("unix://{}", self.run_dir().join("orca.sock").display())
+        self.host_dir.socket()
     }
 
     /// Returns an `orca` command for this node's daemon, for the caller to spawn.
     pub fn orca_command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_orca"));
-        command
-            .env("ORCA_HOST", self.address())
-            .env("NO_COLOR", "1")
-            .current_dir(self.files())
-            .args(args)
-            .stdin(Stdio::null());
-        command
+        self.host_dir.cli_command(Path::new(env!("CARGO_BIN_EXE_orca")), args)
     }
 
     /// Runs `orca` and returns its output, whatever the exit code.
@@ -254,16 +224,9 @@ impl Node {
     }
 
     /// Polls until `done` returns `true`. Panics with the description `what` after [`TIMEOUT`].
-    pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) {
-        let started = Instant::now();
-        while !done() {
-            assert!(
-                started.elapsed() < TIMEOUT,
-                "timed out after {TIMEOUT:?} waiting until: {what}\n--- daemon\n{}",
-                self.daemon_log()
-            );
-            std::thread::sleep(Duration::from_millis(25));
-        }
+    pub fn wait_for(&self, what: &str, done: impl FnMut() -> bool) {
+        let is_done = Wait::every_millis(25).poll(done);
+        assert!(is_done, "timed out after {TIMEOUT:?} waiting until: {what}\n--- daemon\n{}", self.daemon_log());
     }
 
     /// Imports the busybox image.
@@ -288,10 +251,7 @@ impl Drop for Node {
         }
 
         if let Some(mut daemon) = self.daemon.take() {
-            let started = Instant::now();
-            while matches!(daemon.try_wait(), Ok(None)) && started.elapsed() < Duration::from_secs(10) {
-                std::thread::sleep(Duration::from_millis(20));
-            }
+            Wait::every_millis(20).for_secs(10).poll(|| !matches!(daemon.try_wait(), Ok(None)));
             let _ = daemon.kill();
             let _ = daemon.wait();
         }
@@ -317,23 +277,6 @@ impl Drop for Node {
             let _ = Command::new("umount").args(["-l", point]).output();
         }
     }
-}
-
-/// Writes a root file system archive with static busybox and its applets to `dir`, and returns its path.
-pub fn busybox(dir: &Path) -> PathBuf {
-    let tar = dir.join("busybox.tar");
-    let script = r#"
-        set -e; root=$(mktemp -d); mkdir -p $root/bin $root/etc $root/tmp $root/root $root/var/data; chmod 1777 $root/tmp
-        cp "$(command -v busybox)" $root/bin/busybox
-        chroot $root /bin/busybox --install -s /bin
-        printf 'root:x:0:0:root:/root:/bin/sh\nuser:x:1000:1000::/tmp:/bin/sh\n' > $root/etc/passwd
-        printf 'root:x:0:\nuser:x:1000:\nextra:x:2000:user\n' > $root/etc/group
-        echo from-the-image > $root/var/data/seed; chown 1000:1000 $root/var/data
-        tar --numeric-owner -C $root -cf "$0" .; rm -rf $root"#;
-
-    let status = Command::new("sh").args(["-c", script]).arg(&tar).status().unwrap();
-    assert!(status.success());
-    tar
 }
 
 /// Returns the archive of the root file system `name` of `tools/scripts/rootfs`, which is cached across runs.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use model::{MeshKey, NodeId, Protocol};
 use net::Network;
@@ -12,8 +12,11 @@ use net::netlink::netns;
 use net::peers::{Ingress, Mesh, Peer, assign_zones, tunnel_address};
 use net::plan::{Family, IngressPlan, MeshPlan, NodePlan};
 use net::ruleset::Ruleset;
+use testkit::Wait;
 
 use crate::topology::{Topology, dual_stack_plan, key, list_table, port};
+
+const WAIT: Wait = Wait::every_millis(5).for_secs(30);
 
 /// Returns the dual-stack plan for one of two nodes. One port has an IPv4 and an IPv6 backend on the other node, and
 /// another port uses SNAT.
@@ -207,7 +210,7 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
     let [host, far] = &endpoints;
     host.set_peers(&mesh(1, Some((2, far, "198.51.100.99"))));
     far.ping_peers();
-    wait_until("the host learns the peer's real endpoint", || !host.roamed_endpoints().is_empty());
+    WAIT.until("the host learns the peer's real endpoint", || !host.roamed_endpoints().is_empty());
     assert_eq!(host.roamed_endpoints().into_iter().next().unwrap(), (far.key(), "198.51.100.4:2378".parse().unwrap()));
 
     let datagrams = |name: &str| {
@@ -218,7 +221,7 @@ fn path_mtu_probe_finds_the_smallest_link_mtu() {
 
     host.send_keepalives();
     let before = datagrams("host");
-    wait_until("the peer sends keepalives to the host", || {
+    WAIT.until("the peer sends keepalives to the host", || {
         far.send_keepalives();
         // WireGuard itself would send only one response.
         datagrams("host") > before + 3
@@ -252,14 +255,6 @@ fn open_tunnels(topology: &Topology, [one, other]: [(&str, &str); 2]) -> [Usersp
 fn wait_for_probed_mtu(endpoints: &[UserspaceTunnel; 2], longest: u16) {
     for endpoint in endpoints {
         endpoint.probe_mtu(&[1420, 1320, 1280], true);
-        wait_until("the peer reports the expected MTU", || endpoint.probed_mtus() == [longest]);
-    }
-}
-
-fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < Duration::from_secs(30), "{what}");
-        std::thread::sleep(Duration::from_millis(5));
+        WAIT.until("the peer reports the expected MTU", || endpoint.probed_mtus() == [longest]);
     }
 }

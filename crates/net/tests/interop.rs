@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
 use model::{MeshKey, NodeId};
 use net::mesh::{RoamedEndpoints, UserspaceTunnel};
 use net::peers::{ConntrackZone, Mesh, Peer};
+use testkit::Wait;
 
 use crate::topology::{OUTSIDE, Topology, key};
+
+const WAIT: Wait = Wait::every_millis(50).for_secs(30);
 
 const PORT: u16 = 2378;
 
@@ -79,14 +81,6 @@ s = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 for _ in range(int(sys.argv[2])): s.sendto(bytes(1300), (sys.argv[1], 9))
 "#;
 
-fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < Duration::from_secs(30), "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Checks that rekeying loses no packets, with ten pings per second for `ORCA_PING_SECONDS` (`make partition`). The
 /// initiator of a session rekeys after two minutes.
 fn check_rekeying_loses_no_packets(t: &Topology, device: &str) {
@@ -120,14 +114,14 @@ fn check_receives_while_send_is_blocked(t: &Topology, device: &str) {
     };
 
     tc("qdisc add dev uplink0 root tbf rate 8kbit burst 128k limit 64m");
-    wait_until("the tunnel stops reading from its device", || {
+    WAIT.until("the tunnel stops reading from its device", || {
         let before = count("tx");
         flood("host", "10.5.0.2", "5000");
         count("tx") == before
     });
 
     let before = count("rx");
-    wait_until("the tunnel still receives packets", || {
+    WAIT.until("the tunnel still receives packets", || {
         flood("outside", "10.5.0.1", "1");
         count("rx") > before
     });
@@ -150,7 +144,7 @@ fn mesh_interoperates_with_wireguard_go() {
     let device = format!("wgt{}", std::process::id());
     let mut command = t.command("outside", "wireguard-go");
     let _standard = WireguardGo(command.args(["-f", &device]).env("WG_PROCESS_FOREGROUND", "1").spawn().unwrap());
-    wait_until("wireguard-go starts", || t.run("outside", "wg", &["show", &device]).status.success());
+    WAIT.until("wireguard-go starts", || t.run("outside", "wg", &["show", &device]).status.success());
     let private = t.path("private");
     let private = private.display();
     let theirs = shell("outside", &format!("umask 077; wg genkey > {private}; wg pubkey < {private}"));
@@ -186,7 +180,7 @@ fn mesh_interoperates_with_wireguard_go() {
     let messages = t.path("messages");
     t.spawn("outside", CAPTURE, &[messages.to_str().unwrap()]);
     // wireguard-go initiates the handshake.
-    wait_until("the peer initiates a session", || ping("outside", "10.5.0.1"));
+    WAIT.until("the peer initiates a session", || ping("outside", "10.5.0.1"));
     for (sender, address, receiver) in [("host", "10.5.0.1", "outside"), ("outside", "10.5.0.2", "host")] {
         t.spawn(sender, STREAM, &["send", address]);
         let received = t.run(receiver, "python3", &["-c", STREAM, "receive", address]);
@@ -204,7 +198,7 @@ fn mesh_interoperates_with_wireguard_go() {
     assert!(ping("outside", "10.5.0.1"));
     assert_ne!(rx_counters(), before, "packets from the peer's own address must be counted");
     // Invalid datagrams must not be delivered or disturb the session. `make mutate` runs more rounds.
-    wait_until("each message type is captured", || messages.exists());
+    WAIT.until("each message type is captured", || messages.exists());
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u32>().ok()).unwrap_or(1);
     let seed = number("SEED");
     let rounds = number("FUZZ_ROUNDS");
@@ -217,14 +211,14 @@ fn mesh_interoperates_with_wireguard_go() {
     }
     // The peer roams to another port, and the tunnel follows the source of its packets.
     shell("outside", &format!("wg set {device} listen-port {}", PORT + 1));
-    wait_until("the peer's packets arrive from its new port", || ping("outside", "10.5.0.1"));
+    WAIT.until("the peer's packets arrive from its new port", || ping("outside", "10.5.0.1"));
     assert!(ping("host", "10.5.0.2"), "packets must go to the peer's new port");
     shell("outside", &format!("wg set {device} listen-port {PORT}"));
     // Orca's side initiates the handshake, like a restarted netd that has only the key.
     drop(tunnel);
     let _tunnel = open();
-    wait_until("the tunnel initiates a session", || ping("host", "10.5.0.2"));
+    WAIT.until("the tunnel initiates a session", || ping("host", "10.5.0.2"));
     check_rekeying_loses_no_packets(&t, &device);
     check_receives_while_send_is_blocked(&t, &mesh.device);
-    wait_until("sending resumes", || ping("host", "10.5.0.2"));
+    WAIT.until("sending resumes", || ping("host", "10.5.0.2"));
 }

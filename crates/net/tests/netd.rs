@@ -9,8 +9,11 @@ use net::Network;
 use net::netd::{Client, Tables};
 use net::plan::PortPlan;
 use net::resolve::{self, DnsClient, Zone};
+use testkit::Wait;
 
 use crate::topology::{HOST, HOST6, OUTSIDE, Topology, container, dual_stack_plan, key, plan, port};
+
+const WAIT: Wait = Wait::every_millis(10).for_secs(10);
 
 const RUN_DIR: &str = "ORCA_TEST_NETD_RUN_DIR";
 const TAKEOVER: &str = "ORCA_TEST_NETD_TAKEOVER";
@@ -301,14 +304,6 @@ fn is_running(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-fn wait_until(what: &str, done: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !done() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 #[test]
 fn netd_proxies_ports_that_nftables_cannot_forward() {
     let mut t = Topology::new();
@@ -372,7 +367,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     let serving = || block_on(async { Client::connect(t.run_dir()).await.map(|client| client.pid()).ok() });
     let first = serving().unwrap();
     let mut successor = netd(&t).env(TAKEOVER, "1").spawn().unwrap();
-    wait_until("the successor is serving", || serving() == Some(successor.id()));
+    WAIT.until("the successor is serving", || serving() == Some(successor.id()));
     connections.iter_mut().for_each(assert_echo);
     check();
     assert!(is_running(first), "the predecessor must keep running while it has connections");
@@ -390,7 +385,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     assert_echo(&mut last);
     block_on(async { Client::connect(t.run_dir()).await.unwrap().shutdown().await.unwrap() });
     successor.wait().unwrap();
-    wait_until("the predecessor exits after its successor", || !is_running(first));
+    WAIT.until("the predecessor exits after its successor", || !is_running(first));
 }
 
 #[test]
@@ -423,7 +418,7 @@ fn netd_outlives_its_daemon_and_hands_over_to_its_successor() {
         }
     };
     assert_eq!(second, successor.id());
-    wait_until("the predecessor exits", || !is_running(first));
+    WAIT.until("the predecessor exits", || !is_running(first));
     assert_eq!(dig(&t, "a", "+tcp web"), ["10.1.0.2"]);
     assert!(t.on_host(|| std::net::TcpListener::bind((HOST, 8080)).is_err()), "still reserved");
     block_on(async { Client::connect(t.run_dir()).await.unwrap().shutdown().await.unwrap() });

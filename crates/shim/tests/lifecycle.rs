@@ -7,7 +7,7 @@ use model::shim::*;
 use serde_json::json;
 use sys::fs::{Durability, write_atomic};
 
-use crate::support::{Sandbox, wait_until};
+use crate::support::{Sandbox, WAIT};
 
 #[test]
 fn exit_keeps_logs_and_exit_code_and_cleans_up() {
@@ -242,7 +242,7 @@ fn shim_is_single_threaded_and_outlives_its_parent() {
         .unwrap();
 
     let report = sandbox.path().join("report");
-    wait_until("the shim writes its report", || fs::read_to_string(&report).is_ok_and(|text| text.ends_with('\n')));
+    WAIT.until("the shim writes its report", || fs::read_to_string(&report).is_ok_and(|text| text.ends_with('\n')));
     let shim = fs::read_dir("/proc")
         .unwrap()
         .flatten()
@@ -259,10 +259,10 @@ fn shim_is_single_threaded_and_outlives_its_parent() {
     // SAFETY: kill(2) takes plain integers. It targets the process group of this test's child.
     unsafe { libc::kill(-i32::try_from(daemon.id()).unwrap(), libc::SIGKILL) };
     daemon.wait().unwrap();
-    wait_until("the exit record is written", || sandbox.path().join(EXIT_FILE).exists());
+    WAIT.until("the exit record is written", || sandbox.path().join(EXIT_FILE).exists());
     assert_eq!(sandbox.exit_record().exit_code, 5);
     assert_eq!(sandbox.output(), "survived\n");
-    wait_until("the shim exits", || !sandbox.path().join(SOCKET_FILE).exists());
+    WAIT.until("the shim exits", || !sandbox.path().join(SOCKET_FILE).exists());
 }
 
 /// Returns the current boot time plus `after`. Leases use the boot-time clock.

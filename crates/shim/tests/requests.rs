@@ -8,7 +8,7 @@ use model::shim::frame::Kind;
 use model::shim::*;
 use serde_json::json;
 
-use crate::support::{Sandbox, exec, wait_until};
+use crate::support::{Sandbox, WAIT, exec};
 
 fn sleeper() -> Sandbox {
     let mut sandbox = Sandbox::new(&["sleep", "1000"]);
@@ -87,7 +87,7 @@ fn failed_execs_are_classified_and_reaped() {
     request.user = Some("stranger".into());
     assert!(matches!(run(&sandbox, request).2, Reply::Error(Failure { class: ErrorClass::UnknownUser, .. })));
     let mut client = sandbox.connect();
-    wait_until(
+    WAIT.until(
         "no exec is left",
         || matches!(client.request(&Request::State), Reply::State(state) if state.execs.is_empty()),
     );
@@ -151,7 +151,7 @@ fn exec_is_killed_on_disconnect_only_if_requested() {
     assert_eq!(execs(), 2);
 
     drop((client, other));
-    wait_until("the exec with kill_on_disconnect is killed", || execs() == 1);
+    WAIT.until("the exec with kill_on_disconnect is killed", || execs() == 1);
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(execs(), 1);
 }
@@ -186,7 +186,7 @@ fn paused_container_can_be_resumed_or_killed() {
     assert_eq!(sandbox.output(), before);
     assert_eq!(client.request(&Request::Resume), Reply::Ok);
 
-    wait_until("the output resumes", || sandbox.output().len() > before.len());
+    WAIT.until("the output resumes", || sandbox.output().len() > before.len());
     assert_eq!(client.request(&Request::Pause), Reply::Ok);
     assert_eq!(client.request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
     sandbox.wait();

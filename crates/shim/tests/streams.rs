@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::shim::frame::Kind;
 use model::shim::*;
 
-use crate::support::{Sandbox, wait_until};
+use crate::support::{Sandbox, WAIT};
 
 #[test]
 fn every_line_is_logged_exactly_once() {
@@ -137,7 +137,7 @@ fn terminal_is_allocated_sized_and_resized() {
 
     let mut control = sandbox.connect();
     assert!(matches!(control.request(&Request::Start), Reply::Started { .. }));
-    wait_until("the terminal's first size is printed", || sandbox.output().contains("30 90"));
+    WAIT.until("the terminal's first size is printed", || sandbox.output().contains("30 90"));
     client.send(&Request::Resize(TerminalSize { rows: 31, cols: 91 }));
     client.send_frame(Kind::Stdin, b"word\n");
 
@@ -166,7 +166,7 @@ fn idle_shim_uses_little_memory() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 100000; sleep 100"]);
     sandbox.start();
     // Search the raw text instead of parsing lines, because the last line may be partially written.
-    wait_until("the output is logged", || {
+    WAIT.until("the output is logged", || {
         fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#)
     });
     std::thread::sleep(Duration::from_secs(1));

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use super::TIMEOUT;
+use crate::command::{netns_command, stdout_of};
+use crate::host_dir::HostDir;
+use crate::wait::{TIMEOUT, Wait};
 
 /// Returns the name of the switch's end of a host's veth pair.
 pub fn switch_port(number: usize) -> String {
@@ -65,13 +67,6 @@ impl Namespaces {
         command
     }
 
-    /// Returns a command that enters only the network namespace, so that it sees this machine's PIDs.
-    fn netns_command(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["-t", &self.init.to_string(), "--net", "--", program]).stdin(Stdio::null());
-        command
-    }
-
     /// Returns the path of the network namespace.
     pub fn network(&self) -> PathBuf {
         format!("/proc/{}/ns/net", self.init).into()
@@ -79,9 +74,7 @@ impl Namespaces {
 
     /// Runs a command inside the namespaces and returns its standard output. Panics if it fails.
     pub fn run(&self, args: &[&str]) -> String {
-        let output = self.command(args[0]).args(&args[1..]).output().unwrap();
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        stdout_of(self.command(args[0]).args(&args[1..]))
     }
 }
 
@@ -96,7 +89,7 @@ impl Drop for Namespaces {
 
 /// A simulated host that runs an Orca daemon.
 pub struct Host {
-    dir: PathBuf,
+    dir: HostDir,
     /// The `orca` binary for CLI commands, and for the daemon from its next start.
     pub program: PathBuf,
     number: usize,
@@ -114,7 +107,7 @@ impl Host {
     pub(super) fn new(dir: &Path, program: &Path, number: usize, has_demo_image: bool) -> Self {
         std::fs::create_dir_all(dir).unwrap();
         Self {
-            dir: dir.into(),
+            dir: HostDir(dir.into()),
             program: program.into(),
             number,
             has_demo_image,
@@ -151,22 +144,19 @@ impl Host {
         let address = format!("{}/24", self.address());
 
         // The veth of a powered-off host disappears asynchronously, so retry.
-        let start = Instant::now();
-        loop {
-            let args = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init];
-            if switch.netns_command("ip").args(args).stderr(Stdio::null()).status().unwrap().success() {
-                break;
-            }
-            assert!(start.elapsed() < TIMEOUT, "timed out creating the host's veth pair");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        Wait::every_millis(20).until("the host's veth pair is created", || {
+            // Enter only the network namespace, because `init` is a PID of this machine.
+            let mut ip = netns_command(&switch.network(), "ip");
+            ip.args(["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init]);
+            ip.stdin(Stdio::null()).stderr(Stdio::null()).status().unwrap().success()
+        });
 
         switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
         namespaces.run(&["ip", "addr", "add", &address, "dev", "eth0"]);
         namespaces.run(&["ip", "link", "set", "eth0", "up"]);
 
         // The run directory does not survive a reboot.
-        let _ = std::fs::remove_dir_all(self.run_dir());
+        let _ = std::fs::remove_dir_all(self.dir.run_dir());
         self.namespaces = Some(namespaces);
     }
 
@@ -177,61 +167,29 @@ impl Host {
         }
     }
 
-    fn run_dir(&self) -> PathBuf {
-        self.dir.join("run")
-    }
-
     /// Returns the daemon's data directory.
     pub fn data_dir(&self) -> PathBuf {
-        self.dir.join("data")
-    }
-
-    fn log_path(&self) -> PathBuf {
-        self.dir.join("daemon.log")
+        self.dir.data_dir()
     }
 
     /// Returns the daemon's log, across all restarts.
     pub fn daemon_log(&self) -> String {
-        std::fs::read_to_string(self.log_path()).unwrap_or_default()
+        self.dir.log()
     }
 
     /// Prints the last 40 lines of the daemon's log.
     pub fn print_log_tail(&self) {
-        let text = self.daemon_log();
-        let lines: Vec<&str> = text.lines().collect();
-        eprintln!("--- {}\n{}", self.name(), lines[lines.len().saturating_sub(40)..].join("\n"));
+        eprintln!("--- {}\n{}", self.name(), self.dir.log_tail(40));
     }
 
     pub(super) fn start_daemon(&mut self) {
-        let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
-        let level: &[&str] = if self.args.iter().any(|arg| arg == "--log") { &[] } else { &["--log", "debug"] };
-        let daemon = self
-            .namespaces
-            .as_ref()
-            .unwrap()
-            .command(&self.program.display().to_string())
-            .arg("daemon")
-            .args(level)
-            .arg("--data-dir")
-            .arg(self.data_dir())
-            .arg("--run-dir")
-            .arg(self.run_dir())
-            .args(&self.args)
-            .env("ORCA_NO_DEMO_IMAGE", (!self.has_demo_image).to_string())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .process_group(0)
-            .spawn()
-            .unwrap();
+        let mut daemon = self.dir.daemon_command(self.command(&self.program.display().to_string()), &self.args);
+        daemon.env("ORCA_NO_DEMO_IMAGE", (!self.has_demo_image).to_string()).process_group(0);
+        self.daemon = Some(daemon.spawn().unwrap());
 
-        self.daemon = Some(daemon);
-        let start = Instant::now();
-        while !self.orca(&["ps"]).status.success() {
-            if start.elapsed() > TIMEOUT {
-                self.print_log_tail();
-                panic!("timed out waiting for the daemon on {} to respond", self.name());
-            }
-            std::thread::sleep(Duration::from_millis(25));
+        if !Wait::every_millis(25).poll(|| self.orca(&["ps"]).status.success()) {
+            self.print_log_tail();
+            panic!("timed out waiting for the daemon on {} to respond", self.name());
         }
     }
 
@@ -318,12 +276,7 @@ impl Host {
 
     /// Returns the URL of the daemon's API socket.
     pub fn socket(&self) -> String {
-        format!("unix://{}", self.run_dir().join("orca.sock").display())
-    }
-
-    /// Returns a command that runs `program` on the host, without starting it.
-    pub fn run_command(&self, program: &str) -> Command {
-        self.namespaces.as_ref().unwrap().command(program)
+        self.dir.socket()
     }
 
     /// Runs `orca` against the host's daemon.
@@ -333,16 +286,12 @@ impl Host {
 
     /// Returns an `orca` command for the host's daemon, without starting it.
     pub fn orca_command(&self, args: &[&str]) -> Command {
-        let files = self.dir.join("files");
-        std::fs::create_dir_all(&files).unwrap();
-        let mut command = Command::new(&self.program);
-        command.env("ORCA_HOST", self.socket()).env("NO_COLOR", "1").current_dir(files).args(args).stdin(Stdio::null());
-        command
+        self.dir.cli_command(&self.program, args)
     }
 
     /// Runs `orca` with `input` on its standard input.
     pub fn orca_with(&self, args: &[&str], input: &str) -> Output {
-        let file = self.dir.join("input");
+        let file = self.dir.0.join("input");
         std::fs::write(&file, input).unwrap();
         self.orca_command(args).stdin(File::open(file).unwrap()).output().unwrap()
     }
@@ -375,11 +324,8 @@ impl Host {
             eprintln!("{}: {}", self.name(), String::from_utf8_lossy(&output.stderr));
         }
 
-        let start = Instant::now();
         if let Some(mut daemon) = self.daemon.take() {
-            while matches!(daemon.try_wait(), Ok(None)) && start.elapsed() < Duration::from_secs(15) {
-                std::thread::sleep(Duration::from_millis(20));
-            }
+            Wait::every_millis(20).for_secs(15).poll(|| !matches!(daemon.try_wait(), Ok(None)));
         }
         self.namespaces = None;
     }

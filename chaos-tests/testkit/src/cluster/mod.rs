@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 pub use host::Host;
 
-/// How long a test waits for any condition before it fails.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::wait::{TIMEOUT, Wait};
 
 /// A set of simulated hosts connected to one virtual switch. Dropping it removes them all.
 pub struct Cluster {
@@ -122,14 +121,11 @@ impl Cluster {
     }
 
     /// Polls until `done` returns true and returns the elapsed time. Panics on timeout.
-    pub fn wait_for(&self, what: &str, mut done: impl FnMut() -> bool) -> Duration {
+    pub fn wait_for(&self, what: &str, done: impl FnMut() -> bool) -> Duration {
         let start = Instant::now();
-        while !done() {
-            if start.elapsed() > TIMEOUT {
-                self.hosts.iter().for_each(Host::print_log_tail);
-                panic!("timed out after {TIMEOUT:?} waiting until {what}");
-            }
-            std::thread::sleep(Duration::from_millis(50));
+        if !Wait::every_millis(50).poll(done) {
+            self.hosts.iter().for_each(Host::print_log_tail);
+            panic!("timed out after {TIMEOUT:?} waiting until {what}");
         }
         start.elapsed()
     }

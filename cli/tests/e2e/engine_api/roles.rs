@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use testkit::Cluster;
+use testkit::{Cluster, busybox};
 
-use crate::support::{Node, busybox};
+use crate::support::Node;
 use crate::users::{LISTEN, ORCA, as_user, assert_fails, create, curl, run};
 
 const PASSWORD: &str = "hunter2";

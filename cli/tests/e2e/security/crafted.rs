@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use oci::Digest;
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
+use testkit::busybox;
 
-use crate::support::{Node, busybox};
+use crate::support::Node;
 
 /// An entry of the hand-made layer. The first field of each variant is the entry's path, without a leading slash.
 #[derive(Clone, Debug)]

@@ -13,9 +13,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use serde_json::{Value, json};
+use testkit::TIMEOUT;
 
 use super::crafted::{Entry, load};
-use crate::support::{Node, TIMEOUT};
+use crate::support::Node;
 
 const SECRET: &str = "canary-secret";
 /// Paths that the runtime reads, writes or mounts on. None is the parent of another.

@@ -120,7 +120,7 @@ fn worker_cannot_control_tag_resolution() {
     let manager = cluster.host(1);
     let other_manager = cluster.host(2);
     let worker = cluster.host(3);
-    let mut registry = manager.run_command(manager.program().to_str().unwrap());
+    let mut registry = manager.command(manager.program().to_str().unwrap());
     registry.args(["registry", "serve", "--listen", "127.0.0.1:5005", "--data-dir"]).arg(dir.join("registry"));
     let _registry = Registry(registry.stderr(Stdio::null()).spawn().unwrap());
     for (name, origin) in [(BANK, "registry"), ("127.0.0.1:5005/late:1", "late")] {

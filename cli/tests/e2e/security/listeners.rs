@@ -50,7 +50,7 @@ fn node_can_join_during_connection_flood_from_same_address() {
         ("silent:9323", "oldest closed"),
         ("silent:2377", "oldest closed"),
     ];
-    let _flood = flood(cluster.host(2).run_command("python3"), &address, &floods);
+    let _flood = flood(cluster.host(2).command("python3"), &address, &floods);
     let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(2).ok(&["swarm", "join", "--token", token.trim(), &address]);
     let ready = ["host1 Ready Active Leader", "host2 Ready Active"];

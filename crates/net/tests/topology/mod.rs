@@ -12,6 +12,7 @@ use std::time::Duration;
 use model::{ContainerId, NetworkId, NodeId, Protocol};
 use net::netlink::netns;
 use net::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey, NodePlan, PortPlan, SubnetPlan, VipPlan};
+use testkit::{netns_command, stdout_of};
 
 /// The addresses of the host and of the outside machine on the link between them.
 pub const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
@@ -109,9 +110,7 @@ impl Topology {
 
     /// Returns a command that runs `program` in the namespace `name`.
     pub fn command(&self, name: &str, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.path(name).display())).arg("--").arg(program);
-        command
+        netns_command(&self.path(name), program)
     }
 
     /// Runs `ip` in the namespace `name`. Panics if the command fails.
@@ -144,9 +143,7 @@ impl Topology {
 
     /// Runs a shell script that must succeed, and returns its output.
     pub fn sh(&self, name: &str, script: &str) -> String {
-        let done = self.run(name, "sh", &["-ec", script]);
-        assert!(done.status.success(), "{script}: {}", String::from_utf8_lossy(&done.stderr));
-        String::from_utf8(done.stdout).unwrap()
+        stdout_of(self.command(name, "sh").args(["-ec", script]))
     }
 
     /// Reads and resets the host's nftables counter `name` of table `inet probe`, in packets.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::hooks::{READ_HOOK_OUTPUT, hook};
 use super::{assert_conforms, mount, row, sandbox, set};
-use crate::support::{Sandbox, wait_until};
+use crate::support::{Sandbox, WAIT};
 
 #[test]
 fn file_system_settings_match_crun() {
@@ -213,7 +213,7 @@ fn shared_bind_propagates_mounts_in_both_directions() {
 
     let _mount = SharedMount::new(&shared);
     sandbox.start();
-    wait_until("the container's mount appears on the host", || shared.join("own/x").exists());
+    WAIT.until("the container's mount appears on the host", || shared.join("own/x").exists());
     run("mount", &["-t", "tmpfs", "hosts"], &shared.join("hosts"));
     std::fs::write(shared.join("hosts/y"), "").unwrap();
     sandbox.wait();

@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 use model::shim::frame::{Kind, decode, encode};
 use model::shim::*;
 use serde_json::{Value, json};
+use testkit::Wait;
+
+pub const WAIT: Wait = Wait::every_millis(5).for_secs(15);
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
@@ -348,13 +351,5 @@ pub fn exec(args: &[&str]) -> ExecRequest {
         no_new_privileges: None,
         privileged: false,
         kill_on_disconnect: false,
-    }
-}
-
-pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(15);
-    while !done() {
-        assert!(Instant::now() < deadline, "timed out after 15 s waiting until {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
