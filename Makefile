@@ -20,7 +20,7 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-external test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
@@ -64,6 +64,10 @@ test: web-check ## Run `check` and the end-to-end tests (needs root): make test 
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	@$(CLIPPY) tools/scripts/test test $(ARGS)
 
+test-release: build ## Run the end-to-end tests on the release binary (needs root): make test-release [ARGS=filter]
+	@tools/scripts/need $(TEST_PACKAGES)
+	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" $(CLIPPY) tools/scripts/test test -E 'binary(e2e)' $(ARGS)
+
 test-external: ## Run the tests with virtual machines and third-party clients (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	@$(CLIPPY) tools/scripts/test external $(ARGS)
@@ -92,7 +96,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test test-release test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]

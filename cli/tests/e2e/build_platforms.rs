@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::registry::Registry;
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Cross-compiling Dockerfile: every `RUN` uses the build platform, and the target stage only copies files.
 const CROSS_DOCKERFILE: &str = "FROM --platform=$BUILDPLATFORM busybox AS once\nRUN cat /proc/sys/kernel/random/uuid > /stamp\n\
@@ -95,7 +95,7 @@ fn multi_platform_build_creates_image_per_platform() {
     node.in_host(&["skopeo", "copy", "-q", "-a", "--src-tls-verify=false", &location, &format!("oci:{cache_dir}")]);
     for cache in [app.clone(), format!("type=local,src={cache_dir}")] {
         node.ok(&["builder", "prune", "-af"]);
-        let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = node.host_command(orca_binary());
         command.env("ORCA_HOST", node.address()).current_dir(node.files());
         let args = ["build", "--progress", "plain", "--platform", &platforms, "--cache-from", &cache, "own"];
         let progress = String::from_utf8(command.args(args).output().unwrap().stderr).unwrap();

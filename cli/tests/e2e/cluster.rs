@@ -5,9 +5,10 @@ use std::path::Path;
 use testkit::{Cluster, Host, busybox};
 
 use crate::cluster_identity::certificate;
+use crate::support::orca_binary;
 
 pub fn start(hosts: usize) -> Cluster {
-    Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts)
+    Cluster::start(Path::new(orca_binary()), hosts)
 }
 
 /// Imports the busybox test image on every host.

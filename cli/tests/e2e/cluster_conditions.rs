@@ -5,6 +5,7 @@ use std::path::Path;
 use testkit::Cluster;
 
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
+use crate::support::orca_binary;
 use crate::volume_moves::ok;
 
 /// Waits until the three hosts have these conditions. Memory pressure is ignored, because it depends on the machine.
@@ -17,7 +18,7 @@ fn wait_for_conditions(cluster: &Cluster, expected: [&str; 3]) {
 }
 
 fn start_with_disks(managers: usize) -> Cluster {
-    let mut cluster = Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, Some("512m"));
+    let mut cluster = Cluster::with_disks(Path::new(orca_binary()), 3, Some("512m"));
     with_busybox(&cluster);
     cluster.form(managers, 3 - managers);
     cluster

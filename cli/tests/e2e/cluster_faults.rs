@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use testkit::{Cluster, Host};
 
 use crate::cluster::with_busybox;
+use crate::support::orca_binary;
 
 /// Duration of the simulated hang: six times the heartbeat timeout.
 const HANG_DURATION: Duration = Duration::from_secs(30);
 
 fn start(disk: Option<&str>) -> Cluster {
-    let mut cluster = Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, disk);
+    let mut cluster = Cluster::with_disks(Path::new(orca_binary()), 3, disk);
     cluster.form(3, 0);
     let manager_count =
         |cluster: &Cluster| manager_statuses(cluster, 1).iter().filter(|(_, role)| !role.is_empty()).count();

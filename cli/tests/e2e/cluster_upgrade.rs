@@ -7,12 +7,13 @@ use std::process::{Command, Stdio};
 use testkit::{Cluster, Host};
 
 use crate::cluster::{node_ls, with_busybox};
+use crate::support::orca_binary;
 use crate::traffic::start_load;
 
 /// Copies the `orca` binary into `dir`, because an upgrade overwrites the executable.
 fn copy_of_orca(dir: &Path) -> PathBuf {
     let program = dir.join("orca");
-    std::fs::copy(env!("CARGO_BIN_EXE_orca"), &program).unwrap();
+    std::fs::copy(orca_binary(), &program).unwrap();
     program
 }
 
@@ -29,7 +30,7 @@ fn pid(host: &Host, pattern: &str) -> String {
 fn restart_with_current_version(cluster: &mut Cluster, number: usize) {
     cluster.stop_daemon(number);
     let host = &mut cluster.hosts[number - 1];
-    (host.program, host.args) = (PathBuf::from(env!("CARGO_BIN_EXE_orca")), Vec::new());
+    (host.program, host.args) = (PathBuf::from(orca_binary()), Vec::new());
     cluster.start_daemon(number);
 }
 
@@ -94,7 +95,7 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     assert!(host.fails(&["daemon", "--log", "info", "upgrade"]).contains("--log with `daemon upgrade`"));
 
     // If the new binary fails to start, the previous one takes over again.
-    let real = env!("CARGO_BIN_EXE_orca");
+    let real = orca_binary();
     let script =
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
     write_executable(&next, script.as_bytes());
@@ -166,7 +167,7 @@ const WRITE_LABELS_SCRIPT: &str =
 
 #[test]
 fn mixed_version_managers_stay_consistent_during_upgrade() {
-    let mut cluster = Cluster::empty(Path::new(env!("CARGO_BIN_EXE_orca")), None);
+    let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..3).for_each(|_| cluster.add(&["--feature-level", "0"]));
     cluster.add(&[]);
     with_busybox(&cluster);

@@ -4,6 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::orca_binary;
+
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
@@ -16,7 +18,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 
 fn run_area(area: &str) {
     let mut command = Command::new(root().join("chaos-tests/compat/run"));
-    let status = command.arg(env!("CARGO_BIN_EXE_orca")).arg(format!("{area}/")).status().unwrap();
+    let status = command.arg(orca_binary()).arg(format!("{area}/")).status().unwrap();
     assert!(
         status.success(),
         "Orca differs from Docker. To repeat one scenario: chaos-tests/compat/run ORCA_BINARY {area}/NAME"

@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Output};
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// A node with a Git repository served on its loopback interface.
 pub struct GitServer {
@@ -57,7 +57,7 @@ impl GitServer {
 
     /// Runs `orca` in the node's network namespace, where the repository is reachable.
     pub fn orca(&self, args: &[&str]) -> Output {
-        let mut command = self.node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = self.node.host_command(orca_binary());
         command.env("ORCA_HOST", self.node.address()).env("XDG_CACHE_HOME", self.node.files().join("cache"));
         command.current_dir(self.node.files()).args(args).output().unwrap()
     }

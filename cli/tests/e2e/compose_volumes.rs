@@ -2,7 +2,7 @@
 
 use testkit::busybox;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const FILE: &str = "
 name: shop
@@ -43,7 +43,7 @@ impl PruneLoop {
     fn start(node: &Node, flags: &str) -> Self {
         let script = format!("while :; do \"$0\" volume prune {flags} > /dev/null || exit 1; done");
         let mut command = std::process::Command::new("sh");
-        let command = command.args(["-c", &script, env!("CARGO_BIN_EXE_orca")]).env("ORCA_HOST", node.address());
+        let command = command.args(["-c", &script, orca_binary()]).env("ORCA_HOST", node.address());
         Self(command.spawn().unwrap())
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 fn inspect(node: &Node, name: &str) -> Value {
     serde_json::from_str::<Value>(&node.ok(&["inspect", name])).unwrap()[0].clone()
@@ -61,7 +61,7 @@ fn rename_updates_dns_shell_completion_and_stored_state() {
     let script = r#"source <(orca completion bash); COMP_WORDBREAKS=$' \t\n:='
         for COMP_LINE in "orca exec -it n" "orca rm new " "orca run --rm busybox:l"; do
             COMP_POINT=${#COMP_LINE}; _orca; echo "${COMPREPLY[@]}"; done"#;
-    let bin_dir = std::path::Path::new(env!("CARGO_BIN_EXE_orca")).parent().unwrap().display().to_string();
+    let bin_dir = std::path::Path::new(orca_binary()).parent().unwrap().display().to_string();
     let path = format!("{bin_dir}:{}", std::env::var("PATH").unwrap());
     let mut shell = std::process::Command::new("bash");
     let completions = shell.args(["-c", script]).env("PATH", path).env("ORCA_HOST", node.address()).output().unwrap();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::process::{Output, Stdio};
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
 const STATELESS: [&str; 9] = [
@@ -45,7 +45,7 @@ fn unlock(node: &Node) -> Output {
 /// Starts a daemon and unlocks it if necessary. Returns the error output of the step that failed.
 fn start_error(node: &Node) -> String {
     let log = node.file("attempt.log", "");
-    let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command = node.host_command(orca_binary());
     command.args(["daemon", "--data-dir"]).arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
     command.env("ORCA_NO_DEMO_IMAGE", "true").stdout(Stdio::null()).stderr(File::create(&log).unwrap());
     let mut daemon = command.spawn().unwrap();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 fn run_code_blocks(document: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -12,7 +12,7 @@ fn run_code_blocks(document: &str) {
     assert!(script.contains("orca "), "{document} has no commands to run");
 
     let node = Node::start_with_demo();
-    let bin = Path::new(env!("CARGO_BIN_EXE_orca")).parent().unwrap();
+    let bin = Path::new(orca_binary()).parent().unwrap();
     let mut bash = node.host_command("bash");
     bash.args(["-euxo", "pipefail", "-c", &script]).current_dir(root).stdin(Stdio::null());
     bash.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 #[test]
 fn listings_and_inspect_support_templates_and_filters() {
@@ -175,7 +175,7 @@ fn remote_daemon_is_reachable_over_ssh() {
     let ssh = bin.join("ssh");
     std::fs::write(&ssh, script).unwrap();
     std::fs::set_permissions(&ssh, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin.join("orca")).unwrap();
+    std::os::unix::fs::symlink(orca_binary(), bin.join("orca")).unwrap();
 
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     let socket = node.address().replace("unix://", "");

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use testkit::{Cluster, Host, busybox};
 
 use crate::mesh::{count_plaintext_packets, netd_pid, replace_netd};
+use crate::support::orca_binary;
 
 /// Server script for port 80, TCP and UDP over IPv4 and IPv6. It replies with the client's address, and then echoes TCP
 /// input.
@@ -160,7 +161,7 @@ fn run_script(command: &mut Command, script: &str, args: &[String]) -> Vec<Strin
 
 /// Starts three dual-stack hosts, with the first as manager.
 fn start() -> Cluster {
-    let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), 3);
+    let mut cluster = Cluster::start(Path::new(orca_binary()), 3);
     let dir = tempfile::tempdir().unwrap();
     let tar = busybox(dir.path());
     for (number, host) in (1..).zip(&cluster.hosts) {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Returns the container's cgroup directory, under `controller` on cgroup v1 or in the unified hierarchy on v2.
 fn cgroup_dir(controller: &str, id: &str) -> PathBuf {
@@ -315,7 +315,7 @@ fn daemon_raises_its_file_limit_but_not_that_of_containers() {
     let mut node = Node::prepare(&[]);
     let dir = tempfile::tempdir().unwrap();
     let wrapper = dir.path().join("orca");
-    let script = format!("#!/bin/sh\nulimit -n 1000; ulimit -Sn 500; exec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_orca"));
+    let script = format!("#!/bin/sh\nulimit -n 1000; ulimit -Sn 500; exec '{}' \"$@\"\n", orca_binary());
     std::fs::write(&wrapper, script).unwrap();
     std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).unwrap();
     node.start_daemon_from(wrapper.to_str().unwrap());

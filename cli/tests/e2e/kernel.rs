@@ -11,6 +11,8 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 use testkit::{Cluster, busybox};
 
+use crate::support::orca_binary;
+
 /// AppArmor profile that allows everything except reading `/etc/passwd`.
 const APPARMOR_PROFILE: &str = "profile orca-test flags=(attach_disconnected,mediate_deleted) {
   file, capability, network, signal,
@@ -63,7 +65,7 @@ pub fn guest_files(name: &str, scripts: &[(&str, &str)]) -> TempDir {
     std::fs::create_dir(dir.path().join("vm")).unwrap();
 
     // Strip the binary, because its debug sections would not fit in the guest's memory alongside containers.
-    let strip = Command::new("strip").arg("-o").arg(dir.path().join("orca")).arg(env!("CARGO_BIN_EXE_orca")).status();
+    let strip = Command::new("strip").arg("-o").arg(dir.path().join("orca")).arg(orca_binary()).status();
     assert!(strip.unwrap().success());
     for (name, text) in scripts {
         let path = dir.path().join(name);

@@ -9,10 +9,11 @@ use serde_json::Value;
 use testkit::{Cluster, Host, busybox};
 
 use crate::metrics;
+use crate::support::orca_binary;
 
 /// Starts a cluster of `hosts` hosts with the first as manager, and imports busybox on all of them.
 fn start(hosts: usize) -> Cluster {
-    let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);
+    let mut cluster = Cluster::start(Path::new(orca_binary()), hosts);
     let dir = tempfile::tempdir().unwrap();
     let tar = busybox(dir.path());
     for host in &cluster.hosts {

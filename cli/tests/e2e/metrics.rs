@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::support::Node;
+use crate::support::orca_binary;
 
 const ADDRESS: &str = "127.0.0.1:9400";
 
@@ -105,7 +106,7 @@ fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
     let second = node.files().join("second");
     let data = second.join("data");
     let run = second.join("run");
-    let mut daemon = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut daemon = node.host_command(orca_binary());
     daemon.arg("daemon").arg("--data-dir").arg(data).arg("--run-dir").arg(run).args(["--metrics-addr", ADDRESS]);
     let output = daemon.output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::support::orca_binary;
+
 /// Installs the Debian package on an overlay of the host's system directories, in a private mount namespace.
 const INSTALL: &str = r#"
     set -eux
@@ -61,7 +63,7 @@ const INSTALL: &str = r#"
 fn tarball_and_debian_package_install() {
     let dir = tempfile::tempdir().unwrap();
     let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging/dist"));
-    dist.arg(env!("CARGO_BIN_EXE_orca")).arg(dir.path()).env("DIST_COMPRESSION", "1");
+    dist.arg(orca_binary()).arg(dir.path()).env("DIST_COMPRESSION", "1");
     let mut install = Command::new("unshare");
     install.args(["--mount", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());
     for mut command in [dist, install] {

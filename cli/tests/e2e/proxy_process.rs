@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Cluster, Host};
 
 use crate::cluster::with_busybox;
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const HTTP: &str = "http://plain.localhost/";
 const HTTPS: &str = "https://secure.localhost/";
@@ -136,7 +136,7 @@ fn no_request_is_lost_across_a_daemon_restart_and_an_upgrade() {
     assert_eq!(node.proxy_pids(), old);
 
     let upgraded = node.dir().join("orca").display().to_string();
-    node.in_host(&["cp", env!("CARGO_BIN_EXE_orca"), &upgraded]);
+    node.in_host(&["cp", orca_binary(), &upgraded]);
     node.kill_daemon();
     node.start_daemon_from(&upgraded);
     node.wait_for("the old proxy has closed its listeners", || {
@@ -255,7 +255,7 @@ fn requests_are_counted_and_logged_without_the_daemon() {
 
 #[test]
 fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
-    let mut cluster = Cluster::start(std::path::Path::new(env!("CARGO_BIN_EXE_orca")), 2);
+    let mut cluster = Cluster::start(std::path::Path::new(orca_binary()), 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let manager = cluster.host(1);
@@ -297,7 +297,7 @@ fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
 
 #[test]
 fn requests_finish_before_up_replaces_their_task_on_a_worker() {
-    let mut cluster = Cluster::start(std::path::Path::new(env!("CARGO_BIN_EXE_orca")), 2);
+    let mut cluster = Cluster::start(std::path::Path::new(orca_binary()), 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
     let worker = cluster.host(2);

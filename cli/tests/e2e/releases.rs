@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Writes a Compose file with a secret that must not appear in any output.
 fn write_compose_file(node: &Node, image: &str, replicas: u32) -> PathBuf {
@@ -157,7 +157,7 @@ fn example_pipeline_deploys_and_rolls_back() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned();
     let bin_dir = node.files().join("bin");
     std::fs::create_dir_all(&bin_dir).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_orca"), bin_dir.join("orca")).unwrap();
+    std::os::unix::fs::symlink(orca_binary(), bin_dir.join("orca")).unwrap();
 
     let path = format!("{}:{}", bin_dir.display(), std::env::var("PATH").unwrap());
     let run = |version: &str, more: &[(&str, &str)]| {

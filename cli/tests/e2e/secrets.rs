@@ -7,10 +7,12 @@ use std::process::Stdio;
 
 use testkit::{Cluster, Host, busybox};
 
+use crate::support::orca_binary;
+
 const SECRET_MARKER: &str = "pl4nted-in-s3cret";
 
 fn start_cluster(hosts: usize) -> Cluster {
-    let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);
+    let mut cluster = Cluster::start(Path::new(orca_binary()), hosts);
     if hosts > 1 {
         cluster.form(1, hosts - 1);
     }

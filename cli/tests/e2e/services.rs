@@ -5,8 +5,10 @@ use std::process::Stdio;
 
 use testkit::{Cluster, Host, busybox};
 
+use crate::support::orca_binary;
+
 fn start(hosts: usize) -> Cluster {
-    let cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_orca")), hosts);
+    let cluster = Cluster::start(Path::new(orca_binary()), hosts);
     let dir = tempfile::tempdir().unwrap();
     let tar = busybox(dir.path());
     for host in &cluster.hosts {

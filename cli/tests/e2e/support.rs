@@ -3,10 +3,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 use testkit::{HostDir, TIMEOUT, Wait, busybox, netns_command, stdout_of};
+
+/// Returns the absolute path of the binary under test: `ORCA_TEST_BINARY`, or the one that Cargo built for the tests.
+pub fn orca_binary() -> &'static str {
+    static CONFIGURED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("ORCA_TEST_BINARY").ok());
+    CONFIGURED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orca"))
+}
 
 /// A test node. Dropping it resets the node and removes its files.
 pub struct Node {
@@ -138,7 +145,7 @@ impl Node {
 
     /// Starts the daemon and waits until it responds.
     pub fn start_daemon(&mut self) {
-        self.start_daemon_from(env!("CARGO_BIN_EXE_orca"));
+        self.start_daemon_from(orca_binary());
     }
 
     /// Like [`start_daemon`](Self::start_daemon), with another binary.
@@ -186,7 +193,7 @@ impl Node {
 
     /// Returns an `orca` command for this node's daemon, for the caller to spawn.
     pub fn orca_command(&self, args: &[&str]) -> Command {
-        self.host_dir.cli_command(Path::new(env!("CARGO_BIN_EXE_orca")), args)
+        self.host_dir.cli_command(Path::new(orca_binary()), args)
     }
 
     /// Runs `orca` and returns its output, whatever the exit code.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::kernel::{self, GuestOutput};
-use crate::support::{Node, cached_rootfs};
+use crate::support::{Node, cached_rootfs, orca_binary};
 
 const SCRIPTS: [(&str, &str); 4] = [
     ("docker.sh", include_str!("system_containers/docker.sh")),
@@ -34,7 +34,7 @@ fn systemd_boots_and_stays_within_its_cgroups() {
     let prelude = r#"section() { echo "== $1"; }; orca() { "$0" "$@" 2>&1; }; network=bridge; . "$1"; section done"#;
     let orca = node.orca_command(&[]);
     let mut shell = Command::new("sh");
-    shell.args(["-c", prelude, env!("CARGO_BIN_EXE_orca")]).arg(script);
+    shell.args(["-c", prelude, orca_binary()]).arg(script);
 
     let output = shell.envs(orca.get_envs().filter_map(|(name, value)| Some((name, value?)))).output().unwrap();
     check_systemd(&GuestOutput::parse(

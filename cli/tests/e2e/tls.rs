@@ -7,7 +7,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd,
 };
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
@@ -60,7 +60,7 @@ fn tls_flags(dir: &Path) -> Vec<String> {
 
 /// Runs `orca` in the node's network namespace, where the daemon's port is reachable.
 fn orca(node: &Node, env: &[(&str, &str)], args: &[&str]) -> (Option<i32>, String) {
-    let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command = node.host_command(orca_binary());
     command.env_remove("ORCA_HOST").env("ORCA_CONFIG", node.files().join("config")).args(args).stdin(Stdio::null());
     command.envs(env.iter().copied());
     let output = command.output().unwrap();
@@ -174,7 +174,7 @@ fn invalid_daemon_certificate_is_rejected() {
     for (server, expected) in
         [(&expired_cert, "the daemon's certificate has expired"), (&wrong_name, "is for another name")]
     {
-        let mut daemon = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut daemon = node.host_command(orca_binary());
         daemon.args(["daemon", "-H", "tcp://127.0.0.1:2376"]).args(tls_flags(server)).stderr(Stdio::null());
         daemon.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let mut daemon = daemon.spawn().unwrap();
@@ -199,7 +199,7 @@ fn invalid_daemon_certificate_is_rejected() {
         (&["-H", "unix:///x.sock"], "orca.sock in --run-dir"),
         (&["-H", "tcp://127.0.0.1:2376", "--tlsverify", "--tlscacert", "/nonexistent.pem"], "/nonexistent.pem"),
     ] {
-        let mut daemon = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut daemon = node.host_command(orca_binary());
         daemon.arg("daemon").args(args).arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let output = daemon.output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);

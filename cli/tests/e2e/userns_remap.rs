@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// The start of a range of IDs that are unused on this machine.
 const FIRST_ID: u32 = 1_900_000_000;
@@ -241,7 +241,7 @@ fn daemon_reports_missing_userns_remap_requirements() {
     let mut node = Node::prepare(&[]);
     let etc = write_user_databases(&node);
     let daemon = |node: &Node, user: &str| {
-        let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = node.host_command(orca_binary());
         command.args(["daemon", "--userns-remap", user, "--user-databases"]).arg(&etc);
         let output =
             command.arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir()).output().unwrap();

@@ -6,9 +6,8 @@ use std::process::{Child, Command, Stdio};
 
 use testkit::Cluster;
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
-pub const ORCA: &str = env!("CARGO_BIN_EXE_orca");
 pub const LISTEN: [&str; 3] = ["-H", "tcp://127.0.0.1", "--tlsverify"];
 
 /// Makes `orca` connect to the local `tcp://` listener with a bundle.
@@ -72,7 +71,7 @@ pub fn create(node: &Node, args: &[&str]) -> PathBuf {
 #[test]
 fn revocation_closes_streams_and_outlasts_the_name() {
     let node = Node::start_with(&LISTEN).with_busybox();
-    let orca = |bundle: &Path, args: &[&str]| as_user(node.host_command(ORCA), bundle, args);
+    let orca = |bundle: &Path, args: &[&str]| as_user(node.host_command(orca_binary()), bundle, args);
     let ann = create(&node, &["ann", "--role=admin"]);
     let bob = create(&node, &["bob", "--role=viewer"]);
     let brief = create(&node, &["brief", "--role=viewer", "--ttl=1s"]);
@@ -106,7 +105,7 @@ fn revocation_closes_streams_and_outlasts_the_name() {
 #[test]
 fn audit_log_names_the_user_of_changes_and_denials() {
     let mut node = Node::start_with(&LISTEN).with_busybox();
-    let orca = |bundle: &Path, args: &[&str]| run(as_user(node.host_command(ORCA), bundle, args));
+    let orca = |bundle: &Path, args: &[&str]| run(as_user(node.host_command(orca_binary()), bundle, args));
     let ann = create(&node, &["ann", "--role=admin"]);
     let bob = create(&node, &["bob", "--role=viewer"]);
     orca(&ann, &["run", "-d", "--name=web", "-e", "PASSWORD=tiger", "busybox", "sleep", "9999"]).unwrap();
@@ -137,13 +136,13 @@ fn audit_log_names_the_user_of_changes_and_denials() {
 
 #[test]
 fn only_managers_in_contact_with_the_leader_accept_users() {
-    let mut cluster = Cluster::empty(Path::new(ORCA), None);
+    let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..4).for_each(|_| cluster.add(&LISTEN));
     cluster.form(3, 1);
     let dir = tempfile::tempdir().unwrap();
     let first = cluster.host(1);
     let ann = dir.path().join("ann");
-    let orca = |host, args: &[&str]| as_user(cluster.host(host).command(ORCA), &ann, args);
+    let orca = |host, args: &[&str]| as_user(cluster.host(host).command(orca_binary()), &ann, args);
     first.ok(&["user", "create", "ann", "--role=admin", "-o", ann.to_str().unwrap()]);
     for host in [2, 3] {
         cluster.wait_for("the manager accepts ann", || run(orca(host, &["volume", "create", "data"])).is_ok());
@@ -188,6 +187,6 @@ fn deployer_cannot_change_a_project_with_the_name_of_its_stack() {
     node.ok(&["up", "-d"]);
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
 
-    assert_fails(as_user(node.host_command(ORCA), &ci, &["down", "-p", "shop"]), "RemoveStack requires");
+    assert_fails(as_user(node.host_command(orca_binary()), &ci, &["down", "-p", "shop"]), "RemoveStack requires");
     node.ok(&["exec", "shop-db-1", "true"]);
 }

@@ -6,6 +6,7 @@ use testkit::{Cluster, Host};
 
 use crate::cluster::{start, with_busybox};
 use crate::cluster_volumes::{create_database, volumes, wait_for_starts};
+use crate::support::orca_binary;
 
 /// Runs a command whose arguments contain no spaces.
 pub fn ok(host: &Host, command: &str) -> String {
@@ -114,7 +115,7 @@ fn move_continues_after_each_daemon_is_killed_and_can_be_cancelled() {
 
 #[test]
 fn full_target_changes_nothing_and_full_source_can_be_emptied() {
-    let cluster = with_database(Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, Some("512m")));
+    let cluster = with_database(Cluster::with_disks(Path::new(orca_binary()), 3, Some("512m")));
     let first = cluster.host(1);
     let before = files(&cluster);
     cluster.host(3).fill_disk();

@@ -7,13 +7,14 @@ use testkit::Host;
 
 use crate::cluster::{start, with_busybox};
 use crate::pebble::Pebble;
+use crate::support::orca_binary;
 
 const DOMAIN: &str = "shop.example.com";
 
 /// Creates the `orca/demo` image, which the daemons of test clusters omit.
 fn import_demo(host: &Host) {
     let archive = tempfile::NamedTempFile::new().unwrap();
-    let directory = Path::new(env!("CARGO_BIN_EXE_orca")).parent().unwrap();
+    let directory = Path::new(orca_binary()).parent().unwrap();
     let tar = Command::new("tar").arg("-cf").arg(archive.path()).arg("orca").current_dir(directory).status();
     assert!(tar.unwrap().success());
     host.ok(&["import", archive.path().to_str().unwrap(), "orca/demo", "-c", r#"ENTRYPOINT ["/orca", "demo"]"#]);

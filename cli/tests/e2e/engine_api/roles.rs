@@ -5,8 +5,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 use testkit::{Cluster, busybox};
 
-use crate::support::Node;
-use crate::users::{LISTEN, ORCA, as_user, assert_fails, create, curl, run};
+use crate::support::{Node, orca_binary};
+use crate::users::{LISTEN, as_user, assert_fails, create, curl, run};
 
 const PASSWORD: &str = "hunter2";
 const STACK: &str = r#"
@@ -35,7 +35,7 @@ fn start_manager() -> Node {
 fn viewer_reads_state_and_logs_but_no_values() {
     let node = start_manager();
     let viewer = create(&node, &["ann", "--role=viewer"]);
-    let orca = |line: &str| as_user(node.host_command(ORCA), &viewer, &words(line));
+    let orca = |line: &str| as_user(node.host_command(orca_binary()), &viewer, &words(line));
     node.ok(&words("stack deploy --detach -c stack.yaml shop"));
     let flags = words("run -d --name=db --stop-timeout=0 -e PASSWORD=hunter2 --log-opt env=PASSWORD busybox sh -c");
     node.ok(&[&flags[..], &["exec sh -c 'echo ready; sleep 9999; true' $PASSWORD"]].concat());
@@ -77,7 +77,7 @@ fn deployer_changes_only_its_own_stack() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
     let orca = |line: &str| {
-        let mut command = as_user(node.host_command(ORCA), &ci, &words(line));
+        let mut command = as_user(node.host_command(orca_binary()), &ci, &words(line));
         command.current_dir(node.files());
         command
     };
@@ -116,7 +116,7 @@ fn deployer_changes_only_its_own_stack() {
 
 #[test]
 fn roles_apply_to_forwarded_requests() {
-    let mut cluster = Cluster::empty(Path::new(ORCA), None);
+    let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..2).for_each(|_| cluster.add(&LISTEN));
     cluster.form(2, 0);
     let dir = tempfile::tempdir().unwrap();
@@ -128,7 +128,7 @@ fn roles_apply_to_forwarded_requests() {
     cluster.host(1).ok(&words(&format!("service create {flags} busybox /bin/sleep 9999")));
     // One of the managers is not the leader, and one does not run the task. Retries cover a leader election.
     for host in [1, 2] {
-        let orca = |line: &str| run(as_user(cluster.host(host).command(ORCA), &ci, &words(line)));
+        let orca = |line: &str| run(as_user(cluster.host(host).command(orca_binary()), &ci, &words(line)));
         cluster.wait_for("the container is shown without its values", || {
             orca("container inspect db.1").is_ok_and(|text| text.contains("PASSWORD=") && !text.contains(PASSWORD))
         });

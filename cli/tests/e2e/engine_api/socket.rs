@@ -5,9 +5,7 @@ use std::os::unix::net::UnixStream;
 use serde_json::json;
 
 use super::http::{Api, Reply};
-use crate::support::Node;
-
-const ORCA_MOUNT: &str = concat!(env!("CARGO_BIN_EXE_orca"), ":/orca:ro");
+use crate::support::{Node, orca_binary};
 
 /// Returns a client of the socket that the container sees at `/api.sock`.
 fn api_in(node: &Node, container: &str) -> Api {
@@ -46,7 +44,8 @@ fn viewer_socket_is_read_only_for_every_user() {
     let own_socket = format!("{}:/api.sock", Api::of(&node).0.display());
     let service = json!({
         "image": "busybox", "command": "sleep 1d", "container_name": "viewer", "network_mode": "none", "user": "1234:1234",
-        "stop_grace_period": "0s", "x-orca-api-role": "viewer", "volumes": [ORCA_MOUNT, own_socket],
+        "stop_grace_period": "0s", "x-orca-api-role": "viewer",
+        "volumes": [format!("{}:/orca:ro", orca_binary()), own_socket],
     });
     node.file("compose.yml", &json!({"name": "app", "services": {"viewer": service}}).to_string());
     node.ok(&["up", "-d"]);

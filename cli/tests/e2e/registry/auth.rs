@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::server::{Request, Response, Server};
 use super::{Registry, orca_with_config};
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// A non-loopback address of the host, so that the registry is not treated as insecure by default.
 const NON_LOOPBACK: &str = "192.0.2.7";
@@ -169,7 +169,7 @@ fn plain_http_needs_loopback_or_insecure_registry() {
     // For `inspect --remote`, the client contacts the registry directly.
     let name = format!("{NON_LOOPBACK}:5000/box:1");
     let inspect_remote = |extra: &[&str]| {
-        let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = node.host_command(orca_binary());
         command.args(["image", "inspect", "--remote"]).args(extra).arg(&name).output().unwrap().status.success()
     };
     assert_eq!((inspect_remote(&[]), inspect_remote(&["--insecure"])), (false, true));

@@ -5,11 +5,11 @@ use std::process::Output;
 use serde_json::Value;
 
 use super::Registry;
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Runs `orca` in the node's network namespace.
 fn orca(node: &Node, args: &[&str]) -> Output {
-    let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command = node.host_command(orca_binary());
     command.env("ORCA_HOST", node.address()).env("DOCKER_CONFIG", node.files().join("docker"));
     command.args(args).stdin(std::process::Stdio::null()).output().unwrap()
 }

@@ -6,11 +6,11 @@ use std::process::{Command, Output};
 use serde_json::Value;
 
 use super::Registry;
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// Runs `orca compose` in the node's network namespace, in `files/DIR`, with a test-local cache.
 fn compose(node: &Node, dir: &str, args: &[&str]) -> Output {
-    let mut command: Command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command: Command = node.host_command(orca_binary());
     command.env("ORCA_HOST", node.address()).arg("compose").args(args).stdin(std::process::Stdio::null());
     command.env("ORCA_TRUST_REMOTE_COMPOSE", "1");
     command.env("XDG_CACHE_HOME", node.files().join("cache")).env("DOCKER_CONFIG", node.files().join("docker"));

@@ -2,7 +2,7 @@
 
 use std::process::{Child, Stdio};
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// An `orca registry serve` process on the node's host. It is killed on drop.
 struct OrcaRegistry(Child);
@@ -11,7 +11,7 @@ impl OrcaRegistry {
     fn start(node: &Node, address: &str, more: &[&str]) -> Self {
         let dir = node.files().join("served");
         let log = std::fs::File::create(node.files().join("served.log")).unwrap();
-        let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = node.host_command(orca_binary());
         command.args(["registry", "serve", "--listen", address, "--data-dir"]).arg(dir).args(more);
         let server = Self(command.stdin(Stdio::null()).stderr(log).spawn().unwrap());
         let scheme = if more.is_empty() { "http" } else { "https" };
@@ -130,7 +130,7 @@ fn remote_build_cache_inspect_and_search_work() {
     node.file("ctx/Dockerfile", file);
     // The client fetches the remote cache, so it must run in the network namespace that reaches the registry.
     let orca = |args: &[&str]| {
-        let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+        let mut command = node.host_command(orca_binary());
         let output = command.env("ORCA_HOST", node.address()).current_dir(node.files()).args(args).output().unwrap();
         let progress = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "{args:?}: {progress}\n--- daemon\n{}", node.daemon_log());

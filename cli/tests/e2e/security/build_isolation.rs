@@ -9,7 +9,7 @@ use serde_json::json;
 use super::crafted::{Entry, load};
 use crate::compose_git::GitServer;
 use crate::registry::server::{Response, Server};
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const CANARY: &str = "CONTENT-OF-THE-HOST";
 
@@ -17,7 +17,7 @@ const CANARY: &str = "CONTENT-OF-THE-HOST";
 /// if the build failed.
 fn build(node: &Node, dockerfile: &str, args: &[&str]) -> Result<String, String> {
     node.file("ctx/Dockerfile", dockerfile);
-    let mut command = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command = node.host_command(orca_binary());
     command.env("ORCA_HOST", node.address()).env("HOME", node.files().join("home")).current_dir(node.files());
     let output = command.args(["build", "--progress", "plain"]).args(args).arg("ctx").output().unwrap();
     let progress = String::from_utf8_lossy(&output.stderr).into_owned();

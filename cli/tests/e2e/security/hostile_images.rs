@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use testkit::TIMEOUT;
 
 use super::crafted::{Entry, load};
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const SECRET: &str = "canary-secret";
 /// Paths that the runtime reads, writes or mounts on. None is the parent of another.
@@ -123,7 +123,7 @@ fn fingerprint(canary: &Path) -> BTreeMap<String, (u64, i64, i64)> {
 /// Runs `orca ARGS`, which may fail but must not hang. Returns whether it succeeded, and all its output.
 fn attempt(node: &Node, args: &[&str]) -> (bool, String) {
     let mut command = Command::new("timeout");
-    command.arg(TIMEOUT.as_secs().to_string()).arg(env!("CARGO_BIN_EXE_orca")).args(args);
+    command.arg(TIMEOUT.as_secs().to_string()).arg(orca_binary()).args(args);
     let output = command.env("ORCA_HOST", node.address()).output().unwrap();
     assert_ne!(output.status.code(), Some(124), "orca {args:?} hangs");
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

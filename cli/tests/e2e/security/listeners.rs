@@ -10,7 +10,7 @@ use testkit::TIMEOUT;
 use tokio::task::JoinSet;
 
 use crate::cluster::{node_ls, start};
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 /// A child process that is killed on drop.
 struct KillOnDrop(Child);
@@ -99,7 +99,7 @@ async fn connect_concurrently(token: &str, manager: std::net::SocketAddr) {
 fn registry_login_works_during_floods() {
     let node = Node::prepare(&[]);
     let users = node.file("users", &node.in_host(&["htpasswd", "-Bbn", "-C", "8", "ana", "secret"]));
-    let mut serve = node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut serve = node.host_command(orca_binary());
     serve.args(["registry", "serve", "--htpasswd"]).arg(users).arg("--data-dir").arg(node.files().join("registry"));
     let _registry = KillOnDrop(serve.stderr(Stdio::null()).spawn().unwrap());
     let status = |source: &str, user: &str| {

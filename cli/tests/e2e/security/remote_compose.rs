@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::compose_git::GitServer;
+use crate::support::orca_binary;
 
 const GREEDY: &str = "
 services:
@@ -22,7 +23,7 @@ fn url(file: &str) -> String {
 }
 
 fn orca(git_server: &GitServer, args: &str) -> Command {
-    let mut command = git_server.node.host_command(env!("CARGO_BIN_EXE_orca"));
+    let mut command = git_server.node.host_command(orca_binary());
     command.env("ORCA_HOST", git_server.node.address()).env("XDG_CACHE_HOME", git_server.node.files().join("cache"));
     command
         .env("CLOUD_TOKEN", "canary")

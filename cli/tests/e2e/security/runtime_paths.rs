@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use serde_json::json;
 
 use super::crafted::{Entry, load};
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const CLOSED: &str = "No such file or directory";
 const OUTSIDE: &str = "outside the container's root file system";
@@ -22,7 +22,7 @@ pub fn assert_rejected(node: &Node, code: i32, args: &[&str], expected: &str) {
 fn working_directory_and_command_cannot_reach_the_host() {
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]);
     // A static binary that exists only on the host.
-    let up = format!("../../../../../../../../../../../..{}", env!("CARGO_BIN_EXE_orca"));
+    let up = format!("../../../../../../../../../../../..{}", orca_binary());
     let fds = 3..=12;
     let mut entries = vec![Entry::symlink("link", "/proc/self/fd/3"), Entry::directory("private")];
     entries.extend(fds.clone().map(|fd| Entry::symlink(&format!("host{fd}"), format!("/proc/self/fd/{fd}/{up}"))));
