@@ -24,6 +24,8 @@ mod server;
 mod shell;
 mod socket;
 mod spec;
+#[cfg(test)]
+mod test_bindings;
 mod views;
 
 pub use app::Context;

@@ -18,6 +18,7 @@ const INVENTORY: Duration = Duration::from_secs(5);
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(optional_fields = nullable))]
 #[serde(tag = "view", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Query {
     // The cluster.

@@ -26,12 +26,16 @@ pub fn router(app: App) -> Router {
         .with_state(app)
 }
 
+/// The context of `orca dashboard`, and the identity that it has.
 #[derive(Serialize)]
-struct Session {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub struct Session {
     context: String,
     address: String,
     user: String,
+    #[cfg_attr(test, ts(type = "'viewer' | 'deployer' | 'admin'"))]
     role: String,
+    /// The stacks that a deployer may change.
     stacks: BTreeSet<String>,
     version: &'static str,
 }

@@ -35,6 +35,7 @@ const INPUT_CAPACITY: usize = 64;
 
 /// What to run, and where.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "ShellRequest"))]
 pub struct Request {
     node: String,
     container: String,
@@ -46,6 +47,7 @@ pub struct Request {
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Size {
     rows: u16,
     cols: u16,
@@ -68,8 +70,9 @@ enum Control {
 
 /// A message to the browser.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "ShellEvent"))]
 #[serde(tag = "state", rename_all = "camelCase")]
-enum Event {
+pub enum Event {
     Running {
         command: String,
     },

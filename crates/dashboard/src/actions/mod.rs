@@ -24,26 +24,61 @@ use serde::{Deserialize, Serialize};
 use crate::app::App;
 use crate::error::{ApiError, Result};
 use crate::json::Json;
-use preview::Preview;
+pub use preview::Preview;
 use proposal::Proposal;
 pub use service::offered;
 pub use volume::targets;
+#[cfg(test)]
+pub use {service::Offered, volume::Target};
 
 /// A change that the browser requests. Services, stacks and volumes are given by name.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(tag = "action", rename_all = "camelCase")]
 pub enum Action {
-    Scale { service: String, replicas: u32 },
-    Restart { service: String },
-    Rollback { service: String },
-    Promote { service: String },
-    Abort { service: String },
-    Run { service: String },
-    RollbackStack { stack: String, release: u64 },
-    Drain { node: NodeId },
-    Activate { node: NodeId },
-    MoveVolume { volume: String, node: NodeId, target: NodeId },
-    CancelMove { volume: String, node: NodeId },
+    Scale {
+        service: String,
+        replicas: u32,
+    },
+    Restart {
+        service: String,
+    },
+    Rollback {
+        service: String,
+    },
+    Promote {
+        service: String,
+    },
+    Abort {
+        service: String,
+    },
+    Run {
+        service: String,
+    },
+    RollbackStack {
+        stack: String,
+        release: u64,
+    },
+    Drain {
+        #[cfg_attr(test, ts(type = "string"))]
+        node: NodeId,
+    },
+    Activate {
+        #[cfg_attr(test, ts(type = "string"))]
+        node: NodeId,
+    },
+    MoveVolume {
+        volume: String,
+        #[cfg_attr(test, ts(type = "string"))]
+        node: NodeId,
+        #[cfg_attr(test, ts(type = "string"))]
+        target: NodeId,
+    },
+    CancelMove {
+        volume: String,
+        #[cfg_attr(test, ts(type = "string"))]
+        node: NodeId,
+    },
 }
 
 impl Action {

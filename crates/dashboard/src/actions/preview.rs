@@ -16,6 +16,7 @@ pub const MAX_TASKS: usize = 100;
 
 /// What an action would change.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Preview {
     /// The value that the confirmation must repeat.
     pub revision: String,
@@ -33,6 +34,7 @@ pub struct Preview {
 
 /// What would happen to a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub enum Effect {
     Pending,
@@ -45,6 +47,7 @@ pub enum Effect {
 
 /// One affected task, with the names of its old and new nodes.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct TaskChange {
     pub name: String,
     pub effect: Effect,

@@ -19,9 +19,11 @@ const MAX_ADDED_REPLICAS: u32 = 1000;
 
 /// The actions that apply to a service in its current state.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Offered {
     stack: Option<String>,
     replicas: Option<u32>,
+    #[cfg_attr(test, ts(type = "Array<Extract<Action, { service: string }>['action']>"))]
     actions: Vec<&'static str>,
 }
 

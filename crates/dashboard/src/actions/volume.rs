@@ -13,7 +13,9 @@ use crate::error::{ApiError, Result};
 
 /// A node that volumes can move to.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "MoveTarget"))]
 pub struct Target {
+    #[cfg_attr(test, ts(type = "string"))]
     id: NodeId,
     name: String,
 }

@@ -13,6 +13,8 @@ use api::client::Connection;
 use tokio::sync::watch;
 
 pub use snapshot::Snapshot;
+#[cfg(test)]
+pub use status::ConnectionStatus;
 
 /// A handle to the cache. The watch ends when the last handle and subscription are dropped.
 #[derive(Clone)]

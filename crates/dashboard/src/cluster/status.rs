@@ -9,6 +9,7 @@ use tonic::{Code, Status};
 
 /// Whether the cluster state is current, or why it is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub enum ConnectionState {
     /// The first attempt has neither succeeded nor failed.
@@ -24,16 +25,19 @@ pub enum ConnectionState {
 
 /// The `status` view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct ConnectionStatus {
     pub state: ConnectionState,
     pub title: &'static str,
     /// The cause, and what to do. Empty while connected.
     pub message: String,
+    /// A recent recovery or leader change.
     pub notice: Option<Notice>,
 }
 
 /// A recent recovery or leader change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Notice {
     /// Unix milliseconds.
     pub at: i64,

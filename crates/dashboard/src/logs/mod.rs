@@ -34,6 +34,8 @@ use crate::app::App;
 use crate::error::{ApiError, Result};
 use crate::json::Params;
 use crate::socket::{Socket, Upgrade};
+#[cfg(test)]
+pub use outbox::Batch;
 use outbox::Outbox;
 use position::Position;
 use reader::{Reader, Shared};
@@ -47,6 +49,7 @@ const HISTORY_LINES_PER_CONTAINER: usize = 2000;
 
 /// Selects the lines to stream.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogRequest", optional_fields))]
 pub struct Request {
     source: Source,
     /// Text that a line must contain, in any case.

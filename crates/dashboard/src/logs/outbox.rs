@@ -13,6 +13,7 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// The state of a container's reader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(tag = "state", content = "message", rename_all = "camelCase")]
 pub enum ReadState {
     /// The existing lines are being read.
@@ -28,6 +29,7 @@ pub enum ReadState {
 
 /// What the view reads, and how that is going.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogStatus"))]
 struct Status {
     /// The containers of the source, including those that the task filter excludes.
     containers: Vec<Label>,
@@ -41,6 +43,7 @@ struct Status {
 
 /// Consecutive lines of one container.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Chunk {
     container: Label,
     lines: Vec<Entry>,
@@ -50,7 +53,9 @@ struct Chunk {
 
 /// One message to the browser.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Batch {
+    #[cfg_attr(test, ts(as = "Vec<Chunk>"))]
     chunks: VecDeque<Chunk>,
     /// Where to resume after this batch, by container key.
     positions: BTreeMap<String, Position>,

@@ -8,6 +8,7 @@ pub const TIME_LEN: usize = "2026-01-31T12:00:00.000000000Z".len();
 
 /// Identifies a line. The default is the position before the first line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Position {
     time: String,
     /// The line's number among those with the same time, from 1. All lines of one write share a timestamp.

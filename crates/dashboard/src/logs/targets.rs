@@ -18,6 +18,7 @@ const MAX_CONTAINERS: usize = 200;
 
 /// The object whose logs are shown.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "LogSource", optional_fields))]
 #[serde(tag = "kind", rename_all = "camelCase")]
 pub enum Source {
     /// A stack or a project.
@@ -38,6 +39,7 @@ pub enum Source {
 
 /// Describes a container to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Label {
     /// Identifies the container. It includes the node, because a worker can report any container ID.
     pub key: String,

@@ -25,19 +25,24 @@ const CONTROLS: &str = r"(?x)
 
 /// A line as the browser shows it. Offsets count UTF-16 code units, as JavaScript does.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Entry {
     /// RFC 3339 with nine fractional digits, which sorts as text. Milliseconds are too coarse to merge by.
     pub time: String,
     pub text: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, ts(as = "Option<_>", optional))]
     pub stderr: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, ts(as = "Option<_>", optional))]
     pub truncated: bool,
     /// The offset and the parameters of each SGR (Select Graphic Rendition) sequence.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, ts(as = "Option<_>", optional))]
     pub styles: Vec<(usize, String)>,
     /// The start and end of each match of the search.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(test, ts(as = "Option<_>", optional))]
     pub marks: Vec<(usize, usize)>,
 }
 

@@ -12,4 +12,6 @@ mod series;
 mod tests;
 
 pub use sampler::Metrics;
+#[cfg(test)]
+pub use series::{Requests, Series, Usage};
 pub use series::{Source, traffic, usage};

@@ -8,14 +8,28 @@ use super::history::{Amount, ContainerSample, History, NodeSample, Owner, Reques
 
 /// The object of a chart. Stacks and services are given by name, so that their history survives a redeployment.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "MetricsSource"))]
 #[serde(tag = "kind", rename_all = "camelCase")]
 pub enum Source {
     Cluster,
-    Stack { id: String },
-    Service { id: String },
-    Task { id: TaskId },
-    Container { id: ContainerId },
-    Node { id: NodeId },
+    Stack {
+        id: String,
+    },
+    Service {
+        id: String,
+    },
+    Task {
+        #[cfg_attr(test, ts(type = "string"))]
+        id: TaskId,
+    },
+    Container {
+        #[cfg_attr(test, ts(type = "string"))]
+        id: ContainerId,
+    },
+    Node {
+        #[cfg_attr(test, ts(type = "string"))]
+        id: NodeId,
+    },
 }
 
 impl Source {
@@ -43,6 +57,7 @@ impl Source {
 
 /// The data of a group of charts.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Series<T> {
     /// The current time between rounds, in seconds.
     pub interval: u64,
@@ -54,6 +69,7 @@ pub struct Series<T> {
 
 /// The values at one time. An unknown value is `None`, never zero.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Point<T> {
     pub at: i64,
     /// Whether the values lack the share of a node.
@@ -64,6 +80,7 @@ pub struct Point<T> {
 
 /// A node that could not be read.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Missing {
     pub node: String,
     pub reason: String,
@@ -71,6 +88,7 @@ pub struct Missing {
 
 /// CPU in cores and memory in bytes. A sum has a limit only if each container has one. A node's limit is its capacity.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
     pub cpu: Option<f32>,
@@ -81,6 +99,7 @@ pub struct Usage {
 
 /// Responses per second, and percentiles of the time until the response header in milliseconds.
 #[derive(Debug, Default, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct Requests {
     pub requests: Option<f32>,

@@ -18,6 +18,7 @@ const MASK: &str = "••••••••";
 
 /// A setting that a spec does not leave at its default.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Setting {
     /// A dotted path that follows the Compose file where possible, such as `deploy.resources.limits.memory`.
     pub key: String,
@@ -28,6 +29,7 @@ pub struct Setting {
 
 /// A setting that differs between two specs. A value is `None` where the setting has its default.
 #[derive(Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Change {
     pub key: String,
     pub before: Option<String>,
@@ -38,6 +40,7 @@ pub struct Change {
 
 /// What happened to an object between two releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "DiffAction"))]
 #[serde(rename_all = "camelCase")]
 pub enum Action {
     Added,
@@ -47,8 +50,10 @@ pub enum Action {
 
 /// The changes to one object between two releases.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct ObjectDiff {
     /// `service` or `network`.
+    #[cfg_attr(test, ts(type = "'service' | 'network'"))]
     pub kind: &'static str,
     pub name: String,
     pub action: Action,

@@ -27,12 +27,14 @@ const INTERVAL_PER_NODE: Duration = Duration::from_millis(300);
 
 /// The local changes and denied requests that nodes have recorded.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct NodeAudit {
     logs: Vec<NodeLog>,
     missing: Vec<MissingNode>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct NodeLog {
     id: String,
     name: String,

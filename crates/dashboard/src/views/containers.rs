@@ -25,6 +25,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The containers of one node, or of all nodes.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ContainerList {
     nodes: Vec<Target>,
@@ -36,6 +37,7 @@ pub struct ContainerList {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct ContainerRow {
     id: String,
@@ -53,6 +55,7 @@ struct ContainerRow {
 
 /// The page of one container.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ContainerDetail {
     #[serde(flatten)]
@@ -73,12 +76,14 @@ pub struct ContainerDetail {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Network {
     name: String,
     addresses: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Mount {
     kind: String,

@@ -11,6 +11,7 @@ use crate::error::Result;
 
 /// An image, without its configuration.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ImageRow {
     id: String,

@@ -8,6 +8,7 @@ use crate::cluster::Snapshot;
 
 /// The names of the stacks, projects and services.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct LogSources {
     stacks: BTreeSet<String>,
     services: BTreeSet<String>,

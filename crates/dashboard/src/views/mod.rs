@@ -1,4 +1,4 @@
-//! The view models that the browser subscribes to. TypeScript types in `web/src` mirror them.
+//! The view models that the browser subscribes to. Times are Unix milliseconds.
 
 pub mod audit;
 pub mod containers;

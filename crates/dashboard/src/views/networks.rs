@@ -14,6 +14,7 @@ use crate::error::Result;
 
 /// A network, and what is attached to it.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkRow {
     id: String,
@@ -31,6 +32,7 @@ pub struct NetworkRow {
 
 /// A running container. The tasks on a cluster network are listed as their services instead.
 #[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Attached {
     name: String,
     /// The ID of the container's node.

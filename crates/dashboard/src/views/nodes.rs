@@ -10,6 +10,7 @@ use crate::error::{ApiError, Result};
 
 /// A node and the labels that admins gave it.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct NodeRow {
     #[serde(flatten)]
     summary: NodeSummary,
@@ -18,6 +19,7 @@ pub struct NodeRow {
 
 /// A node with its tasks, including those that are kept as history.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeDetail {
     node: NodeRow,

@@ -19,6 +19,7 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A node that requests can be addressed to.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "NodeTarget"))]
 pub struct Target {
     pub id: String,
     pub name: String,
@@ -29,6 +30,7 @@ pub struct Target {
 
 /// A node whose data is missing from a view.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct MissingNode {
     pub node: String,
     pub reason: String,

@@ -18,6 +18,7 @@ pub const DIFF_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A release in the history.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ReleaseRow {
     number: u64,
@@ -29,6 +30,7 @@ pub struct ReleaseRow {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct ServiceChange {
     service: String,
     action: Action,
@@ -37,6 +39,7 @@ struct ServiceChange {
 
 /// The numbers of two releases, in any order, and whether to include sensitive values.
 #[derive(Clone, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Comparison {
     stack: String,
     from: u64,

@@ -10,12 +10,15 @@ use crate::error::Result;
 
 /// Routes sorted by host and path, and a sentence for each certificate or proxy that has failed.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Routes {
     routes: Vec<Route>,
+    /// Failed certificates and proxies, as sentences.
     problems: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Route {
     url: String,
     service: String,
@@ -23,13 +26,17 @@ struct Route {
     redirect: Option<String>,
     ready: usize,
     backends: usize,
+    /// `None` if the route does not use TLS.
     certificate: Option<Certificate>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Certificate {
+    #[cfg_attr(test, ts(type = "'valid' | 'pending' | 'failed' | 'expired' | 'needs attention'"))]
     state: &'static str,
+    #[cfg_attr(test, ts(type = "'acme' | 'local' | 'secrets'"))]
     source: &'static str,
     issuer: String,
     expires_at: Option<i64>,

@@ -12,6 +12,7 @@ use crate::cluster::Snapshot;
 use crate::error::Result;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 enum Kind {
     Secret,
@@ -20,6 +21,7 @@ enum Kind {
 
 /// A secret or a config.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct SecretRow {
     kind: Kind,

@@ -12,10 +12,14 @@ use crate::error::{ApiError, Result};
 
 /// The totals of a stack, with the status of its least healthy service.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct StackRow {
     name: String,
+    /// A project comes from `orca up`, and has no releases.
+    #[cfg_attr(test, ts(type = "'stack' | 'project'"))]
     kind: &'static str,
+    /// The health and the status are those of the least healthy service.
     health: Health,
     status: &'static str,
     service_count: usize,
@@ -28,6 +32,7 @@ pub struct StackRow {
 
 /// A stack and its services.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct StackDetail {
     #[serde(flatten)]

@@ -13,19 +13,23 @@ use crate::error::{ApiError, Result};
 /// The number of other tasks of the same slot that are listed.
 const MAX_HISTORY: usize = 20;
 
-/// A task and its container. `web/src/pages/tasks/types.ts` describes the fields.
+/// A task and its container.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct TaskDetail {
     #[serde(flatten)]
     row: TaskRow,
     stack: Option<String>,
+    /// Whether the container runs on a node that is not down.
     running: bool,
     addresses: Vec<Address>,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     health_check: model::Health,
     oom_killed: bool,
     started_at: Option<i64>,
     finished_at: Option<i64>,
+    /// The other tasks of the same replica, newest first.
     history: Vec<TaskRow>,
 }
 

@@ -12,13 +12,16 @@ use crate::cluster::Snapshot;
 
 /// Nodes and services are sorted by name, and tasks by service and slot.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Topology {
     services: Vec<ServiceSummary>,
     nodes: Vec<TopologyNode>,
+    /// The tasks that have no node yet.
     unassigned: Vec<TopologyTask>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct TopologyNode {
     node: NodeSummary,
     tasks: Vec<TopologyTask>,
@@ -27,6 +30,7 @@ struct TopologyNode {
 /// The ID, index of the service, slot, health, state, and whether the task is outdated. Field names would double the
 /// size of the view.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct TopologyTask(String, usize, String, Health, Cow<'static, str>, bool);
 
 /// Builds the view.

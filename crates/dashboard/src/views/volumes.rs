@@ -21,6 +21,7 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// The named volumes of all nodes.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Volumes {
     copies: Vec<CopyRow>,
     /// The moves in progress and the recently finished ones, newest first.
@@ -28,17 +29,21 @@ pub struct Volumes {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct CopyRow {
     name: String,
     node_id: String,
     node: String,
+    #[cfg_attr(test, ts(type = "'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed'"))]
     status: &'static str,
     moving: bool,
+    /// The slots whose data this is. `service` is `None` if the service was removed.
     users: Vec<UserRow>,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct UserRow {
     /// The slot, such as `shop_db.1`.
     name: String,
@@ -47,11 +52,13 @@ struct UserRow {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct MoveRow {
     id: String,
     volumes: String,
     source: String,
     target: String,
+    #[cfg_attr(test, ts(type = "'moving' | 'complete' | 'failed'"))]
     state: &'static str,
     /// The number of the current step, from 1 to 5.
     step: u8,
@@ -61,9 +68,11 @@ struct MoveRow {
 
 /// A volume as its node describes it.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct LocalVolumeRow {
     name: String,
+    #[cfg_attr(test, ts(type = "'named' | 'anonymous' | 'mounted'"))]
     kind: &'static str,
     containers: usize,
     created_at: Option<i64>,

@@ -23,6 +23,7 @@ const PULL_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The kind of object to explain.
 #[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
     Service,
@@ -32,8 +33,10 @@ pub enum Subject {
 
 /// An explanation of bounded size.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Why {
     pub lines: Vec<String>,
+    /// Sentences about single tasks. `task` is the ID, and `text` starts with the task's name.
     pub items: Vec<Item>,
     /// The number of items that were left out.
     pub omitted: usize,
@@ -41,6 +44,7 @@ pub struct Why {
 
 /// A sentence about one task.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Item {
     pub task: String,
     pub text: String,

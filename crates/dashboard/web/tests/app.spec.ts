@@ -1,7 +1,7 @@
 // The parts that all pages share.
 
 import type { WebSocketRoute } from "@playwright/test";
-import type { ServiceSummary } from "../src/api/cluster";
+import type { ServiceSummary } from "../src/api/generated";
 import { expect, expectAccessible, test } from "./support";
 import { multiply, rewriteView } from "./support/views";
 

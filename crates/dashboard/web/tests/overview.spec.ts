@@ -1,5 +1,5 @@
 import type { Page } from "@playwright/test";
-import type { Overview } from "../src/pages/overview/types";
+import type { Overview } from "../src/api/generated";
 import { expect, expectAccessible, test } from "./support";
 import { rewriteView } from "./support/views";
 

@@ -1,5 +1,5 @@
 import type { Page } from "@playwright/test";
-import type { Topology, TopologyTask } from "../src/pages/topology/types";
+import type { Topology, TopologyTask } from "../src/api/generated";
 import { expect, expectAccessible, expectNoOverflow, HOSTILE, test } from "./support";
 import { multiply, rewriteView } from "./support/views";
 

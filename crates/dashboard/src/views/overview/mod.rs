@@ -20,10 +20,13 @@ const EVENTS_MAX: usize = 20;
 
 /// The view. Its size does not depend on the size of the cluster.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct Overview {
+    /// False for a single node that is not in a swarm.
     swarm: bool,
     leader: Option<String>,
+    /// The most urgent first.
     problems: Vec<Problem>,
     omitted_problems: usize,
     nodes: Count,
@@ -31,12 +34,15 @@ pub struct Overview {
     services: Count,
     tasks: Count,
     stacks: usize,
+    /// Of the nodes that are ready and not drained.
     cpu: Reserved,
     memory: Reserved,
+    /// The newest first.
     events: Vec<EventRow>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Count {
     ok: usize,
     total: usize,

@@ -13,6 +13,7 @@ const ITEMS_MAX: usize = 3;
 
 /// From the most to the least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     Critical,
@@ -42,10 +43,14 @@ pub struct Finding<'a> {
 
 /// A [`Finding`] as the browser receives it.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Problem {
+    /// Stays the same for as long as the object needs attention.
     pub key: String,
     pub severity: Severity,
+    #[cfg_attr(test, ts(type = "'quorum' | 'node' | 'service' | 'certificate'"))]
     pub kind: &'static str,
+    /// The name of the service, the ID of the node, or the host of the certificate. Empty for the quorum.
     pub target: String,
     pub title: String,
     pub why: Why,

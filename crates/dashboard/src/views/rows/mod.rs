@@ -1,4 +1,4 @@
-//! The rows that several views share. `web/src/api/cluster.ts` mirrors them and describes their fields.
+//! The rows that several views share.
 
 mod node;
 mod service;
@@ -14,6 +14,7 @@ pub use task::{TaskRow, is_outdated, task_health};
 
 /// How an object is doing, from the least to the most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// Not running, on purpose.
@@ -40,14 +41,17 @@ pub fn millis(at: Timestamp) -> Option<i64> {
 
 /// An event of the audit log.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct EventRow {
     pub version: u64,
     pub at: Option<i64>,
+    /// Empty for a change that the managers made.
     pub actor: String,
     pub kind: String,
     pub action: String,
     pub id: String,
     pub name: String,
+    /// What changed, such as `replicas 2 → 3`.
     pub detail: String,
 }
 

@@ -8,18 +8,25 @@ use crate::cluster::Snapshot;
 
 /// A node in a list.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct NodeSummary {
     pub id: String,
     pub name: String,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     pub role: NodeRole,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     pub state: NodeState,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     pub availability: Availability,
+    #[cfg_attr(test, ts(type = "'leader' | 'reachable' | 'unreachable' | null"))]
     pub manager: Option<&'static str>,
     pub health: Health,
     pub conditions: Vec<Condition>,
     pub address: String,
     pub version: String,
+    /// Whether the dashboard is connected to this node.
     pub local: bool,
+    /// The number of tasks that run or are about to.
     pub tasks: usize,
     pub cpu: Reserved,
     pub memory: Reserved,
@@ -27,6 +34,7 @@ pub struct NodeSummary {
 
 /// An active condition of a node.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Condition {
     pub name: &'static str,
     pub message: &'static str,
@@ -34,6 +42,7 @@ pub struct Condition {
 
 /// How much of a resource the tasks reserve, in CPUs or in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Reserved {
     pub reserved: f64,
     pub total: f64,

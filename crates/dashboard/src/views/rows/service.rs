@@ -10,16 +10,19 @@ use crate::cluster::Snapshot;
 
 /// A service in a list.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceSummary {
     pub id: String,
     pub name: String,
     pub stack: Option<String>,
+    #[cfg_attr(test, ts(type = "'replicated' | 'global' | 'replicated-job' | 'global-job'"))]
     pub mode: &'static str,
     pub image: String,
     pub running: usize,
     pub desired: usize,
     pub health: Health,
+    /// A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
     pub status: &'static str,
     pub updated_at: Option<i64>,
 }

@@ -15,9 +15,11 @@ const SLOW_START: Duration = Duration::from_secs(120);
 
 /// A task in a list.
 #[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct TaskRow {
     pub id: String,
+    /// Without the ID suffix, such as `shop_web.2`.
     pub name: String,
     pub service_id: String,
     pub service: String,
@@ -26,14 +28,19 @@ pub struct TaskRow {
     pub container: Option<String>,
     pub image: String,
     pub health: Health,
+    /// The task's state, or a more specific word such as `restarting`, `unhealthy` or `node down`.
     pub state: String,
     pub desired: String,
+    /// False for a task that is only kept as history.
     pub live: bool,
     pub canary: bool,
+    /// Whether the task runs another spec than the service's current one.
     pub outdated: bool,
+    /// The error, or the reason why the task waits.
     pub message: Option<String>,
     pub exit_code: Option<i32>,
     pub restarts: u32,
+    /// The number of the scheduled run that the task belongs to.
     pub run: Option<u64>,
     pub created_at: Option<i64>,
     pub updated_at: Option<i64>,

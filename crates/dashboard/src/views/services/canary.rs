@@ -8,22 +8,28 @@ use crate::cluster::Snapshot;
 use crate::views::rows::millis;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Canary {
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     phase: CanaryPhase,
     reason: String,
     observed_since: Option<i64>,
+    /// `None` once the canary has been promoted or rejected.
     trial: Option<Trial>,
     evidence: [Evidence; 2],
 }
 
 /// The replicas and the criteria of a canary that is neither promoted nor rejected yet.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Trial {
     ready: usize,
     replicas: u32,
+    /// In percent.
     weight: u8,
+    /// In milliseconds.
     duration: Option<f64>,
     min_requests: u32,
     max_error_rate: f64,
@@ -31,8 +37,10 @@ struct Trial {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Evidence {
+    #[cfg_attr(test, ts(type = "'stable' | 'canary'"))]
     version: &'static str,
     requests: u64,
     errors: u64,

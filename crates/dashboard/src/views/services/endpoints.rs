@@ -12,8 +12,10 @@ const LISTED: usize = 2;
 
 /// The first routes and published ports of some services, and how many there are in total.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoints {
+    /// The first few routes and published ports.
     endpoints: Vec<String>,
     endpoint_count: usize,
 }
@@ -34,6 +36,7 @@ impl Endpoints {
 
 /// An address on a network. The managers do not know the names of node-local networks.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Address {
     network: Option<String>,
     address: IpAddr,
@@ -47,12 +50,15 @@ impl Address {
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Port {
     host_ip: Option<IpAddr>,
     published: Option<u16>,
     target: u16,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     protocol: Protocol,
+    /// Whether every node accepts connections, rather than only the nodes of the tasks.
     ingress: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The list of services and the page of one service. `web/src/pages/services/types.ts` describes the fields. Pure.
+//! The list of services and the page of one service. Pure.
 
 mod canary;
 mod endpoints;
@@ -27,6 +27,7 @@ const OVERVIEW_TASKS: usize = 10;
 
 /// A row of a table of services.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceRow {
     #[serde(flatten)]
@@ -49,16 +50,20 @@ impl ServiceRow {
 
 /// The overview of a service. Its size does not grow with the number of tasks.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceDetail {
     #[serde(flatten)]
     summary: ServiceSummary,
+    /// The image with its digest, if it is pinned.
     image_reference: String,
     created_at: Option<i64>,
     virtual_ips: Vec<Address>,
     ports: Vec<Port>,
     has_routes: bool,
+    /// The first few current tasks, starting with those that need attention.
     tasks: Vec<TaskRow>,
+    /// Includes ended tasks.
     task_count: usize,
     rollout: Option<Rollout>,
     canary: Option<Canary>,
@@ -67,8 +72,10 @@ pub struct ServiceDetail {
 
 /// The settings of a service, and how they differ from the spec that a rollback would restore.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Spec {
     settings: Vec<Setting>,
+    /// `None` if the service has no previous spec.
     changes: Option<Vec<Change>>,
 }
 

@@ -12,18 +12,23 @@ use crate::views::rows::{Health, is_outdated, millis, task_health};
 const MAX_REPLICAS: usize = 48;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Rollout {
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Variants<_>"))]
     state: UpdateState,
     message: String,
     started_at: Option<i64>,
     completed_at: Option<i64>,
+    /// The number of replicas that are ready with the current spec.
     updated: usize,
     total: usize,
+    /// The first replicas, in slot order.
     replicas: Vec<Replica>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Replica {
     task: String,
     name: String,

@@ -9,6 +9,7 @@ use crate::cluster::Snapshot;
 use crate::views::rows::millis;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Schedule {
     expression: String,
@@ -18,19 +19,26 @@ pub(super) struct Schedule {
     last_success: Option<i64>,
     missed: u64,
     skipped: u64,
+    /// Newest first.
     runs: Vec<Run>,
 }
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
 struct Run {
     number: u64,
+    #[cfg_attr(
+        test,
+        ts(type = "'queued' | 'running' | 'succeeded' | 'failed' | 'timed out' | 'cancelled' | 'missed'")
+    )]
     state: &'static str,
     exit_code: Option<i32>,
     message: String,
     manual: bool,
     started_at: Option<i64>,
     finished_at: Option<i64>,
+    /// The task whose logs best explain the result.
     task: Option<String>,
 }
 

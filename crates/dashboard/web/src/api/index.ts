@@ -1,7 +1,7 @@
 // The client of the server behind `orca dashboard`.
 
 export { ApiError, get, openSocket, post } from "./http";
-export { type Connection, type Query, reconnect, useConnection, useView, type ViewState } from "./live";
-export { type Auth, isAdmin, mayChange, type Role, type Session, signOut, useAuth, useSession } from "./session";
+export { type Connection, reconnect, useConnection, useView, type ViewState } from "./live";
+export { type Auth, isAdmin, mayChange, signOut, useAuth, useSession } from "./session";
 export { useInSwarm } from "./swarm";
 export { useVisible } from "./visibility";

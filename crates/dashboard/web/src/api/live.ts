@@ -1,16 +1,11 @@
 // Subscriptions to views, which share one WebSocket. `live.rs` describes the protocol.
 
 import { useLayoutEffect, useState } from "preact/hooks";
+import type { Query, Views } from "./generated";
 import { ApiError, openSocket } from "./http";
 import { auth, checkSession } from "./session";
 import { Store, useStore } from "./store";
 import { visible } from "./visibility";
-
-/** A variant of `Query` in `query.rs`. */
-export interface Query {
-  view: string;
-  [parameter: string]: unknown;
-}
 
 export interface ViewState<T> {
   /** The latest version. It is kept during an outage, but not once the object is gone or forbidden. */
@@ -141,7 +136,7 @@ function release(key: string, subscription: Subscription): void {
 }
 
 /** Subscribes to a view while the component is mounted. A `null` query subscribes to nothing. */
-export function useView<T>(query: Query | null): ViewState<T> {
+export function useView<V extends Query["view"]>(query: (Query & { view: V }) | null): ViewState<Views[V]> {
   const key = query && JSON.stringify(query);
   const [, render] = useState<unknown>(undefined);
   useLayoutEffect(() => {
@@ -154,7 +149,7 @@ export function useView<T>(query: Query | null): ViewState<T> {
       queueMicrotask(() => release(key, subscription));
     };
   }, [key]);
-  return key === null ? SKIPPED : ((subscriptions.get(key)?.state.value ?? LOADING) as ViewState<T>);
+  return key === null ? SKIPPED : ((subscriptions.get(key)?.state.value ?? LOADING) as ViewState<Views[V]>);
 }
 
 export function useConnection(): Connection {

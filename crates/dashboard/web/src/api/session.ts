@@ -1,18 +1,6 @@
+import type { Session } from "./generated";
 import { isUnauthorized, post, rejections, request, saveKey, sessionKey } from "./http";
 import { Store, useStore } from "./store";
-
-export type Role = "viewer" | "deployer" | "admin";
-
-/** The context of `orca dashboard`, and the identity that it has. */
-export interface Session {
-  context: string;
-  address: string;
-  user: string;
-  role: Role;
-  /** The stacks that a deployer may change. */
-  stacks: string[];
-  version: string;
-}
 
 export type Auth =
   | { state: "loading" }

@@ -1,12 +1,12 @@
 import { useEffect } from "preact/hooks";
 import { reconnect, useConnection, useView } from "../api";
-import type { ConnectionStatus } from "../api/cluster";
+import type { ConnectionStatus } from "../api/generated";
 import { Button, Callout, capitalize, type Tone, toast } from "../components";
 
 /** Returns the state of both links: from the browser to `orca dashboard`, and from there to the daemon. */
 function useStatus() {
   const offline = useConnection() === "disconnected";
-  const status = useView<ConnectionStatus>({ view: "status" }).data;
+  const status = useView({ view: "status" }).data;
   return { offline, status };
 }
 

@@ -2,9 +2,9 @@ import { Box, Boxes, Layers, Search, Server } from "lucide-preact";
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import { useView } from "../api";
+import type { Topology } from "../api/generated";
 import { Modal, matcher, Name, paths } from "../components";
 import { expandTasks } from "../pages/topology/tasks";
-import type { Topology } from "../pages/topology/types";
 import { type Destination, NAVIGATION } from "./navigation";
 import "./Palette.css";
 
@@ -54,7 +54,7 @@ const reveal = (option: HTMLElement | null) => option?.scrollIntoView({ block: "
 
 export function Palette({ onClose }: { onClose: () => void }) {
   const { route } = useLocation();
-  const { data, loading } = useView<Topology>({ view: "topology" });
+  const { data, loading } = useView({ view: "topology" });
   const [query, setQuery] = useState("");
   // By URL rather than position, because live updates reorder the results.
   const [selected, select] = useState<string>();

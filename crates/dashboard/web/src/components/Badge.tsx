@@ -1,6 +1,6 @@
 import { CircleCheck, CircleMinus, CircleX, Info, LoaderCircle, type LucideIcon, TriangleAlert } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import type { Health } from "../api/cluster";
+import type { Health } from "../api/generated";
 import { capitalize, safeText } from "./format";
 import "./Badge.css";
 

@@ -1,5 +1,5 @@
 import { useView } from "../api";
-import type { Why } from "../api/cluster";
+import type { Why } from "../api/generated";
 import { plural } from "./format";
 import { Prose } from "./Text";
 import { paths } from "./url";
@@ -8,7 +8,7 @@ import "./Explanation.css";
 
 /** The live output of `orca why` for an object. */
 export function Explanation({ kind, id }: { kind: "service" | "task" | "node"; id: string }) {
-  const result = useView<Why>({ view: "why", kind, id });
+  const result = useView({ view: "why", kind, id });
   return (
     <View result={result} what="explanation" rows={1}>
       {(why) => <WhyText why={why} />}

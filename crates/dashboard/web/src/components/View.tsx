@@ -1,7 +1,6 @@
 import { Lock, SearchX, Server, Unplug } from "lucide-preact";
 import type { ComponentChildren, VNode } from "preact";
 import { useConnection, useView, type ViewState } from "../api";
-import type { ConnectionStatus } from "../api/cluster";
 import { LinkButton } from "./Button";
 import { capitalize } from "./format";
 import { type Crumb, Page, type PageProps } from "./Page";
@@ -20,7 +19,7 @@ interface ViewProps<T> {
 
 /** Renders the data of a live view, or the reason why there is none. */
 export function View<T>({ result: { data, error }, what, page, rows, children }: ViewProps<T>) {
-  const status = useView<ConnectionStatus>(error ? { view: "status" } : null).data;
+  const status = useView(error ? { view: "status" } : null).data;
   // Unlike an outage, this does not pass, so the last known state would mislead.
   if (status?.state === "worker" && error?.message === status.message)
     return inPage(page, <NeedsManager what={what} />);
@@ -66,7 +65,7 @@ function Waiting({ what, rows }: { what: string; rows?: number }) {
 }
 
 function RefreshFailure({ what, message }: { what: string; message: string }) {
-  const status = useView<ConnectionStatus>({ view: "status" }).data;
+  const status = useView({ view: "status" }).data;
   // During an outage, the connection banner already says that the data is old.
   if (status?.state !== "connected") return null;
   return (

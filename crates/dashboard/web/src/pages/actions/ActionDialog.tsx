@@ -1,9 +1,9 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, post } from "../../api";
+import type { Action } from "../../api/generated";
 import { Button, Callout, capitalize, Dialog, Loading, toast } from "../../components";
 import { PreviewDetails } from "./PreviewDetails";
-import type { Action } from "./types";
 import { messageOf, usePreview } from "./usePreview";
 import "./actions.css";
 

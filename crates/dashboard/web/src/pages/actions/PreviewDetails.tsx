@@ -1,3 +1,4 @@
+import type { Effect, ObjectDiff, Preview, TaskChange } from "../../api/generated";
 import {
   Badge,
   Callout,
@@ -10,7 +11,6 @@ import {
   safeText,
   type Tone,
 } from "../../components";
-import type { Effect, ObjectDiff, Preview, TaskChange } from "./types";
 
 const TONES: Record<Effect, Tone> = {
   pending: "warn",

@@ -1,9 +1,11 @@
 import { Ban, ChevronsUp, Play, RotateCw, Scaling, Undo2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { mayChange, useSession, useView } from "../../api";
+import type { Offered } from "../../api/generated";
 import { Button, Field, plural } from "../../components";
 import { ActionDialog } from "./ActionDialog";
-import type { Offered, ServiceAction } from "./types";
+
+type ServiceAction = Offered["actions"][number];
 
 /** The service's name follows `title` and `done`. */
 const WORDING = {
@@ -28,7 +30,7 @@ export function ServiceActions({ service }: { service: string }) {
 
 function Buttons({ service }: { service: string }) {
   const session = useSession();
-  const { data } = useView<Offered>({ view: "serviceActions", name: service });
+  const { data } = useView({ view: "serviceActions", name: service });
   const [open, setOpen] = useState<ServiceAction | null>(null);
   if (!data || !mayChange(session, data.stack)) return null;
   const close = () => setOpen(null);

@@ -3,7 +3,6 @@ import { useState } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
 import { Button, compareText, Field, safeText } from "../../components";
 import { ActionDialog } from "./ActionDialog";
-import type { Target } from "./types";
 
 interface Volume {
   volume: string;
@@ -41,7 +40,7 @@ export function VolumeActions({ volume, node, moving }: Volume & { moving: boole
 }
 
 function MoveDialog({ volume, node, onClose }: Volume & { onClose: () => void }) {
-  const { data, error } = useView<Target[]>({ view: "moveTargets" });
+  const { data, error } = useView({ view: "moveTargets" });
   const targets = data?.filter(({ id }) => id !== node).sort((a, b) => compareText(a.name, b.name));
   const [target, setTarget] = useState("");
   return (

@@ -1,6 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { post } from "../../api";
-import type { Action, Preview } from "./types";
+import type { Action, Preview } from "../../api/generated";
 
 /** How long the input must rest before the managers simulate it. */
 const DEBOUNCE_MS = 200;

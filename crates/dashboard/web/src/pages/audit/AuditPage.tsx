@@ -1,9 +1,8 @@
 import { isAdmin, useSession, useView } from "../../api";
-import type { EventRow } from "../../api/cluster";
+import type { EventRow, NodeAudit } from "../../api/generated";
 import { Callout, Checkbox, Page, Prose, plural, Select, safeText, useQueryParam, View } from "../../components";
 import { useNodeOptions } from "../nodes/NodeSelect";
 import { AuditTable, type Entry } from "./AuditTable";
-import type { NodeAudit } from "./types";
 
 const LOGS = [
   { value: "", label: "All logs" },
@@ -28,8 +27,8 @@ export function AuditPage() {
   const options = [...LOGS, ...useNodeOptions()];
   const log = admin ? selected : "cluster";
   const withCluster = log === "" || log === "cluster";
-  const cluster = useView<EventRow[]>(withCluster ? { view: "audit", automatic: automatic !== "" } : null);
-  const nodes = useView<NodeAudit>(log === "cluster" ? null : { view: "nodeAudit", node: log || null });
+  const cluster = useView(withCluster ? { view: "audit", automatic: automatic !== "" } : null);
+  const nodes = useView(log === "cluster" ? null : { view: "nodeAudit", node: log || null });
   const entries = toEntries(cluster.data ?? []).concat(
     nodes.data?.logs.flatMap((node) => toEntries(node.events, node)) ?? [],
   );

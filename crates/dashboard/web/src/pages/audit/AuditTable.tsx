@@ -1,5 +1,5 @@
 import { History } from "lucide-preact";
-import type { EventRow } from "../../api/cluster";
+import type { EventRow } from "../../api/generated";
 import {
   Badge,
   type Column,

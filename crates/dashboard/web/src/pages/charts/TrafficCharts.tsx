@@ -1,7 +1,7 @@
 import { useView } from "../../api";
 import { ChartGroup } from "./ChartGroup";
 import { formatNumber } from "./scale";
-import type { ChartSpec, Series, TrafficKey } from "./types";
+import type { ChartSpec, TrafficKey } from "./types";
 
 const empty = "No requests in this period";
 const rate = { format: (value: number) => `${formatNumber(value)}/s`, floor: 1, empty };
@@ -31,6 +31,6 @@ const CHARTS: ChartSpec<TrafficKey>[] = [
 
 /** The requests to the routes of the cluster, or of the stack or service with the name `id`. */
 export function TrafficCharts({ source }: { source: { kind: "cluster" } | { kind: "stack" | "service"; id: string } }) {
-  const result = useView<Series<TrafficKey>>({ view: "traffic", source });
+  const result = useView({ view: "traffic", source });
   return <ChartGroup title="Traffic" hint="Through the proxies of all nodes" result={result} charts={CHARTS} />;
 }

@@ -2,7 +2,7 @@ import { useView } from "../../api";
 import { formatBytes } from "../../components";
 import { ChartGroup } from "./ChartGroup";
 import { formatNumber } from "./scale";
-import type { ChartSpec, Series, UsageKey } from "./types";
+import type { ChartSpec, UsageKey } from "./types";
 
 function charts(used: string, limit: string): ChartSpec<UsageKey>[] {
   const empty = "No container was running";
@@ -44,7 +44,7 @@ interface Source {
 
 /** The CPU and memory usage of an object's containers. */
 export function UsageCharts({ source: { kind, id } }: { source: Source }) {
-  const result = useView<Series<UsageKey>>({ view: "usage", source: { kind, id } });
+  const result = useView({ view: "usage", source: { kind, id } });
   return (
     <ChartGroup
       title="Resource usage"

@@ -1,16 +1,10 @@
-// `Series` and its points mirror crates/dashboard/src/metrics/series.rs.
+import type * as api from "../../api/generated";
 
-export type Point<K extends string> = { at: number; partial: boolean } & Record<K, number | null>;
+export type Point<K extends string> = api.Point<Record<K, number | null>>;
+export type Series<K extends string> = api.Series<Record<K, number | null>>;
 
-export interface Series<K extends string> {
-  /** Seconds between samples. */
-  interval: number;
-  points: Point<K>[];
-  missing: { node: string; reason: string }[];
-}
-
-export type UsageKey = "cpu" | "cpuLimit" | "memory" | "memoryLimit";
-export type TrafficKey = "requests" | "clientErrors" | "serverErrors" | "p50" | "p95" | "p99";
+export type UsageKey = keyof api.Usage;
+export type TrafficKey = keyof api.Requests;
 
 export interface Line<K extends string> {
   key: K;

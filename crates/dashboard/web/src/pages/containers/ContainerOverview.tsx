@@ -1,3 +1,4 @@
+import type { ContainerDetail } from "../../api/generated";
 import {
   Badge,
   Callout,
@@ -15,7 +16,6 @@ import {
   Time,
 } from "../../components";
 import { UsageCharts } from "../charts";
-import type { ContainerDetail } from "./types";
 
 const MOUNT_COLUMNS: Column<ContainerDetail["mounts"][number]>[] = [
   { id: "target", header: "Path", cell: (mount) => <Name value={mount.target} mono /> },

@@ -1,17 +1,17 @@
 import { SquareTerminal } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
+import type { ContainerDetail } from "../../api/generated";
 import { EmptyState, Page, paths, Tabs, View } from "../../components";
 import { LogView } from "../logs/LogView";
 import { Shell } from "../shell/Shell";
 import { ContainerOverview } from "./ContainerOverview";
 import { ContainerState } from "./ContainerState";
-import type { ContainerDetail } from "./types";
 
 const CRUMBS = [{ label: "Containers", href: "/containers" }];
 
 export function ContainerPage({ node, id, tab }: { node: string; id: string; tab?: string }) {
-  const result = useView<ContainerDetail>({ view: "container", node, id });
+  const result = useView({ view: "container", node, id });
   const tabs = [
     { id: "", label: "Overview" },
     { id: "logs", label: "Logs" },

@@ -1,5 +1,5 @@
+import type { ContainerRow } from "../../api/generated";
 import { capitalize, Status } from "../../components";
-import type { ContainerRow } from "./types";
 
 /** The exit code after SIGTERM, which is how a container is normally stopped. */
 const TERMINATED = 143;

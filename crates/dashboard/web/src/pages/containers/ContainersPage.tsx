@@ -1,6 +1,7 @@
 import { Box } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { useView } from "../../api";
+import type { ContainerRow } from "../../api/generated";
 import {
   Badge,
   Callout,
@@ -18,7 +19,6 @@ import {
   View,
 } from "../../components";
 import { ContainerState } from "./ContainerState";
-import type { ContainerList, ContainerRow } from "./types";
 
 const COLUMNS: Column<ContainerRow>[] = [
   {
@@ -68,7 +68,7 @@ const COLUMNS: Column<ContainerRow>[] = [
 
 export function ContainersPage() {
   const [node, setNode] = useQueryParam("node");
-  const result = useView<ContainerList>({ view: "containers", node: node || null });
+  const result = useView({ view: "containers", node: node || null });
   // The list of nodes is kept while another node loads, so that the control keeps the focus.
   const last = useRef(result.data);
   last.current = result.data ?? last.current;

@@ -1,5 +1,5 @@
+import type { Entry } from "../../api/generated";
 import { segments } from "./ansi";
-import type { Entry } from "./types";
 
 /** The text of a line, with its colours and the matches of the search. */
 export function LineText({ line, limit = Infinity }: { line: Entry; limit?: number }) {

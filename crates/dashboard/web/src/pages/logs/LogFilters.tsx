@@ -1,9 +1,9 @@
 import { Regex } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
+import type { Label } from "../../api/generated";
 import { Button, Dialog, Field, IconButton, SearchInput, Select, useQueryParam, useSetQuery } from "../../components";
 import { absoluteTime, localTime, RANGES } from "./time";
-import type { Label } from "./types";
 
 /** Each search reads the logs again, so it waits for a pause in typing. */
 const TYPING_MS = 300;

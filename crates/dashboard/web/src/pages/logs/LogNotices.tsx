@@ -8,10 +8,11 @@ export function LogNotices({ stream }: { stream: LogStream }) {
     const affected = containers.filter(({ key }) => readers[key]?.state === state);
     const names = [...new Set(affected.map((container) => container[field]))].sort();
     const more = names.length > 3 ? ` and ${names.length - 3} more` : "";
+    const reader = affected[0] && readers[affected[0].key];
     return (
-      affected[0] && {
+      reader && {
         names: names.slice(0, 3).join(", ") + more,
-        reason: capitalize(readers[affected[0].key]?.message ?? ""),
+        reason: capitalize("message" in reader ? reader.message : ""),
       }
     );
   };

@@ -1,6 +1,7 @@
 import { ArrowDownToLine, Clock, Download, Pause, ScrollText } from "lucide-preact";
 import { useMemo, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
+import type { LogSource } from "../../api/generated";
 import { Button, EmptyState, IconButton, Loading, plural, Status, safeText, useSetQuery } from "../../components";
 import type { Line } from "./buffer";
 import { LineDialog } from "./LineDialog";
@@ -9,7 +10,6 @@ import { LogLines } from "./LogLines";
 import { LogNotices } from "./LogNotices";
 import { type LogStream, useLogStream } from "./stream";
 import { absoluteTime } from "./time";
-import type { LogSource } from "./types";
 import "./logs.css";
 
 const NO_FILTERS = { q: null, regex: null, since: null, until: null, stream: null, task: null };

@@ -1,9 +1,8 @@
 import { ScrollText } from "lucide-preact";
 import { useView } from "../../api";
+import type { LogSource } from "../../api/generated";
 import { EmptyState, Page, safeText, useQueryParam, useSetQuery, View } from "../../components";
-import type { ContainerList } from "../containers/types";
 import { LogView } from "./LogView";
-import type { LogSource, LogSources } from "./types";
 
 /** Parses `KIND:ID` or `container:ID:NODE`. */
 function parseSource(text: string): LogSource | undefined {
@@ -15,8 +14,8 @@ function parseSource(text: string): LogSource | undefined {
 export function LogsPage() {
   const [selected] = useQueryParam("source");
   const setQuery = useSetQuery();
-  const sources = useView<LogSources>({ view: "logSources" });
-  const containers = useView<ContainerList>({ view: "containers" }).data?.containers ?? [];
+  const sources = useView({ view: "logSources" });
+  const containers = useView({ view: "containers" }).data?.containers ?? [];
   const named = (kind: string, names: string[] = []) =>
     names.map((name) => ({ value: `${kind}:${name}`, label: name }));
   const groups = Object.entries({

@@ -2,7 +2,7 @@
 //
 // A log cannot hide its text: concealing and inverting are ignored, and logs.css limits the lightness of colours.
 
-import type { Entry } from "./types";
+import type { Entry } from "../../api/generated";
 
 export interface Style {
   color?: string;

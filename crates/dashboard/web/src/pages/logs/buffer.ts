@@ -1,4 +1,4 @@
-import type { Batch, Entry, Label } from "./types";
+import type { Batch, Entry, Label } from "../../api/generated";
 
 /** The estimated memory above which the oldest lines are discarded. */
 const MAX_BYTES = 24 << 20;

@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { openSocket } from "../../api";
+import type { Batch, LogRequest, LogStatus } from "../../api/generated";
 import { LogBuffer } from "./buffer";
-import type { Batch, LogRequest, LogStatus } from "./types";
 
 const RETRY_MS = 1000;
 /** The shortest time between two renders. Nobody reads faster, and rendering costs more than receiving. */

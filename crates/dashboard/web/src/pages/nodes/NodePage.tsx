@@ -1,6 +1,6 @@
 import { Box, Cpu, HardDrive, MemoryStick } from "lucide-preact";
 import { useInSwarm, useView } from "../../api";
-import type { TaskRow } from "../../api/cluster";
+import type { NodeDetail, TaskRow } from "../../api/generated";
 import {
   Card,
   Checkbox,
@@ -26,13 +26,12 @@ import { NodeActions } from "../actions";
 import { UsageCharts } from "../charts";
 import { TaskTable } from "../tasks/TaskTable";
 import { NodeRole, NodeStatus } from "./NodeStatus";
-import type { NodeDetail } from "./types";
 
 const CRUMBS = [{ label: "Nodes", href: "/nodes" }];
 const NODE_PAGES = ["containers", "images", "volumes", "networks"];
 
 export function NodePage({ id }: { id: string }) {
-  const result = useView<NodeDetail>({ view: "node", id });
+  const result = useView({ view: "node", id });
   return (
     <View result={result} what="node" page={{ title: "Node", crumbs: CRUMBS }}>
       {(detail) => <Content {...detail} />}

@@ -1,10 +1,9 @@
 import { useView } from "../../api";
 import { compareText, Select, safeText, useQueryParam } from "../../components";
-import type { NodeTarget } from "./types";
 
 /** Returns the nodes that can be asked for their own objects, as the options of a `Select`. */
 export function useNodeOptions() {
-  const nodes = useView<NodeTarget[]>({ view: "nodeTargets" }).data ?? [];
+  const nodes = useView({ view: "nodeTargets" }).data ?? [];
   return nodes
     .map(({ id, name, local, down }) => ({ value: id, label: safeText(down ? `${name} (down)` : name), local }))
     .sort((a, b) => compareText(a.label, b.label));

@@ -1,4 +1,4 @@
-import type { NodeSummary } from "../../api/cluster";
+import type { NodeSummary } from "../../api/generated";
 import { Badge, capitalize, Status } from "../../components";
 
 const TONES = { ready: "ok", down: "danger", unknown: "warn" } as const;

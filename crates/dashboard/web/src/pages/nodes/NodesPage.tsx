@@ -1,5 +1,5 @@
 import { useView } from "../../api";
-import type { Reserved } from "../../api/cluster";
+import type { NodeRow, Reserved } from "../../api/generated";
 import {
   Badge,
   type Column,
@@ -15,7 +15,6 @@ import {
 } from "../../components";
 import { urgency } from "../services/cells";
 import { NodeRole, NodeStatus } from "./NodeStatus";
-import type { NodeRow } from "./types";
 
 const share = ({ reserved, total }: Reserved) => (total > 0 ? reserved / total : 0);
 
@@ -69,7 +68,7 @@ function searchText(node: NodeRow): string {
 }
 
 export function NodesPage() {
-  const nodes = useView<NodeRow[]>({ view: "nodes" });
+  const nodes = useView({ view: "nodes" });
   return (
     <Page title="Nodes" description="The machines that run your tasks. Filter by name, address or label.">
       <View result={nodes} what="nodes">

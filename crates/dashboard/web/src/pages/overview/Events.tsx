@@ -1,5 +1,5 @@
 import { History } from "lucide-preact";
-import type { EventRow } from "../../api/cluster";
+import type { EventRow } from "../../api/generated";
 import { Card, capitalize, EmptyState, Name, paths, safeText, Time } from "../../components";
 
 const MAX_EVENTS = 8;

@@ -1,6 +1,6 @@
 import { Box, Boxes, Crown, Rocket, Server } from "lucide-preact";
 import { useView } from "../../api";
-import type { Reserved } from "../../api/cluster";
+import type { Count, Overview, Reserved } from "../../api/generated";
 import {
   Card,
   EmptyState,
@@ -17,14 +17,12 @@ import {
   View,
 } from "../../components";
 import { RecentServiceTable } from "../services/ServiceTable";
-import type { ServiceRow } from "../services/types";
 import { Events } from "./Events";
 import { Problems } from "./Problems";
-import type { Count, Overview } from "./types";
 import "./overview.css";
 
 export function OverviewPage() {
-  const result = useView<Overview>({ view: "overview" });
+  const result = useView({ view: "overview" });
   return (
     <Page title="Overview" description="Problems, capacity and recent changes.">
       <View result={result} what="overview" rows={8}>
@@ -124,7 +122,7 @@ function Reservation({
 }
 
 function Services() {
-  const result = useView<ServiceRow[]>({ view: "services" });
+  const result = useView({ view: "services" });
   return (
     <Card title="Services" flush>
       <View result={result} what="services">

@@ -1,5 +1,6 @@
 import { ScrollText } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { Problem } from "../../api/generated";
 import {
   Badge,
   Button,
@@ -14,7 +15,6 @@ import {
   ToneIcon,
   WhyText,
 } from "../../components";
-import type { Problem } from "./types";
 
 const COLLAPSED_COUNT = 8;
 

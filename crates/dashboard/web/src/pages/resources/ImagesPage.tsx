@@ -1,5 +1,6 @@
 import { Package } from "lucide-preact";
 import { useView } from "../../api";
+import type { ImageRow } from "../../api/generated";
 import {
   Badge,
   type Column,
@@ -16,7 +17,6 @@ import {
 } from "../../components";
 import { NodeSelect } from "../nodes/NodeSelect";
 import { CONTAINERS, CREATED } from "./cells";
-import type { ImageRow } from "./types";
 
 /** Returns the tags of an image, or the repositories of an untagged one. */
 function names({ tags, digests }: ImageRow): string[] {
@@ -47,7 +47,7 @@ const COLUMNS: Column<ImageRow>[] = [
 
 export function ImagesPage() {
   const [node] = useQueryParam("node");
-  const images = useView<ImageRow[]>({ view: "images", node });
+  const images = useView({ view: "images", node });
   return (
     <Page
       title="Images"

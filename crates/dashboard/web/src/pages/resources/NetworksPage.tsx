@@ -1,9 +1,9 @@
 import { Network } from "lucide-preact";
 import { useInSwarm, useView } from "../../api";
+import type { NetworkRow } from "../../api/generated";
 import { Badge, Card, type Column, EmptyState, Name, Page, Table, useQueryParam, View } from "../../components";
 import { NodeSelect } from "../nodes/NodeSelect";
 import { CREATED, NAME, STACK, serviceItem, Users } from "./cells";
-import type { NetworkRow } from "./types";
 
 function Driver({ driver, internal, attachable }: NetworkRow) {
   return (
@@ -55,8 +55,8 @@ const TABLE = {
 export function NetworksPage() {
   const inSwarm = useInSwarm();
   const [node] = useQueryParam("node");
-  const cluster = useView<NetworkRow[]>({ view: "networks" });
-  const local = useView<NetworkRow[]>({ view: "localNetworks", node });
+  const cluster = useView({ view: "networks" });
+  const local = useView({ view: "localNetworks", node });
   return (
     <Page title="Networks" description="Which services and containers can reach each other.">
       {inSwarm && (

@@ -1,8 +1,8 @@
 import { FileText, KeyRound } from "lucide-preact";
 import { useView } from "../../api";
+import type { SecretRow } from "../../api/generated";
 import { Badge, type Column, capitalize, EmptyState, Page, Table, View } from "../../components";
 import { CREATED, NAME, STACK, serviceItem, Users } from "./cells";
-import type { SecretRow } from "./types";
 
 const COLUMNS: Column<SecretRow>[] = [
   NAME,
@@ -28,7 +28,7 @@ const COLUMNS: Column<SecretRow>[] = [
 ];
 
 export function SecretsPage() {
-  const secrets = useView<SecretRow[]>({ view: "secrets" });
+  const secrets = useView({ view: "secrets" });
   return (
     <Page title="Secrets and configs" description="Names only. The dashboard never shows their content.">
       <View result={secrets} what="secrets">

@@ -1,9 +1,11 @@
+import type { MoveRow } from "../../api/generated";
 import { Card, type Column, capitalize, Meter, Name, Prose, Status, Table } from "../../components";
-import { MOVE_STEPS, type VolumeMove } from "./types";
+
+const MOVE_STEPS = 5;
 
 const TONES = { moving: "info", complete: "ok", failed: "danger" } as const;
 
-function progress({ state, step, message }: VolumeMove) {
+function progress({ state, step, message }: MoveRow) {
   return (
     message && (
       <>
@@ -22,7 +24,7 @@ function progress({ state, step, message }: VolumeMove) {
   );
 }
 
-const COLUMNS: Column<VolumeMove>[] = [
+const COLUMNS: Column<MoveRow>[] = [
   {
     id: "volumes",
     header: "Volumes",
@@ -46,7 +48,7 @@ const COLUMNS: Column<VolumeMove>[] = [
   { id: "details", header: "Details", cell: progress, wrap: true },
 ];
 
-export function VolumeMoves({ id, title, moves }: { id: string; title: string; moves: VolumeMove[] }) {
+export function VolumeMoves({ id, title, moves }: { id: string; title: string; moves: MoveRow[] }) {
   if (moves.length === 0) return null;
   return (
     <Card title={title} flush>

@@ -1,5 +1,6 @@
 import { HardDrive } from "lucide-preact";
 import { useInSwarm, useView } from "../../api";
+import type { CopyRow, LocalVolumeRow, Views } from "../../api/generated";
 import {
   Card,
   type Column,
@@ -17,15 +18,14 @@ import {
 import { VolumeActions } from "../actions";
 import { NodeSelect, useNodeOptions } from "../nodes/NodeSelect";
 import { CONTAINERS, CREATED, NAME, serviceItem, Users } from "./cells";
-import type { LocalVolume, VolumeCopy, VolumeSizes, Volumes } from "./types";
 import { VolumeMoves } from "./VolumeMoves";
 
 const KINDS = { named: "Named", anonymous: "Anonymous", mounted: "Mounted file system" };
 
 export function VolumesPage() {
   const inSwarm = useInSwarm();
-  const volumes = useView<Volumes>({ view: "volumes" });
-  const sizes = useView<VolumeSizes>({ view: "volumeSizes" }).data ?? {};
+  const volumes = useView({ view: "volumes" });
+  const sizes = useView({ view: "volumeSizes" }).data ?? {};
   const moves = volumes.data?.moves ?? [];
   return (
     <Page title="Volumes" description="Where your data is stored, and which tasks depend on it.">
@@ -57,7 +57,7 @@ function sizeColumn<T>(lookUp: (row: T) => number | undefined): Column<T> {
   return { id: "size", header: "Size", cell, sort, align: "right" };
 }
 
-function CopyStatus({ status, moving }: VolumeCopy) {
+function CopyStatus({ status, moving }: CopyRow) {
   if (moving)
     return (
       <Status tone="info" busy>
@@ -67,15 +67,15 @@ function CopyStatus({ status, moving }: VolumeCopy) {
   return <Status tone={status === "available" ? "ok" : "danger"}>{capitalize(status)}</Status>;
 }
 
-function Slots({ users }: VolumeCopy) {
+function Slots({ users }: CopyRow) {
   const items = users.map(({ name, service }) =>
     service ? { ...serviceItem(service), value: name } : { value: `${name} (removed)` },
   );
   return <Users items={items} none="No cluster service" />;
 }
 
-function Copies({ copies, sizes }: { copies: VolumeCopy[]; sizes: VolumeSizes }) {
-  const columns: Column<VolumeCopy>[] = [
+function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSizes"] }) {
+  const columns: Column<CopyRow>[] = [
     NAME,
     {
       id: "node",
@@ -115,11 +115,11 @@ function Copies({ copies, sizes }: { copies: VolumeCopy[]; sizes: VolumeSizes })
   );
 }
 
-function LocalVolumes({ sizes }: { sizes: VolumeSizes }) {
+function LocalVolumes({ sizes }: { sizes: Views["volumeSizes"] }) {
   const [node] = useQueryParam("node");
   const connected = useNodeOptions().find((option) => option.local)?.value ?? "";
-  const volumes = useView<LocalVolume[]>({ view: "localVolumes", node });
-  const columns: Column<LocalVolume>[] = [
+  const volumes = useView({ view: "localVolumes", node });
+  const columns: Column<LocalVolumeRow>[] = [
     NAME,
     { id: "kind", header: "Type", cell: ({ kind }) => KINDS[kind], sort: ({ kind }) => kind },
     sizeColumn(({ name }) => sizes[node || connected]?.[name]),

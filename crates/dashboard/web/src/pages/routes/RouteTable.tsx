@@ -1,4 +1,5 @@
 import { useView } from "../../api";
+import type { Certificate, Route } from "../../api/generated";
 import {
   Callout,
   Card,
@@ -14,7 +15,6 @@ import {
   type Tone,
   View,
 } from "../../components";
-import type { Certificate, Route, Routes } from "./types";
 
 const MAX_PROBLEMS = 5;
 const SOURCES = { acme: "ACME", local: "Local CA", secrets: "From secrets" };
@@ -120,7 +120,7 @@ export function RouteProblems({ problems }: { problems: string[] }) {
 
 /** The routes of one service or stack. */
 export function RoutesCard(scope: { service: string } | { stack: string }) {
-  const result = useView<Routes>({ view: "routes", ...scope });
+  const result = useView({ view: "routes", ...scope });
   const columns = ROUTE_COLUMNS.filter((column) => column.id !== "service" || "stack" in scope);
   return (
     <View result={result} what="routes">

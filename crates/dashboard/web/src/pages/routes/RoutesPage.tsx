@@ -3,10 +3,9 @@ import { useView } from "../../api";
 import { EmptyState, Page, Table, View } from "../../components";
 import { TrafficCharts } from "../charts";
 import { ROUTE_COLUMNS, RouteProblems } from "./RouteTable";
-import type { Routes } from "./types";
 
 export function RoutesPage() {
-  const result = useView<Routes>({ view: "routes" });
+  const result = useView({ view: "routes" });
   const empty = (
     <EmptyState icon={Globe} title="No routes yet">
       Add <code>x-orca-routes</code> to a service to publish it under a host name, with HTTPS.

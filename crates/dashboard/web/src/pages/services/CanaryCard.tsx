@@ -1,3 +1,4 @@
+import type { Canary, Evidence, Trial } from "../../api/generated";
 import {
   Card,
   type Column,
@@ -12,7 +13,6 @@ import {
   type Tone,
   useNow,
 } from "../../components";
-import type { Canary, CanaryTrial, Evidence } from "./types";
 
 const PHASES: Record<Canary["phase"], { label: string; tone: Tone }> = {
   starting: { label: "Starting", tone: "info" },
@@ -91,7 +91,7 @@ function Observation({ since, duration }: { since: number; duration: number }) {
   return <Meter label="Observation period" value={elapsed} max={duration} tone="info" text={text} />;
 }
 
-function Criteria({ trial }: { trial: CanaryTrial }) {
+function Criteria({ trial }: { trial: Trial }) {
   return (
     <Facts
       wide

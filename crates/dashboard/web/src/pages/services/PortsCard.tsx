@@ -1,8 +1,6 @@
 import { useView } from "../../api";
-import type { TaskRow } from "../../api/cluster";
+import type { Port, ServiceDetail, TaskRow } from "../../api/generated";
 import { Card, type Column, Name, Table } from "../../components";
-import type { ContainerDetail } from "../containers/types";
-import type { Port, ServiceDetail } from "./types";
 
 export function PortsCard({ service }: { service: ServiceDetail }) {
   const running = service.tasks.filter((task) => ["running", "unhealthy"].includes(task.state));
@@ -32,7 +30,8 @@ export function PortsCard({ service }: { service: ServiceDetail }) {
 
 /** Asks the task's node which port it chose, because the managers do not know. */
 function ChosenPort({ task, port }: { task: TaskRow; port: Port }) {
-  const { data } = useView<ContainerDetail>({ view: "container", node: task.nodeId, id: task.container });
+  const { nodeId: node, container: id } = task;
+  const { data } = useView(node && id ? { view: "container", node, id } : null);
   const [prefix, suffix] = [`${port.hostIp ?? "*"}:`, `->${port.target}/${port.protocol}`];
   const numbers = data?.ports
     .filter((binding) => binding.startsWith(prefix) && binding.endsWith(suffix))

@@ -1,6 +1,6 @@
+import type { Rollout } from "../../api/generated";
 import { Card, capitalize, Meter, Prose, paths, plural, Status, safeText, Time, type Tone } from "../../components";
 import { isUnhealthy } from "./cells";
-import type { Rollout } from "./types";
 
 const STATES: Record<Rollout["state"], { label: string; tone: Tone }> = {
   updating: { label: "Updating", tone: "info" },

@@ -1,4 +1,5 @@
 import { CalendarClock } from "lucide-preact";
+import type { Run, Schedule } from "../../api/generated";
 import {
   Card,
   type Column,
@@ -17,7 +18,6 @@ import {
   type Tone,
   useNow,
 } from "../../components";
-import type { Run, Schedule } from "./types";
 
 const TONES: Record<Run["state"], Tone> = {
   queued: "neutral",

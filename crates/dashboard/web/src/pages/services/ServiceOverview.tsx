@@ -1,3 +1,4 @@
+import type { ServiceDetail } from "../../api/generated";
 import { Card, capitalize, Explanation, Facts, Id, LinkButton, Name, paths, Time } from "../../components";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { RoutesCard } from "../routes/RouteTable";
@@ -7,7 +8,6 @@ import { Addresses, isUnhealthy, Replicas } from "./cells";
 import { PortsCard } from "./PortsCard";
 import { RolloutCard, RolloutResult } from "./RolloutCard";
 import { ScheduleCards } from "./ScheduleCards";
-import type { ServiceDetail } from "./types";
 
 export function ServiceOverview({ service }: { service: ServiceDetail }) {
   const { name, rollout, canary, schedule } = service;

@@ -1,12 +1,11 @@
 import { useView } from "../../api";
-import type { TaskRow } from "../../api/cluster";
+import type { ServiceDetail } from "../../api/generated";
 import { capitalize, HealthBadge, Page, paths, Tabs, View } from "../../components";
 import { ServiceActions } from "../actions";
 import { LogView } from "../logs/LogView";
 import { TaskTable } from "../tasks/TaskTable";
 import { ServiceOverview } from "./ServiceOverview";
 import { SpecTab } from "./SpecTab";
-import type { ServiceDetail } from "./types";
 
 /** The breadcrumbs that lead to a service. */
 export function serviceCrumbs(stack: string | null) {
@@ -18,7 +17,7 @@ export function serviceCrumbs(stack: string | null) {
 }
 
 export function ServicePage({ name, tab }: { name: string; tab?: string }) {
-  const result = useView<ServiceDetail>({ view: "service", name });
+  const result = useView({ view: "service", name });
   return (
     <View result={result} what="service" page={{ title: name, crumbs: serviceCrumbs(null) }}>
       {(service) => (
@@ -61,7 +60,7 @@ function Content({ service, tab }: { service: ServiceDetail; tab: string | undef
 }
 
 function AllTasks({ name }: { name: string }) {
-  const result = useView<TaskRow[]>({ view: "serviceTasks", name });
+  const result = useView({ view: "serviceTasks", name });
   return (
     <View result={result} what="tasks">
       {(tasks) => <TaskTable tasks={tasks} searchable />}

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
+import type { ServiceRow } from "../../api/generated";
 import { type Column, capitalize, HealthBadge, Name, paths, Table, Time } from "../../components";
 import { Endpoints, Replicas, urgency } from "./cells";
-import type { ServiceRow } from "./types";
 
 const COLUMNS: Column<ServiceRow>[] = [
   {

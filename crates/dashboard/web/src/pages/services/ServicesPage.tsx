@@ -2,10 +2,9 @@ import { Boxes } from "lucide-preact";
 import { useView } from "../../api";
 import { EmptyState, Page, View } from "../../components";
 import { ServiceTable } from "./ServiceTable";
-import type { ServiceRow } from "./types";
 
 export function ServicesPage() {
-  const result = useView<ServiceRow[]>({ view: "services" });
+  const result = useView({ view: "services" });
   const empty = (
     <EmptyState icon={Boxes} title="No services yet" command="orca service create --name web -p 8080:80 nginx">
       A service keeps a number of containers running. Create one, or deploy a Compose file.

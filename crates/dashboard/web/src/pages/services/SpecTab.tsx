@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
 import { useView } from "../../api";
+import type { Setting } from "../../api/generated";
 import { Card, Diff, safeText, View } from "../../components";
 import { Reveal } from "./Reveal";
-import type { Setting, Spec } from "./types";
 import "./services.css";
 
 /** A setting belongs to the last section that matches its key. The first group of the match is left out of the key. */
@@ -27,7 +27,7 @@ function group(settings: Setting[]) {
 
 export function SpecTab({ name, stack }: { name: string; stack: string | null }) {
   const [reveal, setReveal] = useState(false);
-  const result = useView<Spec>({ view: "serviceSpec", name, reveal });
+  const result = useView({ view: "serviceSpec", name, reveal });
   return (
     <>
       <div class="toolbar">

@@ -1,8 +1,7 @@
 // Small parts that the pages of stacks, services and tasks share.
 
-import type { Health } from "../../api/cluster";
+import type { Address, Health } from "../../api/generated";
 import { Badge, Name, safeText } from "../../components";
-import type { Address } from "./types";
 import "./services.css";
 
 const BY_URGENCY: Health[] = ["failing", "degraded", "starting", "healthy", "complete", "stopped"];

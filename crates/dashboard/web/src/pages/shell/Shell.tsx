@@ -2,8 +2,7 @@ import { Lock, SquareTerminal, Unplug } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { isAdmin, useSession } from "../../api";
 import { Button, Callout, capitalize, EmptyState, Field, Status } from "../../components";
-import type { ShellSession } from "./terminal";
-import type { ShellEvent } from "./types";
+import type { ShellSession, ShellState } from "./terminal";
 import "@xterm/xterm/css/xterm.css";
 import "./shell.css";
 
@@ -44,7 +43,7 @@ function AdminShell({ node, container }: Props) {
   const screen = useRef<HTMLDivElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const session = useRef<ShellSession>();
-  const [event, setEvent] = useState<ShellEvent>({ state: "idle" });
+  const [event, setEvent] = useState<ShellState>({ state: "idle" });
   const [command, setCommand] = useState("");
   const [user, setUser] = useState("");
   const [control, setControl] = useState(false);
@@ -131,7 +130,7 @@ function AdminShell({ node, container }: Props) {
   );
 }
 
-function ShellStatus({ event }: { event: ShellEvent }) {
+function ShellStatus({ event }: { event: ShellState }) {
   switch (event.state) {
     case "connecting":
       return (

@@ -3,7 +3,10 @@
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { openSocket } from "../../api";
-import type { ShellEvent, ShellRequest } from "./types";
+import type { ShellEvent, ShellRequest } from "../../api/generated";
+
+/** The browser adds the states without data. */
+export type ShellState = Exclude<ShellEvent, { state: "skipping" }> | { state: "idle" | "connecting" | "closed" };
 
 /** The size of an input message. The server accepts up to 64 KiB. */
 const INPUT_BYTES = 32 << 10;
@@ -35,7 +38,7 @@ function restrict({ parser }: Terminal) {
 }
 
 interface Callbacks {
-  onEvent: (event: ShellEvent) => void;
+  onEvent: (event: ShellState) => void;
   /** Called when the user wants to move the focus out of the terminal. */
   onLeave: () => void;
   onControl: (held: boolean) => void;
@@ -51,7 +54,7 @@ export class ShellSession {
 
   constructor(
     element: HTMLElement,
-    request: ShellRequest,
+    request: Omit<ShellRequest, "size">,
     private readonly callbacks: Callbacks,
   ) {
     const { fontFamily, color, backgroundColor } = getComputedStyle(element);
@@ -101,7 +104,7 @@ export class ShellSession {
   }
 
   /** Closes the connection, which kills the process if it still runs. */
-  end(event?: ShellEvent) {
+  end(event?: ShellState) {
     this.socket.onclose = null;
     this.socket.close();
     this.terminal.options.disableStdin = true;
@@ -120,7 +123,7 @@ export class ShellSession {
       this.terminal.write(new Uint8Array(data), () => this.send(JSON.stringify({ ack: data.byteLength })));
       return;
     }
-    const event: ShellEvent | { state: "skipping" } = JSON.parse(data);
+    const event: ShellEvent = JSON.parse(data);
     if (event.state === "skipping")
       this.terminal.write("\r\n[Output was skipped while this tab was not responding.]\r\n");
     else if (event.state === "running") this.callbacks.onEvent(event);

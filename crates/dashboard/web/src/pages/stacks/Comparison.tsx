@@ -1,6 +1,7 @@
 import { ArrowRight } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { useView } from "../../api";
+import type { DiffAction, ObjectDiff } from "../../api/generated";
 import {
   Badge,
   Card,
@@ -14,9 +15,8 @@ import {
   View,
 } from "../../components";
 import { Reveal } from "../services/Reveal";
-import type { Action, ObjectDiff } from "./types";
 
-const TONES: Record<Action, Tone> = { added: "ok", changed: "info", removed: "danger" };
+const TONES: Record<DiffAction, Tone> = { added: "ok", changed: "info", removed: "danger" };
 
 /** Reads a release number from the URL. */
 function useRelease(name: string, fallback: number | undefined): number {
@@ -29,7 +29,7 @@ export function Comparison({ stack, numbers }: { stack: string; numbers: number[
   const from = useRelease("from", numbers[1]);
   const to = useRelease("to", numbers[0]);
   const [reveal, setReveal] = useState(false);
-  const result = useView<ObjectDiff[]>({ view: "releaseDiff", stack, from, to, reveal });
+  const result = useView({ view: "releaseDiff", stack, from, to, reveal });
   const options = [...new Set([...numbers, from, to])].map((it) => ({ value: String(it), label: `Release ${it}` }));
   // Both numbers go into the URL, so that a link shows the same comparison after the next release.
   const selected = { from: String(from), to: String(to) };

@@ -1,14 +1,14 @@
 import { History } from "lucide-preact";
 import { useView } from "../../api";
+import type { ReleaseRow } from "../../api/generated";
 import { Badge, type Column, EmptyState, Name, plural, safeText, Table, Time, View } from "../../components";
 import { StackRollback } from "../actions";
 import { Comparison } from "./Comparison";
-import type { Release } from "./types";
 
 const MAX_CHANGES = 4;
 
 export function Releases({ stack }: { stack: string }) {
-  const result = useView<Release[]>({ view: "releases", stack });
+  const result = useView({ view: "releases", stack });
   const empty = (
     <EmptyState icon={History} title="No releases">
       A release is recorded whenever <code>orca stack deploy</code> changes a stack.
@@ -32,7 +32,7 @@ export function Releases({ stack }: { stack: string }) {
   );
 }
 
-function columns(stack: string, latest: Release | undefined): Column<Release>[] {
+function columns(stack: string, latest: ReleaseRow | undefined): Column<ReleaseRow>[] {
   return [
     {
       id: "number",
@@ -56,7 +56,7 @@ function columns(stack: string, latest: Release | undefined): Column<Release>[] 
   ];
 }
 
-function Summary({ number, rollbackOf, changes }: Release) {
+function Summary({ number, rollbackOf, changes }: ReleaseRow) {
   if (number === 1 && changes) return <>First release, with {plural(changes.length, "service")}</>;
   return (
     <div>

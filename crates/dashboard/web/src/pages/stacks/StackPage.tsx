@@ -1,4 +1,5 @@
 import { useView } from "../../api";
+import type { StackDetail } from "../../api/generated";
 import { Card, capitalize, Explanation, HealthBadge, Page, paths, plural, Tabs, View } from "../../components";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { LogView } from "../logs/LogView";
@@ -6,7 +7,6 @@ import { RoutesCard } from "../routes/RouteTable";
 import { isUnhealthy, urgency } from "../services/cells";
 import { StackServiceTable } from "../services/ServiceTable";
 import { Releases } from "./Releases";
-import type { StackDetail } from "./types";
 
 const CRUMBS = [{ label: "Stacks", href: "/stacks" }];
 const PROJECT_TABS = [
@@ -17,7 +17,7 @@ const STACK_TABS = [...PROJECT_TABS, { id: "releases", label: "Releases" }];
 const MAX_EXPLANATIONS = 3;
 
 export function StackPage({ name, tab }: { name: string; tab?: string }) {
-  const result = useView<StackDetail>({ view: "stack", name });
+  const result = useView({ view: "stack", name });
   return (
     <View result={result} what="stack" page={{ title: name, crumbs: CRUMBS }}>
       {(stack) => (

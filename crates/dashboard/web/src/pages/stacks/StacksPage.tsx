@@ -1,5 +1,6 @@
 import { Layers } from "lucide-preact";
 import { useView } from "../../api";
+import type { StackRow } from "../../api/generated";
 import {
   type Column,
   capitalize,
@@ -13,7 +14,6 @@ import {
   View,
 } from "../../components";
 import { Endpoints, Replicas, urgency } from "../services/cells";
-import type { StackRow } from "./types";
 
 const COLUMNS: Column<StackRow>[] = [
   {
@@ -47,7 +47,7 @@ const COLUMNS: Column<StackRow>[] = [
 ];
 
 export function StacksPage() {
-  const result = useView<StackRow[]>({ view: "stacks" });
+  const result = useView({ view: "stacks" });
   const empty = (
     <EmptyState icon={Layers} title="No stacks or projects yet" command="orca stack deploy -c compose.yml myapp">
       Deploy a Compose file to the cluster, or run it on one node with <code>orca up</code>.

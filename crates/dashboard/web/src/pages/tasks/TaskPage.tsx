@@ -1,6 +1,7 @@
 import { ScrollText, SquareTerminal } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
+import type { TaskDetail } from "../../api/generated";
 import {
   Callout,
   Card,
@@ -24,10 +25,9 @@ import { Addresses } from "../services/cells";
 import { serviceCrumbs } from "../services/ServicePage";
 import { Shell } from "../shell/Shell";
 import { TaskTable } from "./TaskTable";
-import type { TaskDetail } from "./types";
 
 export function TaskPage({ id, tab }: { id: string; tab?: string }) {
-  const result = useView<TaskDetail>({ view: "task", id });
+  const result = useView({ view: "task", id });
   const tabs = [
     { id: "", label: "Overview" },
     { id: "logs", label: "Logs" },

@@ -1,5 +1,5 @@
 import { Box } from "lucide-preact";
-import type { TaskRow } from "../../api/cluster";
+import type { TaskRow } from "../../api/generated";
 import {
   Badge,
   type Column,

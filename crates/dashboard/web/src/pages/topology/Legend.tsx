@@ -1,6 +1,6 @@
 import { ArrowRight } from "lucide-preact";
 import { useState } from "preact/hooks";
-import type { ServiceSummary } from "../../api/cluster";
+import type { ServiceSummary } from "../../api/generated";
 import { Button, capitalize, HEALTH_TONES, LinkButton, Name, paths, Spinner, ToneIcon } from "../../components";
 import { hasProblem } from "./tasks";
 

@@ -1,6 +1,6 @@
 import { CircleDashed, Crown, Server } from "lucide-preact";
 import { Component } from "preact";
-import type { NodeSummary, Reserved } from "../../api/cluster";
+import type { NodeSummary, Reserved } from "../../api/generated";
 import { capitalize, formatPercent, Meter, Name, paths, plural, Status, safeText } from "../../components";
 import { TaskList, type TaskListProps } from "./TaskList";
 

@@ -1,5 +1,6 @@
 import { SearchX } from "lucide-preact";
 import { useView } from "../../api";
+import type { Topology } from "../../api/generated";
 import {
   Button,
   EmptyState,
@@ -16,7 +17,6 @@ import { Motion } from "./Motion";
 import { NodeCard } from "./NodeCard";
 import { TaskTooltip } from "./TaskTooltip";
 import { expandTasks, hasProblem } from "./tasks";
-import type { Topology } from "./types";
 import "./topology.css";
 
 /** With more tasks than this, the default is one small square per task. */
@@ -37,7 +37,7 @@ function countTasks({ nodes, unassigned }: Topology): number {
 }
 
 export function TopologyPage() {
-  const result = useView<Topology>({ view: "topology" });
+  const result = useView({ view: "topology" });
   const { data } = result;
   const count = data ? countTasks(data) : 0;
   const [search, setSearch] = useQueryParam("q");

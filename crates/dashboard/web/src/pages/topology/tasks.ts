@@ -1,5 +1,4 @@
-import type { Health, ServiceSummary } from "../../api/cluster";
-import type { TopologyTask } from "./types";
+import type { Health, ServiceSummary, TopologyTask } from "../../api/generated";
 
 export interface Task {
   id: string;
