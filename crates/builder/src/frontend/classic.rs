@@ -6,7 +6,7 @@ use docker_types::convert::layer_message;
 use docker_types::types::{ErrorDetail, JsonMessage};
 use oci::Reference;
 
-use crate::solve::{failed_process, split_failure};
+use crate::solve::FailureParts;
 
 /// Converts the events of a build whose stages run one at a time.
 #[derive(Default)]
@@ -54,10 +54,9 @@ pub fn success(id: &str, names: &str) -> Vec<JsonMessage> {
     std::iter::once(format!("Successfully built {short}\n")).chain(tagged).map(JsonMessage::stream).collect()
 }
 
-/// Returns the last message of a build that failed with `message`.
-pub fn failure(message: &str) -> JsonMessage {
-    let (_, reason) = split_failure(message);
-    let Some((command, code)) = failed_process(reason) else { return JsonMessage::error(reason) };
+/// Returns the last message of a build that failed.
+pub fn failure(FailureParts { reason, process, .. }: FailureParts<'_>) -> JsonMessage {
+    let Some((command, code)) = process else { return JsonMessage::error(reason) };
     let message = format!("The command '{command}' returned a non-zero code: {code}");
     JsonMessage { error_detail: Some(ErrorDetail { code, message: message.clone() }), ..JsonMessage::error(message) }
 }

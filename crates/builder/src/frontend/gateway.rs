@@ -26,7 +26,7 @@ use super::transfer::blocking;
 use super::{inputs, options};
 use crate::client::{BuildContext, Error, Fetcher, Remote, Result};
 use crate::dockerfile::SIZE_LIMIT;
-use crate::solve::split_failure;
+use crate::solve::FailureParts;
 
 const GATEWAY_CAPABILITIES: &str = "solve.base return returnmap proto.refarray reference.output frontend.inputs \
     frontend.caps importcaches readfile statfile gateway.solve.evaluate gateway.evaluate";
@@ -128,8 +128,8 @@ pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -
 
     // buildx prints the failed step's output itself, and the name of every code except `Unknown`.
     built.await.map_err(|error| {
-        let message = error.to_string();
-        let (excerpt, reason) = split_failure(&message);
+        let status = Status::from(error);
+        let FailureParts { excerpt, reason, .. } = FailureParts::from(&status);
         Status::unknown(format!("{reason}\n{excerpt}").trim_end())
     })
 }

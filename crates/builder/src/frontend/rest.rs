@@ -30,7 +30,7 @@ use super::table::RENDEZVOUS_TIMEOUT;
 use super::transfer::{chunks, receive_archive};
 use super::{inputs, options, query};
 use crate::client::{self, BuildContext, Fetcher};
-use crate::solve::split_failure;
+use crate::solve::FailureParts;
 
 /// Builds an image. Invalid parameters and inputs cause an error status, and later failures an error message.
 pub async fn build(
@@ -161,11 +161,11 @@ impl Format {
             Err(status) if self.is_quiet && self.is_classic => {
                 return vec![
                     JsonMessage::stream(format!("{}\n", status.message())),
-                    classic::failure(status.message()),
+                    classic::failure(FailureParts::from(&status)),
                 ];
             }
-            Err(status) if self.is_classic => return vec![classic::failure(status.message())],
-            Err(status) => return vec![JsonMessage::error(split_failure(status.message()).1)],
+            Err(status) if self.is_classic => return vec![classic::failure(FailureParts::from(&status))],
+            Err(status) => return vec![JsonMessage::error(FailureParts::from(&status).reason)],
         };
 
         let Some(id) = metadata.get(IMAGE_ID) else { return Vec::new() };

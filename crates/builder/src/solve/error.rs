@@ -1,12 +1,25 @@
 //! Build errors, formatted for the author of the Dockerfile.
 
+use std::ops::Range;
+
 use agent::Error;
+use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
 use crate::dockerfile::{ParseError, Span, excerpt};
 
-const BEFORE_REASON: &str = "\nfailed to solve: ";
-const BEFORE_EXIT_CODE: &str = "\" did not complete successfully: exit code: ";
+/// The metadata key for the [`Layout`] of a status.
+const LAYOUT_KEY: &str = "orca-build-failure";
+
+/// The positions of the parts of an error's message, in bytes. A second copy of the parts could exceed the size limit
+/// of gRPC trailers.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Layout {
+    excerpt: Range<usize>,
+    reason_start: usize,
+    /// The position of a failed command within the reason, and its exit code.
+    process: Option<(Range<usize>, i32)>,
+}
 
 /// The reason a build failed.
 #[derive(Debug, Clone)]
@@ -17,6 +30,7 @@ pub struct BuildError {
     /// The last lines of the failed process's output, preceded by the step's name.
     pub output: Option<String>,
     pub(super) code: Code,
+    pub(super) layout: Box<Layout>,
 }
 
 /// The result of a build operation.
@@ -25,7 +39,13 @@ pub type Result<T> = std::result::Result<T, BuildError>;
 impl BuildError {
     /// Creates an error for an invalid Dockerfile or build request.
     pub fn invalid(message: impl Into<String>) -> BuildError {
-        BuildError { span: None, message: message.into(), output: None, code: Code::InvalidArgument }
+        BuildError {
+            span: None,
+            message: message.into(),
+            output: None,
+            code: Code::InvalidArgument,
+            layout: Box::default(),
+        }
     }
 
     /// Sets the error's location in the Dockerfile, unless it already has one.
@@ -35,37 +55,66 @@ impl BuildError {
     }
 
     /// Creates an error for a `RUN` process that failed.
-    pub fn process_failed(command: &str, code: impl std::fmt::Display, output: String) -> BuildError {
-        let message = format!("process \"{command}{BEFORE_EXIT_CODE}{code}");
-        BuildError { span: None, message, output: Some(output), code: Code::FailedPrecondition }
+    pub fn process_failed(command: &str, code: i32, output: String) -> BuildError {
+        let prefix = "process \"";
+        let position = prefix.len()..prefix.len() + command.len();
+
+        BuildError {
+            span: None,
+            message: format!("{prefix}{command}\" did not complete successfully: exit code: {code}"),
+            output: Some(output),
+            code: Code::FailedPrecondition,
+            layout: Box::new(Layout { process: Some((position, code)), ..Layout::default() }),
+        }
     }
 
     /// Adds the relevant Dockerfile lines and process output to the message.
     pub fn with_excerpt(mut self, name: &str, text: &str) -> BuildError {
         if let Some(span) = self.span.take() {
             let output = self.output.take().map(|output| format!("------\n{output}------\n")).unwrap_or_default();
-            self.message = format!("{output}{}{BEFORE_REASON}{}", excerpt(name, text, span), self.message);
+            let excerpt = excerpt(name, text, span);
+            let prefix = format!("{output}{excerpt}\nfailed to solve: ");
+
+            self.layout.excerpt = output.len()..output.len() + excerpt.len();
+            self.layout.reason_start += prefix.len();
+            self.message.insert_str(0, &prefix);
         }
         self
     }
 }
 
-/// Splits the message of a failed build into the Dockerfile excerpt, which may be empty, and the reason. Omits the
-/// process output.
-pub fn split_failure(message: &str) -> (&str, &str) {
-    let (before, reason) = message.rsplit_once(BEFORE_REASON).unwrap_or(("", message));
-    (before.rsplit("\n------\n").next().unwrap_or_default(), reason)
+/// The parts of a failed build's status, without the process output.
+#[derive(Debug, PartialEq, Eq)]
+pub struct FailureParts<'a> {
+    /// The relevant Dockerfile lines. May be empty.
+    pub excerpt: &'a str,
+    pub reason: &'a str,
+    /// The command and the exit code, if a `RUN` process failed.
+    pub process: Option<(&'a str, i32)>,
 }
 
-/// Returns the command and the exit code, if `reason` is from [`BuildError::process_failed`].
-pub fn failed_process(reason: &str) -> Option<(&str, i32)> {
-    let (command, code) = reason.strip_prefix("process \"")?.rsplit_once(BEFORE_EXIT_CODE)?;
-    Some((command, code.parse().ok()?))
+impl<'a> From<&'a Status> for FailureParts<'a> {
+    fn from(status: &'a Status) -> Self {
+        let value = status.metadata().get(LAYOUT_KEY);
+        let layout: Layout = value.and_then(|value| serde_json::from_slice(value.as_bytes()).ok()).unwrap_or_default();
+        let message = status.message();
+        let reason = message.get(layout.reason_start..).unwrap_or(message);
+
+        Self {
+            excerpt: message.get(layout.excerpt).unwrap_or_default(),
+            reason,
+            process: layout.process.and_then(|(command, code)| Some((reason.get(command)?, code))),
+        }
+    }
 }
 
 impl From<BuildError> for Status {
     fn from(failure: BuildError) -> Status {
-        Status::new(failure.code, failure.message)
+        let mut status = Status::new(failure.code, failure.message);
+        if let Ok(layout) = serde_json::to_string(&failure.layout).unwrap_or_default().parse() {
+            status.metadata_mut().insert(LAYOUT_KEY, layout);
+        }
+        status
     }
 }
 
@@ -77,7 +126,7 @@ impl From<Error> for BuildError {
 
 impl From<Status> for BuildError {
     fn from(status: Status) -> BuildError {
-        BuildError { span: None, message: status.message().to_owned(), output: None, code: status.code() }
+        BuildError { code: status.code(), ..BuildError::invalid(status.message()) }
     }
 }
 
@@ -101,6 +150,31 @@ impl From<oci::ParseDigestError> for BuildError {
 
 impl From<ParseError> for BuildError {
     fn from(error: ParseError) -> BuildError {
-        BuildError { span: Some(error.span), message: error.to_string(), output: None, code: Code::InvalidArgument }
+        BuildError::invalid(error.to_string()).at(error.span)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_do_not_depend_on_the_text_of_the_command() {
+        let command = "echo '\nfailed to solve: \u{e9}'";
+        let span = Span { first: 1, last: 1 };
+        let error = BuildError::process_failed(command, 3, "output\n".into()).at(span);
+        let reason = error.message.clone();
+
+        let status = Status::from(error.with_excerpt("Dockerfile", "RUN x"));
+        let parts = FailureParts::from(&status);
+        assert_eq!(parts.excerpt, excerpt("Dockerfile", "RUN x", span));
+        assert_eq!(parts.reason, reason);
+        assert_eq!(parts.process, Some((command, 3)));
+    }
+
+    #[test]
+    fn other_status_has_only_a_reason() {
+        let status = Status::unknown("cancelled");
+        assert_eq!(FailureParts::from(&status), FailureParts { excerpt: "", reason: "cancelled", process: None });
     }
 }

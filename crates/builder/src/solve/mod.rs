@@ -39,7 +39,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-pub use self::error::{failed_process, split_failure};
+pub use self::error::FailureParts;
 use self::job::BuildJob;
 pub use self::run::has_emulator;
 use self::session::BuildSession;
