@@ -86,6 +86,9 @@ pub struct UpdateStatus {
     pub completed_at: Timestamp,
     /// A human-readable explanation of the state.
     pub message: String,
+    /// What a running update waits for, or the failure that caused a running or completed rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The canary release with which the update began. A rollback of the canary keeps it as evidence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Box<crate::CanaryStatus>>,
@@ -95,7 +98,20 @@ impl UpdateStatus {
     /// Returns the status of an update or rollback that starts at `now`.
     pub fn started(state: UpdateState, now: Timestamp) -> Self {
         let message = if state == UpdateState::Updating { "update in progress" } else { "rollback in progress" };
-        Self { state, started_at: now, completed_at: Timestamp::NEVER, message: message.into(), canary: None }
+        Self {
+            state,
+            started_at: now,
+            completed_at: Timestamp::NEVER,
+            message: message.into(),
+            reason: None,
+            canary: None,
+        }
+    }
+
+    /// Sets the reason of a running update or rollback, and shows it in the message.
+    pub fn with_reason(self, reason: &str) -> Self {
+        let what = if self.state.is_rollback() { "rollback" } else { "update" };
+        Self { message: format!("{what} in progress: {reason}"), reason: Some(reason.into()), ..self }
     }
 }
 

@@ -78,8 +78,7 @@ fn track_wait(state: &State, service: &Service, reason: Option<String>, now: Tim
     let deadline = service.active_config().progress_deadline;
     let command = match (reason, update::running(service)) {
         (Some(reason), None) if !service.is_paused() => {
-            let message = format!("update in progress: {reason}");
-            update::set_status(service, UpdateStatus { message, ..UpdateStatus::started(UpdateState::Updating, now) })
+            update::set_status(service, UpdateStatus::started(UpdateState::Updating, now).with_reason(&reason))
         }
         (Some(reason), Some(status)) if plan.has_elapsed(status.started_at, deadline, now) => {
             update::fail(state, service, status, progress::deadline_reason(service, &reason))

@@ -1,6 +1,6 @@
 //! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
 
-use model::{Node, Service, Task, Timestamp, UpdateState, UpdateStatus};
+use model::{Node, Service, Task, Timestamp, UpdateState};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -23,10 +23,9 @@ pub fn check(
     let Some(status) = update::running(service) else { return };
     if let Some(reason) = &misfit
         && status.state == UpdateState::Updating
-        && !status.message.ends_with(reason)
+        && status.reason != misfit
     {
-        let message = format!("update in progress: {reason}");
-        return plan.commands.push(update::set_status(service, UpdateStatus { message, ..status.clone() }));
+        return plan.commands.push(update::set_status(service, status.clone().with_reason(reason)));
     }
 
     let config = service.active_config();

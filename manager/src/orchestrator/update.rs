@@ -193,19 +193,21 @@ pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: Str
     } else {
         (UpdateState::Paused, "update")
     };
-    set_status(service, UpdateStatus { state, message: format!("{what} paused due to {reason}"), ..update.clone() })
+    let message = format!("{what} paused due to {reason}");
+    set_status(service, UpdateStatus { state, message, reason: None, ..update.clone() })
 }
 
 /// Returns the command that completes the update, with which the candidate becomes the serving revision.
 pub fn complete(service: &Service, update: &UpdateStatus, now: Timestamp) -> Command {
+    // Keep the cause of a rollback, which a client may have had no time to see.
+    let reason = update.reason.clone().filter(|_| update.state.is_rollback());
     let (state, message) = if update.state.is_rollback() {
-        // Keep the cause, which a client may have had no time to see.
-        let cause = update.message.strip_prefix("rollback in progress").unwrap_or_default();
+        let cause = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         (UpdateState::RollbackCompleted, format!("rollback completed{cause}"))
     } else {
         (UpdateState::Completed, "update completed".into())
     };
-    set_status(service, UpdateStatus { state, completed_at: now, message, ..update.clone() })
+    set_status(service, UpdateStatus { state, completed_at: now, message, reason, ..update.clone() })
 }
 
 /// Returns whether the monitoring period has passed. Failed tasks and their replacements are not monitored.

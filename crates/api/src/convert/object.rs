@@ -167,12 +167,15 @@ impl TryFrom<types::Revision> for model::Revision {
 }
 
 impl From<model::UpdateStatus> for types::UpdateStatus {
-    fn from(model::UpdateStatus { state, started_at, completed_at, message, canary }: model::UpdateStatus) -> Self {
+    fn from(
+        model::UpdateStatus { state, started_at, completed_at, message, reason, canary }: model::UpdateStatus,
+    ) -> Self {
         Self {
             state: state.number(),
             started_at: started_at.0,
             completed_at: completed_at.0,
             message,
+            reason,
             canary: canary.map(|canary| (*canary).into()),
         }
     }
@@ -182,7 +185,7 @@ impl TryFrom<types::UpdateStatus> for model::UpdateStatus {
     type Error = Error;
 
     fn try_from(status: types::UpdateStatus) -> Result<Self, Error> {
-        let types::UpdateStatus { state, started_at, completed_at, message, canary } = status;
+        let types::UpdateStatus { state, started_at, completed_at, message, reason, canary } = status;
         let started_at = Timestamp(started_at);
         let completed_at = Timestamp(completed_at);
         Ok(Self {
@@ -190,6 +193,7 @@ impl TryFrom<types::UpdateStatus> for model::UpdateStatus {
             started_at,
             completed_at,
             message,
+            reason,
             canary: canary.map(TryInto::try_into).transpose()?.map(Box::new),
         })
     }

@@ -112,7 +112,7 @@ impl Redact for types::Service {
     fn redact(&mut self, reader: &Principal) {
         if !self.spec.as_ref().is_some_and(|spec| owns_service(reader, spec)) {
             if let Some(update) = &mut self.update {
-                hide_output(&mut update.message);
+                update.reason.iter_mut().chain([&mut update.message]).for_each(hide_output);
                 update.canary.iter_mut().for_each(|canary| hide_output(&mut canary.reason));
             }
             let runs = self.runs.iter_mut().flat_map(|runs| &mut runs.history);

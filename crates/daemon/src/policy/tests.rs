@@ -103,7 +103,8 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
     let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
     let failed = Some(message!(types::CanaryStatus { reason: probe.clone() }));
-    let update = Some(message!(types::UpdateStatus { message: probe.clone(), canary: failed }));
+    let update =
+        Some(message!(types::UpdateStatus { message: probe.clone(), reason: Some(probe.clone()), canary: failed }));
     let run = message!(types::JobRun { status: Some(message!(types::RunStatus { message: probe.clone() })) });
     let runs = Some(message!(types::JobRuns { history: vec![run] }));
     let services = vec![message!(types::Service { spec, previous, update, runs })];

@@ -68,6 +68,7 @@ impl UpdateStatus {
     /// Moves the update's canary to `phase`. The update is paused if the canary is inconclusive.
     pub fn with_canary_phase(mut self, phase: CanaryPhase, reason: &str) -> Self {
         self.state = if phase == CanaryPhase::Inconclusive { UpdateState::Paused } else { UpdateState::Updating };
+        self.reason = None;
         self.message = match phase {
             CanaryPhase::Observing => "canary in progress".into(),
             CanaryPhase::Waiting => "canary waiting for promotion".into(),

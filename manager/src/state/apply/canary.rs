@@ -30,6 +30,7 @@ impl Draft<'_> {
         if after.spec.canary().is_none() || !has_stable {
             if update.canary.take().is_some() {
                 update.message = "update in progress".into();
+                update.reason = None;
             }
             return after;
         }
@@ -37,6 +38,7 @@ impl Draft<'_> {
         if update.canary.is_none() || before.spec.canary() != after.spec.canary() {
             update.canary = Some(Box::new(CanaryStatus { release: self.version, ..CanaryStatus::default() }));
             update.message = "canary starting".into();
+            update.reason = None;
         }
 
         // A promoted version is the new baseline, unless its rolling update has failed.

@@ -120,7 +120,7 @@ impl Draft<'_> {
         let mut update = self.start_update(id, UpdateState::RollbackStarted);
         update.canary.clone_from(&canary);
         if let Some(reason) = failed {
-            update.message = format!("rollback in progress: {reason}");
+            update = update.with_reason(reason);
         }
         let Revision { mut spec, spec_version, .. } = *previous;
         // Revisions that differ only in their constraints share a version, and so would skip the rolling update.
@@ -160,7 +160,7 @@ impl Draft<'_> {
                 let begun = before.update.clone();
                 let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, self.now));
                 let canary = canary.or(begun.canary);
-                let update = Some(UpdateStatus { state: UpdateState::Paused, message, canary, ..begun });
+                let update = Some(UpdateStatus { state: UpdateState::Paused, message, reason: None, canary, ..begun });
                 self.put_service(Service { update, ..before });
                 Ok(())
             }

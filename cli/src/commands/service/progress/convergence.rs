@@ -211,7 +211,7 @@ impl ConvergenceTracker {
                     && self.finished_updates.get(&service.id) != Some(&update.started_at) =>
             {
                 let why = canary::report(service)
-                    .or_else(|| update.message.split_once(": ").map(|(_, reason)| reason.to_owned()))
+                    .or_else(|| update.reason.clone())
                     .map(|reason| format!(": {reason}"))
                     .unwrap_or_default();
                 let message = format!("service {name}: the update failed and was rolled back{why}");
@@ -490,8 +490,9 @@ pub mod tests {
     #[test]
     fn rollback_error_includes_its_cause() {
         let mut tracker = ConvergenceTracker::new(5, Operation::Update);
-        let mut view = |state, message: &str| {
-            let update = Some(UpdateStatus { message: message.into(), ..UpdateStatus::started(state, Timestamp(1)) });
+        let mut view = |state, reason: &str| {
+            let update =
+                Some(UpdateStatus { reason: Some(reason.into()), ..UpdateStatus::started(state, Timestamp(1)) });
             let meta = Meta { version: 6, ..Meta::default() };
             let service = Service { update, meta, ..service(ServiceMode::default()) };
             tracker.evaluate(
@@ -502,7 +503,7 @@ pub mod tests {
         };
 
         let Convergence::Failed(WaitError::RolledBack(words)) =
-            view(UpdateState::RollbackCompleted, "rollback completed: web.1: it ended with code 3")
+            view(UpdateState::RollbackCompleted, "web.1: it ended with code 3")
         else {
             panic!("not rolled back")
         };

@@ -274,7 +274,7 @@ fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
 /// not ready.
 fn pending_reason<'a>(view: &'a ProjectState, service: &'a Service) -> Option<&'a str> {
     let mut tasks = view.service_tasks(service.id).iter().filter(|task| task.is_live());
-    let of_update = || service.update.as_ref()?.message.strip_prefix("update in progress: ");
+    let of_update = || service.update.as_ref().filter(|update| !update.state.is_rollback())?.reason.as_deref();
     tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str).or_else(of_update)
 }
 

@@ -110,9 +110,10 @@ prop_compose! {
         started_at in timestamp(),
         completed_at in timestamp(),
         message in text(),
+        reason in proptest::option::of(text()),
         canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
-        UpdateStatus { state, started_at, completed_at, message, canary }
+        UpdateStatus { state, started_at, completed_at, message, reason, canary }
     }
 }
 

@@ -437,6 +437,7 @@ fn update_status() -> UpdateStatus {
         started_at: Timestamp(27),
         completed_at: Timestamp(28),
         message: "too much has failed".into(),
+        reason: None,
     }
 }
 
