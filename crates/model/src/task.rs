@@ -321,6 +321,11 @@ impl std::fmt::Display for ContainerPhase {
 }
 
 impl TaskStatus {
+    /// Returns whether the message says more than the name of the state.
+    pub fn has_detail(&self) -> bool {
+        !self.message.is_empty() && self.message != self.state.to_string()
+    }
+
     /// Returns whether the container may receive traffic: it is running, and it is healthy or has no health check.
     pub fn is_serving(&self) -> bool {
         self.state == TaskState::Running

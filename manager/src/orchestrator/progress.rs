@@ -114,6 +114,5 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
 fn not_serving_reason(task: &Task) -> String {
     let status = &task.status;
     let reason = format!("task {} is {}, but does not serve", task.name, status.state);
-    let has_detail = !status.message.is_empty() && status.message != status.state.to_string();
-    if has_detail { format!("{reason}: {}", status.message) } else { reason }
+    if status.has_detail() { format!("{reason}: {}", status.message) } else { reason }
 }

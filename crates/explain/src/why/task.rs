@@ -75,7 +75,7 @@ impl Explainer<'_> {
 
         // For a running container, the status message may explain why it was restarted.
         let runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Running);
-        let has_details = status.state < TaskState::Running || runs && status.message != "running";
+        let has_details = status.state < TaskState::Running || runs && status.has_detail();
         if let Some(pull) = self.pulls.get(&task.id) {
             add(pull);
         } else if has_details && !status.message.is_empty() {
