@@ -12,6 +12,8 @@ pub enum Missing {
     Network,
     /// A path in a container.
     File,
+    /// The manager, on a node that is a worker.
+    Manager,
 }
 
 impl Missing {
@@ -30,6 +32,7 @@ impl Missing {
             Self::Image => "image",
             Self::Network => "network",
             Self::File => "file",
+            Self::Manager => "manager",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use api::missing::Missing;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -83,7 +84,7 @@ impl IntoResponse for ApiError {
 impl From<Status> for ApiError {
     fn from(status: Status) -> Self {
         let code = match status.code() {
-            _ if status.message() == api::client::NOT_A_MANAGER => StatusCode::SERVICE_UNAVAILABLE,
+            _ if Missing::Manager.is_cause_of(&status) => StatusCode::SERVICE_UNAVAILABLE,
             Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
@@ -145,6 +146,13 @@ impl From<docker_types::parse::ValueError> for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_manager_is_unavailable() {
+        let mut status = Status::failed_precondition("any text");
+        Missing::Manager.add_to(&mut status);
+        assert_eq!(ApiError::from(status).status, StatusCode::SERVICE_UNAVAILABLE);
+    }
 
     #[test]
     fn system_errors_are_worded_as_in_go() {

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use api::client::{NOT_A_MANAGER, PROJECTS_HEADER};
+use api::missing::Missing;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use manager::middleware::{self, Actor, AuthProxyLayer};
@@ -125,7 +126,11 @@ impl Router {
             (true, None, _) if is_locked => {
                 Ok(Status::failed_precondition(manager::Error::Locked.to_string()).into_http())
             }
-            (true, None, _) => Ok(Status::failed_precondition(NOT_A_MANAGER).into_http()),
+            (true, None, _) => {
+                let mut status = Status::failed_precondition(NOT_A_MANAGER);
+                Missing::Manager.add_to(&mut status);
+                Ok(status.into_http())
+            }
             (false, _, Some(mut services)) => services.call(request).await,
             (false, _, None) => {
                 Ok(Status::unimplemented("this port serves only cluster nodes, not client requests").into_http())
