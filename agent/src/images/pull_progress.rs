@@ -46,7 +46,7 @@ impl PullProgress {
                     self.retry_reason = detail;
                 }
             }
-            Event::Message(_) | Event::Done(_) => {}
+            Event::Message(_) | Event::Pulling { .. } | Event::Done(_) => {}
         }
     }
 }

@@ -2,7 +2,7 @@
 //! change prints a line, without byte counts.
 
 use api::image::{LayerProgress, LayerState, Progress, progress};
-use docker_types::convert::{digest_status, layer_message};
+use docker_types::convert::{digest_status, layer_message, pulling_message};
 use docker_types::types::JsonMessage;
 use tonic::Streaming;
 
@@ -68,6 +68,10 @@ impl ProgressBars {
         while let Some(Progress { event }) = stream.message().await? {
             match event {
                 Some(progress::Event::Message(message)) => self.print_message(&message),
+                Some(progress::Event::Pulling(pull)) => {
+                    let JsonMessage { id, status, .. } = pulling_message(pull);
+                    self.print_message(&format!("{id}: {status}"));
+                }
                 Some(progress::Event::Layer(layer)) => self.update_layer(&layer),
                 Some(progress::Event::Done(tag)) => {
                     self.print_message(&digest_status(&tag, self.push));

@@ -265,6 +265,7 @@ fn progress(event: Event) -> Option<wire::progress::Event> {
     Some(match event {
         Event::Sources(_) => return None,
         Event::Message(message) => Wire::Message(message),
+        Event::Pulling { repository, tag_or_digest } => Wire::Pulling(wire::PullStarted { repository, tag_or_digest }),
         Event::Layer { digest, state, current, total, detail } => {
             let digest = digest.to_string();
             let state = layer_state(state).into();

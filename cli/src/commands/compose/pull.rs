@@ -417,7 +417,7 @@ fn show_progress(bars: &mut ProgressBars, line: &str, progress: &Progress) {
                 bars.update_line(line, format!("Retrying: {why}"), true);
             }
         }
-        Some(progress::Event::Message(_) | progress::Event::Done(_)) | None => {}
+        Some(progress::Event::Message(_) | progress::Event::Pulling(_) | progress::Event::Done(_)) | None => {}
     }
 }
 

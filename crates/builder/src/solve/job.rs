@@ -275,7 +275,7 @@ impl BuildJob {
                     self.client.send(Output::Layer(wire::BuildLayer { step, layer: Some(layer) })).await?;
                 }
                 Some(Event::Done(done)) => digest = Some(done.digest),
-                Some(Event::Message(_)) | None => {}
+                Some(Event::Message(_) | Event::Pulling(_)) | None => {}
             }
         }
         Ok(digest)

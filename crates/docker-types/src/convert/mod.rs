@@ -29,7 +29,7 @@ pub use fields::{generic_resources, nanos, ulimits};
 pub use image::{build_cache_kind, history_item, image_inspect, image_labels, image_summary};
 pub use network::{has_ip_family, network, network_scope, network_services};
 pub use node::{node, node_state};
-pub use progress::{digest_status, layer_message, pull_status, transfer_messages};
+pub use progress::{digest_status, layer_message, pull_status, pulling_message, transfer_messages};
 pub use route::route;
 pub use secret::{config, secret};
 pub use service::{insert_defaults, port, service, service_spec, update_config};

@@ -1,7 +1,7 @@
 //! Converts the progress of pulls and pushes to Docker's messages.
 
 use api::image::progress::Event;
-use api::image::{LayerProgress, LayerState, Progress, TransferDone};
+use api::image::{LayerProgress, LayerState, Progress, PullStarted, TransferDone};
 use serde_json::json;
 
 use crate::types::{JsonMessage, ProgressDetail};
@@ -10,7 +10,8 @@ use crate::types::{JsonMessage, ProgressDetail};
 pub fn transfer_messages(progress: Progress, push: bool) -> Vec<JsonMessage> {
     match progress.event {
         None => Vec::new(),
-        Some(Event::Message(text)) => vec![text_message(&text)],
+        Some(Event::Message(text)) => vec![JsonMessage::status(text)],
+        Some(Event::Pulling(pull)) => vec![pulling_message(pull)],
         Some(Event::Layer(layer)) => vec![layer_message(&layer, push)],
         Some(Event::Done(done)) if push => {
             let result = JsonMessage::aux(json!({"Tag": tag(&done), "Digest": done.digest, "Size": done.size}));
@@ -21,11 +22,9 @@ pub fn transfer_messages(progress: Progress, push: bool) -> Vec<JsonMessage> {
     }
 }
 
-fn text_message(text: &str) -> JsonMessage {
-    match text.split_once(": ").filter(|(_, status)| status.starts_with("Pulling from ")) {
-        Some((tag, status)) => JsonMessage { id: tag.into(), ..JsonMessage::status(status) },
-        None => JsonMessage::status(text),
-    }
+/// Returns the first message of a pull.
+pub fn pulling_message(pull: PullStarted) -> JsonMessage {
+    JsonMessage { id: pull.tag_or_digest, ..JsonMessage::status(format!("Pulling from {}", pull.repository)) }
 }
 
 fn tag(done: &TransferDone) -> &str {
@@ -85,7 +84,7 @@ mod tests {
     #[test]
     fn messages_match_docker() {
         let messages = |event, push| json!(transfer_messages(Progress { event: Some(event) }, push));
-        let start = Event::Message("1: Pulling from library/box".into());
+        let start = Event::Pulling(PullStarted { repository: "library/box".into(), tag_or_digest: "1".into() });
         assert_eq!(messages(start, false), json!([{"status": "Pulling from library/box", "id": "1"}]));
         let digest = "sha256:0123456789abcdef".into();
         let state = LayerState::Downloading.into();

@@ -8,6 +8,8 @@ use tokio::sync::mpsc;
 pub enum Event {
     /// A status line for the user.
     Message(String),
+    /// The manifest was found, and the pull of its content begins.
+    Pulling { repository: String, tag_or_digest: String },
     /// The hosts (`host[:port]`) from which the content is about to be requested.
     Sources(Vec<String>),
     /// The progress of one layer.

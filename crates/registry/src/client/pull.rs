@@ -138,8 +138,7 @@ impl Pull<'_> {
         let top = self.repository.manifest(&tag_or_digest).await?;
 
         // Clients of the Engine API get an HTTP status only for an error that precedes the first message.
-        let message = format!("{tag_or_digest}: Pulling from {}", name.path());
-        self.reporter.emit(Event::Message(message)).await;
+        self.reporter.emit(Event::Pulling { repository: name.path().to_owned(), tag_or_digest }).await;
         let digest = top.descriptor.digest;
 
         // Store the top-level document, because other nodes, including those of other architectures, request it.
