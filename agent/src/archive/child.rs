@@ -106,7 +106,11 @@ fn into_image(failure: HelperError) -> image::Error {
 }
 
 fn protocol_error(error: io::Error) -> HelperError {
-    HelperError { not_found: false, invalid: false, message: format!("communication with the daemon failed: {error}") }
+    HelperError {
+        missing_path: None,
+        invalid: false,
+        message: format!("communication with the daemon failed: {error}"),
+    }
 }
 
 impl From<image::Error> for HelperError {
@@ -122,6 +126,8 @@ impl From<image::Error> for HelperError {
         } else {
             error.to_string()
         };
-        Self { not_found: matches!(error, E::NoSuchPath { .. }), invalid: invalid || read_only, message }
+
+        let missing_path = if let E::NoSuchPath { path } = error { Some(path) } else { None };
+        Self { missing_path, invalid: invalid || read_only, message }
     }
 }

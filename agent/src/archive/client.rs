@@ -81,10 +81,9 @@ impl HelperProcess {
         }
     }
 
-    fn error(&self, HelperError { not_found, invalid, message }: HelperError) -> Error {
+    fn error(&self, HelperError { missing_path, invalid, message }: HelperError) -> Error {
         let container = self.container.clone();
-        if not_found {
-            let path = message.rsplit_once(": ").map_or(message.as_str(), |(_, path)| path).to_owned();
+        if let Some(path) = missing_path {
             return Error::NoSuchFile { container, path };
         }
         Error::Files { container, invalid, reason: message }

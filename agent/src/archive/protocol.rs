@@ -156,8 +156,8 @@ impl From<PathStat> for Stat {
 /// An error reported by the file helper.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HelperError {
-    /// Whether the path does not exist.
-    pub not_found: bool,
+    /// The path that does not exist, if that is the cause.
+    pub missing_path: Option<String>,
     /// Whether the request or the archive is invalid, as opposed to a failure of the node.
     pub invalid: bool,
     /// The error message for the user.

@@ -58,7 +58,7 @@ impl Rootfs {
     /// Returns the owner that has this UID and GID in the container. Fails if its user namespace does not map them.
     pub fn user(&self, ids: (u32, u32)) -> Result<Owner, HelperError> {
         let message = format!("user {} or group {} is not mapped in the container's user namespace", ids.0, ids.1);
-        let (uid, gid) = self.ids.to_host(ids).ok_or(HelperError { not_found: false, invalid: true, message })?;
+        let (uid, gid) = self.ids.to_host(ids).ok_or(HelperError { missing_path: None, invalid: true, message })?;
         Ok(Owner::Fixed(uid, gid))
     }
 
@@ -69,7 +69,7 @@ impl Rootfs {
 }
 
 fn failed(action: &str, path: &Path, error: io::Error) -> HelperError {
-    HelperError { not_found: false, invalid: false, message: format!("cannot {action} {}: {error}", path.display()) }
+    HelperError { missing_path: None, invalid: false, message: format!("cannot {action} {}: {error}", path.display()) }
 }
 
 /// Opens the container filesystem that `source` describes.
@@ -138,7 +138,7 @@ impl Process {
             return Ok(process);
         }
         Err(HelperError {
-            not_found: false,
+            missing_path: None,
             invalid: false,
             message: "the container has just exited: try again".into(),
         })
@@ -181,7 +181,7 @@ fn take_shim_lock(path: &Path) -> Result<OwnedFd, HelperError> {
         Ok(()) => Ok(fd),
         Err(_) => {
             let message = "the container is starting, or another copy into it is in progress: try again".into();
-            Err(HelperError { not_found: false, invalid: false, message })
+            Err(HelperError { missing_path: None, invalid: false, message })
         }
     }
 }
