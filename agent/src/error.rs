@@ -4,6 +4,7 @@ pub(crate) mod shim_client;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The result type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -166,7 +167,7 @@ pub enum Error {
     #[error("{} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("cannot access the agent's database {}: {reason}", path.display())]
-    Database { path: PathBuf, reason: String },
+    Database { path: PathBuf, reason: Arc<redb::Error> },
 
     #[error("the shim of container {container} {what}")]
     Shim { container: String, what: String },
@@ -220,6 +221,18 @@ impl Error {
     pub fn io<E: Into<io::Error>>(action: &'static str, path: impl AsRef<Path>) -> impl FnOnce(E) -> Self {
         let path = path.as_ref().to_path_buf();
         move |source| Self::Io { action, path, source: source.into() }
+    }
+
+    /// Returns a closure for `map_err` that wraps an error of the database at `path`.
+    pub(crate) fn database<E: Into<redb::Error>>(path: &Path) -> impl FnOnce(E) -> Self {
+        move |error| Self::Database { path: path.into(), reason: Arc::new(error.into()) }
+    }
+
+    /// Returns whether a full disk or an exhausted quota made the database fail.
+    pub fn is_database_full(&self) -> bool {
+        let Self::Database { reason, .. } = self else { return false };
+        let redb::Error::Io(error) = &**reason else { return false };
+        matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
     /// Returns the category of this error.

@@ -75,8 +75,7 @@ impl Db {
     /// Returns [`Error::Format`] if a later version wrote the database, [`Error::Damaged`] if a record is corrupt, or
     /// [`Error::Database`].
     pub fn open(path: &Path) -> Result<(Self, LoadedState)> {
-        let fail = |reason: String| Error::Database { path: path.into(), reason };
-        let database = open_file(path).map_err(|error| fail(error.to_string()))?;
+        let database = open_file(path).map_err(Error::database(path))?;
         initialise(&database, path)?;
         let mut contents = read(&database, path)?;
         let assigned = StoredAssignments::read(&database, path)?;
@@ -189,15 +188,14 @@ fn with_volumes(record: &ContainerRecord, volumes: &[VolumeRecord]) -> Vec<Chang
 }
 
 fn initialise(database: &Database, path: &Path) -> Result<()> {
-    let fail = |reason: String| Error::Database { path: path.into(), reason };
-    let transaction = database.begin_write().map_err(|error| fail(error.to_string()))?;
+    let transaction = database.begin_write().map_err(Error::database(path))?;
     let found = {
-        let meta = transaction.open_table(META).map_err(|error| fail(error.to_string()))?;
-        meta.get("format").map_err(|error| fail(error.to_string()))?.map(|value| value.value())
+        let meta = transaction.open_table(META).map_err(Error::database(path))?;
+        meta.get("format").map_err(Error::database(path))?.map(|value| value.value())
     };
 
     match found {
-        Some(FORMAT) => return transaction.abort().map_err(|error| fail(error.to_string())),
+        Some(FORMAT) => return transaction.abort().map_err(Error::database(path)),
         Some(found) => {
             let found = u32::try_from(found).unwrap_or(u32::MAX);
             return Err(Error::Format { path: path.into(), found, known: FORMAT as u32 });
@@ -206,13 +204,13 @@ fn initialise(database: &Database, path: &Path) -> Result<()> {
     }
 
     {
-        let mut meta = transaction.open_table(META).map_err(|error| fail(error.to_string()))?;
-        meta.insert("format", FORMAT).map_err(|error| fail(error.to_string()))?;
+        let mut meta = transaction.open_table(META).map_err(Error::database(path))?;
+        meta.insert("format", FORMAT).map_err(Error::database(path))?;
         for table in [CONTAINERS, VOLUMES, NETWORKS, LOCAL_NETWORKS, ASSIGNED] {
-            transaction.open_table(table).map_err(|error| fail(error.to_string()))?;
+            transaction.open_table(table).map_err(Error::database(path))?;
         }
     }
-    transaction.commit().map_err(|error| fail(error.to_string()))
+    transaction.commit().map_err(Error::database(path))
 }
 
 fn read(database: &Database, path: &Path) -> Result<LoadedState> {
@@ -236,15 +234,14 @@ fn rows<W: Message + Default, T>(
     table: TableDefinition<'static, &str, &[u8]>,
     convert: impl Fn(W) -> std::result::Result<T, codec::DecodeError>,
 ) -> Result<Vec<(String, T)>> {
-    let fail = |reason: String| Error::Database { path: path.into(), reason };
-    let transaction = database.begin_read().map_err(|error| fail(error.to_string()))?;
+    let transaction = database.begin_read().map_err(Error::database(path))?;
     let table = match transaction.open_table(table) {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(Vec::new()),
-        opened => opened.map_err(|error| fail(error.to_string()))?,
+        opened => opened.map_err(Error::database(path))?,
     };
     let mut rows = Vec::new();
-    for row in table.iter().map_err(|error| fail(error.to_string()))? {
-        let (key, value) = row.map_err(|error| fail(error.to_string()))?;
+    for row in table.iter().map_err(Error::database(path))? {
+        let (key, value) = row.map_err(Error::database(path))?;
         let key = key.value().to_owned();
         let wire = W::decode(value.value())
             .map_err(|error| Error::Damaged { path: path.into(), reason: format!("record {key}: {error}") })?;

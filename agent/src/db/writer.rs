@@ -1,6 +1,7 @@
 //! The database's writer thread.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -62,7 +63,7 @@ impl Key {
     }
 }
 
-type Acknowledge = oneshot::Sender<std::result::Result<(), String>>;
+type Acknowledge = oneshot::Sender<std::result::Result<(), Arc<redb::Error>>>;
 
 /// A row and its new value. `None` deletes the row.
 pub type Change = (Key, Option<Vec<u8>>);
@@ -99,7 +100,7 @@ impl Writer {
     pub async fn write_durably(&self, changes: Vec<Change>) -> Result<()> {
         let (acknowledge, done) = oneshot::channel();
         self.send(Message { changes, acknowledge: Some(acknowledge) });
-        let done = done.await.unwrap_or_else(|_| Err("the writer thread has exited".into()));
+        let done = done.await.unwrap_or_else(|_| Err(Arc::new(redb::Error::DatabaseClosed)));
         done.map_err(|reason| Error::Database { path: self.path.clone(), reason })
     }
 
@@ -168,7 +169,7 @@ fn run(mut disk: Disk, receiver: &Receiver<Message>) {
             continue;
         }
 
-        let done = if pending.is_empty() { Ok(()) } else { disk.commit(&pending).map_err(|error| error.to_string()) };
+        let done = if pending.is_empty() { Ok(()) } else { disk.commit(&pending).map_err(Arc::<redb::Error>::from) };
         due = match &done {
             Ok(()) => {
                 pending.clear();

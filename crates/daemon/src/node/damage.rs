@@ -12,7 +12,6 @@ use image::store::{CATALOG_FILE, CATALOG_MARKER, DIR as IMAGE_DIR};
 use manager::projects::DIR as PROJECTS_DIR;
 use manager::raft::{KEY_FILE, LOG_FILE, LOG_MARKER, SNAPSHOT_FILE};
 use manager::store::RAFT_DIR;
-use rustix::io::Errno;
 use tonic::Status;
 
 use super::state_file::{AGENT_KEY, DIR as SWARM_DIR, ENCRYPTED_KEY, FILE as MEMBERSHIP, KEY, MARKER, StateFiles};
@@ -78,7 +77,7 @@ pub fn check(data_dir: &Path) -> Result<()> {
 /// Adds recovery instructions to a startup error that an unreadable state file has caused.
 pub fn explain(data_dir: &Path, error: Error) -> Error {
     match unreadable_file(data_dir, &error) {
-        Some(path) => with_recovery(data_dir, &path, error.to_string()),
+        Some(path) => with_recovery(data_dir, &path, error.to_string(), is_full_disk(&error)),
         None => error,
     }
 }
@@ -86,15 +85,22 @@ pub fn explain(data_dir: &Path, error: Error) -> Error {
 /// Converts an error of `swarm unlock`, which is the first to read the encrypted files of a locked manager.
 pub(super) fn unlock_status(data_dir: &Path, error: &manager::Error) -> Status {
     match unreadable_manager_file(data_dir, error) {
-        Some(path) => Status::failed_precondition(with_recovery(data_dir, &path, error.to_string()).to_string()),
+        Some(path) => {
+            let explained = with_recovery(data_dir, &path, error.to_string(), error.is_full_disk());
+            Status::failed_precondition(explained.to_string())
+        }
         None => manager::control::to_status(error),
     }
 }
 
-fn with_recovery(data_dir: &Path, path: &Path, problem: String) -> Error {
-    // The databases report their errors as text.
-    let is_cause = |errno: &Errno| problem.contains(&errno.to_string());
-    if [Errno::NOSPC, Errno::DQUOT].iter().any(is_cause) {
+fn is_full_disk(error: &Error) -> bool {
+    let Error::Failed { source, .. } = error else { return false };
+    source.downcast_ref().is_some_and(agent::Error::is_database_full)
+        || source.downcast_ref().is_some_and(manager::Error::is_full_disk)
+}
+
+fn with_recovery(data_dir: &Path, path: &Path, problem: String, is_disk_full: bool) -> Error {
+    if is_disk_full {
         return Error::DiskFull { problem };
     }
 
