@@ -174,10 +174,12 @@ impl Draft<'_> {
         }
 
         if !service.spec.mode.is_job() {
-            return Err(cannot_run(
-                &service,
-                "it is not a job; to restart its tasks, use `orca service update --force`",
-            ));
+            let reason = if service.spec.is_swarm() {
+                "it is not a job; to restart its tasks, use `orca service update --force`"
+            } else {
+                "it is not a job; to restart its containers, use `orca compose restart`"
+            };
+            return Err(cannot_run(&service, reason));
         }
 
         if service.spec.mode.slots() == Some(0) {
