@@ -340,8 +340,10 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         let mut backend = Backend::from_task(task)?;
         backend.is_unready = routes::is_unready(state, task);
         if let Some(template) = backend.hostname.as_mut().filter(|hostname| hostname.contains("{{")) {
-            let node = state.nodes.get(&backend.node).map_or("", |node| &node.description.hostname);
-            *template = model::TemplateContext::new(task, Some(&metadata), node).expand(template);
+            let node = state.nodes.get(&backend.node);
+            let hostname = node.map_or("", |node| &node.description.hostname);
+            let architecture = node.map_or("", |node| &node.description.architecture);
+            *template = model::TemplateContext::new(task, Some(&metadata), hostname, architecture).expand(template);
         }
         version = version.max(task.meta.version);
         Some(backend)

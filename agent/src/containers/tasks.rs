@@ -167,7 +167,8 @@ impl ContainerManagerInner {
     /// environment. Docker Compose has no templates, so the values of a project that `up` started stay as they are.
     fn expand_task(&self, task: &Task, desired: &Assignments) -> Task {
         let service = desired.endpoints.get(&task.service);
-        let names = TemplateContext::new(task, service, &self.executor.host().hostname);
+        let host = self.executor.host();
+        let names = TemplateContext::new(task, service, &host.hostname, &host.architecture);
         let (mut task, has_templates) = (task.clone(), !task.is_compose_container());
         let container = &mut Arc::make_mut(&mut task.spec).container;
         if has_templates {

@@ -245,17 +245,19 @@ fn render_template(
     let contents = context.contents;
     let task = record.task.and_then(|task| contents.tasks.get(&task.task));
     let service = task.and_then(|task| contents.endpoints.get(&task.service));
-    let names = task.map(|task| TemplateContext::new(task, service, context.hostname)).unwrap_or_default();
+    let names = match task {
+        Some(task) => TemplateContext::new(task, service, context.hostname, context.architecture),
+        None => TemplateContext { node_architecture: context.architecture.into(), ..TemplateContext::default() },
+    };
     let secret = |index| secret_content(record, index, contents);
     let config = |index| config_content(record, index, contents);
     let spec = &record.spec;
-    let architecture = context.architecture;
 
     templated::render(
         kind,
         name,
         text,
-        &templated::RenderContext { spec, names: &names, architecture, secret: &secret, config: &config },
+        &templated::RenderContext { spec, names: &names, secret: &secret, config: &config },
         budget,
     )
 }

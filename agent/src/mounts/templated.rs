@@ -22,8 +22,6 @@ pub struct RenderContext<'a> {
     pub spec: &'a ContainerSpec,
     /// The task, service and node fields.
     pub names: &'a TemplateContext,
-    /// The CPU architecture: `x86_64` or `aarch64`.
-    pub architecture: &'a str,
     /// Returns the payload of the container's secret at an index.
     pub secret: &'a dyn Fn(usize) -> Option<&'a [u8]>,
     /// Returns the payload of the container's config at an index.
@@ -73,6 +71,7 @@ fn data(context: &RenderContext<'_>) -> Value {
     let TemplateContext {
         node_id,
         node_hostname,
+        node_architecture,
         service_id,
         service_name,
         service_labels,
@@ -83,7 +82,7 @@ fn data(context: &RenderContext<'_>) -> Value {
 
     Value::from(&json!({
         "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
-        "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": { "Architecture": context.architecture, "OS": "linux" } },
+        "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": { "Architecture": node_architecture, "OS": "linux" } },
         "Task": { "ID": task_id, "Name": task_name, "Slot": task_slot },
     }))
 }
@@ -147,6 +146,7 @@ mod tests {
     fn render_within(text: &str, budget: &mut usize) -> Result<String, String> {
         let names = TemplateContext {
             node_hostname: "one".into(),
+            node_architecture: "x86_64".into(),
             service_name: "shop_web".into(),
             service_labels: [("tier".to_owned(), "front".to_owned())].into(),
             task_slot: "3".into(),
@@ -155,8 +155,7 @@ mod tests {
 
         let secret = |_: usize| Some(&b"hunter2"[..]);
         let config = |_: usize| Some(&b"{{ raw }}"[..]);
-        let context =
-            RenderContext { spec: &spec(), names: &names, architecture: "x86_64", secret: &secret, config: &config };
+        let context = RenderContext { spec: &spec(), names: &names, secret: &secret, config: &config };
         let bytes =
             render("config", "shop_conf", text.as_bytes(), &context, budget).map_err(|error| error.to_string())?;
         Ok(String::from_utf8(bytes).unwrap())
@@ -205,7 +204,7 @@ mod tests {
 
         let context = TemplateContext::default();
         let none = |_: usize| None;
-        let context = RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };
+        let context = RenderContext { spec: &spec(), names: &context, secret: &none, config: &none };
         assert!(render("config", "c", &[0xff], &context, &mut 1).unwrap_err().to_string().contains("not text"));
     }
 }

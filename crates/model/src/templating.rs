@@ -15,6 +15,8 @@ pub struct TemplateContext {
     pub node_id: String,
     /// The value of `{{.Node.Hostname}}`.
     pub node_hostname: String,
+    /// The value of `{{.Node.Platform.Architecture}}`.
+    pub node_architecture: String,
     /// The value of `{{.Service.ID}}`.
     pub service_id: String,
     /// The value of `{{.Service.Name}}`.
@@ -30,11 +32,12 @@ pub struct TemplateContext {
 }
 
 impl TemplateContext {
-    /// Creates the context for a task of `service` on the node named `hostname`.
-    pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str) -> Self {
+    /// Creates the context for a task of `service` on the node with this hostname and CPU architecture.
+    pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str, architecture: &str) -> Self {
         Self {
             node_id: task.node.map(|node| node.to_string()).unwrap_or_default(),
             node_hostname: hostname.to_owned(),
+            node_architecture: architecture.to_owned(),
             service_id: task.service.to_string(),
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
             service_labels: service.map(|service| service.labels_for(task.spec_version).clone()).unwrap_or_default(),
@@ -100,9 +103,9 @@ impl TemplateContext {
 
     fn value(&self, name: &str) -> Option<Cow<'_, str>> {
         let text: &str = match name {
-            // Orca runs on no other platform.
+            // Orca runs on no other operating system.
             ".Node.Platform.OS" => "linux",
-            ".Node.Platform.Architecture" => "x86_64",
+            ".Node.Platform.Architecture" => &self.node_architecture,
             ".Node.ID" => &self.node_id,
             ".Node.Hostname" => &self.node_hostname,
             ".Service.ID" => &self.service_id,
@@ -132,9 +135,14 @@ mod tests {
 
     #[test]
     fn known_templates_are_replaced() {
-        let names = TemplateContext { task_name: "web-1".into(), task_slot: "1".into(), ..TemplateContext::default() };
+        let names = TemplateContext {
+            node_architecture: "aarch64".into(),
+            task_name: "web-1".into(),
+            task_slot: "1".into(),
+            ..TemplateContext::default()
+        };
         assert_eq!(names.expand("a {{.Task.Name}} b {{ .Task.Slot }}"), "a web-1 b 1");
-        assert_eq!(names.expand("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}"), "linux/x86_64");
+        assert_eq!(names.expand("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}"), "linux/aarch64");
         assert_eq!(names.expand("{{ $labels.x }} {{{.Task.Slot}}} {{"), "{{ $labels.x }} {1} {{");
     }
 

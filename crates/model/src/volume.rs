@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::volume_access::is_per_task;
 use crate::{
-    ContainerSpec, MountSource, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
+    ContainerSpec, MountSource, Node, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
 };
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
@@ -167,7 +167,9 @@ impl<'a> SlotVolume<'a> {
 
     /// Returns whether `copy` is a copy of this volume.
     pub fn matches(&self, copy: &ClusterVolume) -> bool {
-        copy.name == self.name_on(copy.node, &copy.hostname)
+        // A copy outlives the record of its node, so the node's architecture is not known here.
+        let node = copy.node.to_string();
+        ["x86_64", "aarch64"].iter().any(|architecture| copy.name == self.expand(&node, &copy.hostname, architecture))
     }
 
     /// Returns the slot as it is recorded in [`ClusterVolume::users`].
@@ -176,14 +178,14 @@ impl<'a> SlotVolume<'a> {
         VolumeUser { service: self.service.spec.name.clone(), slot: if is_whole_job { 0 } else { self.slot } }
     }
 
-    /// Returns the volume's name on the node with this ID and hostname.
-    pub fn name_on(&self, node: NodeId, hostname: &str) -> String {
-        self.expand(node.to_string(), hostname.to_owned())
+    /// Returns the volume's name on `node`.
+    pub fn name_on(&self, node: &Node) -> String {
+        self.expand(&node.id.to_string(), &node.description.hostname, &node.description.architecture)
     }
 
     /// Returns the volume's name before a node is chosen. Placeholders for the node stay in it.
     pub fn name(&self) -> String {
-        self.expand("{{.Node.ID}}".into(), "{{.Node.Hostname}}".into())
+        self.expand("{{.Node.ID}}", "{{.Node.Hostname}}", "{{.Node.Platform.Architecture}}")
     }
 
     /// Returns a key that is equal for services that share the volume, also if each slot has its own.
@@ -191,14 +193,15 @@ impl<'a> SlotVolume<'a> {
         Self { slot: 1, ..*self }.name()
     }
 
-    fn expand(&self, node_id: String, node_hostname: String) -> String {
+    fn expand(&self, node_id: &str, hostname: &str, architecture: &str) -> String {
         if !self.template.contains("{{") {
             return self.template.to_owned();
         }
 
         let context = TemplateContext {
-            node_id,
-            node_hostname,
+            node_id: node_id.into(),
+            node_hostname: hostname.into(),
+            node_architecture: architecture.into(),
             service_id: self.service.id.to_string(),
             service_name: self.service.spec.name.clone(),
             service_labels: self.revision.labels.clone(),

@@ -80,6 +80,7 @@ pub fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
     let context = |revision: &ServiceSpec| TemplateContext {
         node_id: node.id.to_string(),
         node_hostname: node.description.hostname.clone(),
+        node_architecture: node.description.architecture.clone(),
         service_id: service.id.to_string(),
         service_name: service.spec.name.clone(),
         service_labels: revision.labels.clone(),

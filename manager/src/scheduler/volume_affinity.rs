@@ -66,7 +66,7 @@ fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &
     }
 
     match state.nodes.get(&volume.node) {
-        Some(node) if wanted.name_on(node.id, &node.description.hostname) != volume.name => {
+        Some(node) if wanted.name_on(node) != volume.name => {
             let location =
                 format!("volume {} is named after {}, whose hostname has changed", volume.name, volume.hostname);
             VolumeAffinity { nodes: BTreeSet::new(), location, remedy: CHOICES.into() }

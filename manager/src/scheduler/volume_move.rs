@@ -84,7 +84,7 @@ fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<String> {
         node_id: node.id.to_string(),
         service_name: service.spec.name.clone(),
         service_labels: service.spec_for(task.spec_version).labels.clone(),
-        ..TemplateContext::new(task, None, &node.description.hostname)
+        ..TemplateContext::new(task, None, &node.description.hostname, &node.description.architecture)
     };
 
     let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.source {
@@ -180,7 +180,7 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
         for user in state.volumes.get(name, source.id).into_iter().flat_map(|volume| &volume.users) {
             let Some(service) = state.service_named(&user.service) else { continue };
             let is_renamed = |wanted: SlotVolume<'_>| {
-                let [before, after] = [source, target].map(|node| wanted.name_on(node.id, &node.description.hostname));
+                let [before, after] = [source, target].map(|node| wanted.name_on(node));
                 before == *name && after != *name
             };
             if SlotVolume::of_slot(service, user.slot).any(is_renamed) {

@@ -258,8 +258,8 @@ impl State {
             return None;
         }
         let service = self.services.get(&task.service)?;
-        let hostname = &self.nodes.get(&node)?.description.hostname;
-        let mut names = SlotVolume::of_task(service, task).map(|it| it.name_on(node, hostname));
+        let host = self.nodes.get(&node)?;
+        let mut names = SlotVolume::of_task(service, task).map(|it| it.name_on(host));
         names.find_map(|name| self.move_of(&name, node).filter(|it| it.blocks(&name, node)))
     }
 

@@ -102,8 +102,8 @@ impl Volumes {
     /// Binds a slot to the copy on `node`, which is recorded if it is new.
     pub(crate) fn bind(&mut self, wanted: &SlotVolume<'_>, node: &Node) -> &ClusterVolume {
         let hostname = node.description.hostname.clone();
+        let name = wanted.name_on(node);
         let node = node.id;
-        let name = wanted.name_on(node, &hostname);
         self.by_node.insert((node, name.clone()));
         self.by_user.insert((wanted.user(), name.clone(), node));
         let entry = self.records.entry((name.clone(), node));

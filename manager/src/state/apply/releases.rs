@@ -244,9 +244,7 @@ impl State {
             return missing.collect::<Option<Vec<_>>>()?.pop();
         };
 
-        let exists = |it: &SlotVolume| {
-            self.nodes.values().any(|node| has(node, &it.name_on(node.id, &node.description.hostname)))
-        };
+        let exists = |it: &SlotVolume| self.nodes.values().any(|node| has(node, &it.name_on(node)));
         let of_slot = |slot| SlotVolume::of_slot(service, slot).filter(move |it| slot == 1 || it.is_per_slot());
         (1..=slots).flat_map(of_slot).find(|it| !exists(it)).map(|it| it.name())
     }
