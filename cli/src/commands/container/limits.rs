@@ -1,20 +1,20 @@
 //! Resource limit flags shared by `run`, `create` and `update`.
 
+use api::node::UpdateContainerRequest;
 use clap::Args;
 use docker_types::types::Resources;
-use model::{BlockIo, Limits};
 
 use crate::opts::{ValueError, flags};
 
 /// Limits on CPU, memory, processes and block IO
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Default, PartialEq, Eq, Args)]
 pub struct LimitArgs {
     /// Memory limit
     #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
     memory: Option<u64>,
     /// Memory soft limit
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
-    pub memory_reservation: Option<u64>,
+    memory_reservation: Option<u64>,
     /// Swap limit equal to memory plus swap (-1 for unlimited swap)
     #[arg(long, value_name = "BYTES", value_parser = memory_swap, allow_hyphen_values = true)]
     memory_swap: Option<i64>,
@@ -51,8 +51,8 @@ pub struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// Returns the resources of a new container.
-    pub fn resources(self) -> Resources {
+    /// Returns the flags in Docker's format.
+    pub fn resources(&self) -> Resources {
         Resources {
             memory: self.memory.unwrap_or_default(),
             memory_reservation: self.memory_reservation.unwrap_or_default(),
@@ -63,31 +63,26 @@ impl LimitArgs {
             cpu_quota: self.cpu_quota.unwrap_or_default(),
             cpu_realtime_period: self.cpu_rt_period.unwrap_or_default(),
             cpu_realtime_runtime: self.cpu_rt_runtime.unwrap_or_default(),
-            cpuset_cpus: self.cpuset_cpus.unwrap_or_default(),
-            cpuset_mems: self.cpuset_mems.unwrap_or_default(),
+            cpuset_cpus: self.cpuset_cpus.clone().unwrap_or_default(),
+            cpuset_mems: self.cpuset_mems.clone().unwrap_or_default(),
             blkio_weight: self.blkio_weight.unwrap_or_default(),
             pids_limit: self.pids_limit,
             ..Resources::default()
         }
     }
 
-    /// Returns the limits that `update` changes. Here 0 removes a limit, which Docker's request cannot express.
-    pub fn changes(&self) -> Limits {
-        Limits {
-            nano_cpus: self.cpus,
-            cpu_shares: self.cpu_shares,
-            cpuset: self.cpuset_cpus.clone().filter(|cpus| !cpus.is_empty()),
-            memory: self.memory,
-            memory_swap: self.memory_swap,
-            pids: self.pids_limit,
-            cpu_period: self.cpu_period,
-            cpu_quota: self.cpu_quota,
-            cpu_rt_period: self.cpu_rt_period,
-            cpu_rt_runtime: self.cpu_rt_runtime,
-            cpuset_mems: self.cpuset_mems.clone().filter(|nodes| !nodes.is_empty()),
-            block_io: BlockIo { weight: self.blkio_weight.filter(|weight| *weight > 0), ..BlockIo::default() },
-            ..Limits::default()
-        }
+    /// Makes `request` remove each limit whose flag is 0. Docker's format cannot tell 0 from an absent flag.
+    pub fn remove_zero_limits(&self, request: &mut UpdateContainerRequest) {
+        let limits = request.limits.get_or_insert_default();
+        limits.nano_cpus = limits.nano_cpus.or(self.cpus);
+        limits.cpu_shares = limits.cpu_shares.or(self.cpu_shares);
+        limits.cpu_period = limits.cpu_period.or(self.cpu_period);
+        limits.cpu_quota = limits.cpu_quota.or(self.cpu_quota);
+        limits.cpu_rt_period = limits.cpu_rt_period.or(self.cpu_rt_period);
+        limits.cpu_rt_runtime = limits.cpu_rt_runtime.or(self.cpu_rt_runtime);
+        limits.memory = limits.memory.or(self.memory);
+        limits.memory_swap = limits.memory_swap.or(self.memory_swap);
+        request.memory_reservation = request.memory_reservation.or(self.memory_reservation);
     }
 }
 

@@ -4,7 +4,6 @@ use api::node::UpdateContainerRequest;
 use clap::Args;
 use docker_types::parse;
 use docker_types::types::RestartPolicy;
-use model::Limits;
 
 use super::batch::for_each_container;
 use super::limits::LimitArgs;
@@ -27,24 +26,20 @@ pub struct UpdateArgs {
 
 /// Updates the resource limits and restart policy of containers. A value of 0 removes a limit.
 pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
-    let limits = args.limits.changes();
-    let memory_reservation = args.limits.memory_reservation;
-    let restart =
-        args.restart.as_ref().filter(|policy| !policy.name.is_empty()).map(parse::restart_policy).transpose()?;
-    if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {
+    if args.limits == LimitArgs::default() && args.restart.is_none() {
         return Err(Error::Unsupported {
             what: "an update without changes".into(),
             instead: "you must provide one or more flags when using this command".into(),
         });
     }
 
+    let restart = args.restart.unwrap_or_default();
+    // The converter warns only about settings for which `update` has no flag.
+    let mut change = parse::container_update(String::new(), args.limits.resources(), &restart, &mut Vec::new())?;
+    args.limits.remove_zero_limits(&mut change);
+
     for_each_container(host, &args.containers, "update", 1, async |client, container| {
-        let request = UpdateContainerRequest {
-            container: container.id,
-            limits: Some(limits.clone().into()),
-            memory_reservation,
-            restart: restart.clone().map(Into::into),
-        };
+        let request = UpdateContainerRequest { container: container.id, ..change.clone() };
         let reply = client.node.update_container(request).await?.into_inner();
         reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
         Ok(())

@@ -12,7 +12,7 @@ pub mod task_spec;
 mod value_error;
 mod values;
 
-pub use container::{commit_config, container_body, container_create, container_update, restart_policy};
+pub use container::{commit_config, container_body, container_create, container_update, update_body};
 pub use fields::{endpoint, environment, healthcheck, ulimits};
 pub use mount_flag::mount_flag;
 pub use mount_object::mount;

@@ -113,7 +113,8 @@ pub async fn update(
     Json(json): Json<Value>,
 ) -> Result<Json<ContainerUpdateResponse>> {
     let mut warnings = Vec::new();
-    let mut request = parse::container_update(name, &json, &mut warnings)?;
+    let (resources, restart) = parse::update_body(&json)?;
+    let mut request = parse::container_update(name, resources, &restart, &mut warnings)?;
     // These clients always send 0, which would remove the limit.
     if version < ApiVersion(40) {
         request.limits.get_or_insert_default().pids = None;

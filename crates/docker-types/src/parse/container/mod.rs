@@ -14,9 +14,7 @@ use serde_json::{Value, json};
 use super::fields::non_zero;
 use super::value_error::{ValueError, invalid};
 use crate::json::{InvalidField, from_value};
-use crate::types::{ContainerCreate, HostConfig, Resources, VerbatimContainer};
-
-pub use resources::restart as restart_policy;
+use crate::types::{ContainerCreate, HostConfig, Resources, RestartPolicy, VerbatimContainer};
 
 /// Reads the body of a create request, including the resources that are embedded in `HostConfig`.
 ///
@@ -94,6 +92,15 @@ fn attach_config(body: &ContainerCreate) -> Result<AttachConfig, ValueError> {
     })
 }
 
+/// Reads the body of an update request, which has the resources and the restart policy of a `HostConfig`.
+///
+/// # Errors
+/// Fails if a value has the wrong type or is out of range.
+pub fn update_body(json: &Value) -> Result<(Resources, RestartPolicy), ValueError> {
+    let host: HostConfig = from_value(json).map_err(invalid("JSON"))?;
+    Ok((from_value(json).map_err(invalid("JSON"))?, host.restart_policy))
+}
+
 /// Builds the request that changes the resources and the restart policy of `container`. Zero leaves a limit unchanged.
 /// Adds a warning for each setting that cannot be changed.
 ///
@@ -101,11 +108,10 @@ fn attach_config(body: &ContainerCreate) -> Result<AttachConfig, ValueError> {
 /// Fails if a setting is invalid.
 pub fn container_update(
     container: String,
-    json: &Value,
+    given: Resources,
+    policy: &RestartPolicy,
     warnings: &mut Vec<String>,
 ) -> Result<UpdateContainerRequest, ValueError> {
-    let given: Resources = from_value(json).map_err(invalid("JSON"))?;
-    let policy = from_value::<HostConfig>(json).map_err(invalid("JSON"))?.restart_policy;
     let limits = model::Limits { pids: given.pids_limit, ..resources::limits(&given, warnings)? };
     let per_device = model::BlockIo { weight: None, ..limits.block_io.clone() };
     warnings.extend(resources::discarded(&[
@@ -121,7 +127,7 @@ pub fn container_update(
         container,
         limits: Some(limits.into()),
         memory_reservation: non_zero(given.memory_reservation),
-        restart: if policy.name.is_empty() { None } else { Some(resources::restart(&policy)?.into()) },
+        restart: if policy.name.is_empty() { None } else { Some(resources::restart(policy)?.into()) },
     })
 }
 
