@@ -60,21 +60,10 @@ pub fn environment(
     items: &[String],
     lookup: impl Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, String>, ValueError> {
-    let mut map = BTreeMap::new();
-    for item in items {
-        match item.split_once('=') {
-            Some(("", _)) => return Err(format!("{item:?} has no name before `=`").into()),
-            Some((key, value)) => {
-                map.insert(key.to_owned(), value.to_owned());
-            }
-            None => {
-                if let Some(value) = lookup(item) {
-                    map.insert(item.clone(), value);
-                }
-            }
-        }
-    }
-    Ok(map)
+    let mut entries = env_entries(&[], items, lookup);
+    // Compose ignores an empty item.
+    entries.retain(|entry| !entry.is_empty());
+    docker_types::parse::environment(&entries).map(|(set, _)| set)
 }
 
 /// Returns Docker's `Env` for the entries of `--env-file` and `--env`. A name for which `lookup` finds no value is

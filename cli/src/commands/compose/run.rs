@@ -21,7 +21,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;
 use crate::commands::container::run::remove_after_failure;
 use crate::error::{Error, Result};
-use crate::opts::{flags, mounts};
+use crate::opts::{flags, invalid, mounts};
 use crate::output::{dry_run, format, options, progress, reporter, terminal};
 use crate::{compat, stdio};
 
@@ -240,7 +240,7 @@ fn create_request(
     };
     let slug = random_slug()?;
     let generated = || loaded.project.scoped_name(&[&args.service, "run", &slug[..12]]);
-    let name = args.name.clone().unwrap_or_else(generated);
+    let name = non_empty(args.name.as_deref()).unwrap_or_else(generated);
     let network = network_mode(&service, args.use_aliases);
     let attached = !args.detach;
     let attach_config = AttachConfig {
@@ -263,6 +263,11 @@ fn create_request(
         configs: contents.configs,
         attach_config: Some(attach_config.into()),
     })
+}
+
+/// Returns the value of a flag. As in Compose, an empty value is the same as no flag.
+fn non_empty(value: Option<&str>) -> Option<String> {
+    value.filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
 /// Returns 64 random hex digits.
@@ -316,9 +321,7 @@ fn apply_overrides(
 ) -> Result<ContainerSpec> {
     let own = |key: &str| own.get(key).cloned();
     // As in Compose, a variable that has no value anywhere keeps the value of the service or the image.
-    let invalid = |reason| Error::Flag { flag: "--env", value: args.env.join(" "), reason };
-    let given: BTreeMap<String, String> =
-        flags::environment(&args.env, own).map_err(|error| invalid(error.to_string()))?;
+    let given = flags::environment(&args.env, own)?;
     let mut env = env_files(&args.env_from_file, &given)?;
     env.extend(given);
     spec.unset_env.retain(|key| !env.contains_key(key));
@@ -328,24 +331,21 @@ fn apply_overrides(
     }
 
     if let Some(command) = &args.entrypoint {
-        let words = compose_spec::shell_words(command).map_err(|error| error.to_string());
-        let invalid = |reason| Error::Flag { flag: "--entrypoint", value: command.clone(), reason };
-        spec.entrypoint = Some(words.map_err(invalid)?);
+        let words = compose_spec::shell_words(command);
+        spec.entrypoint = Some(words.map_err(|error| invalid("--entrypoint", command)(error.to_string().into()))?);
         // As in Docker, overriding the entrypoint discards the service's command.
         spec.command = (!args.command.is_empty()).then(|| args.command.clone());
     }
 
     let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
     for text in &args.volume {
-        let mount = mounts::volume(text, &cwd);
-        let mount =
-            mount.map_err(|error| Error::Flag { flag: "--volume", value: text.clone(), reason: error.to_string() })?;
+        let mount = mounts::volume(text, &cwd).map_err(invalid("--volume", text))?;
         spec.mounts.retain(|other| other.target != mount.target);
         spec.mounts.push(mount);
     }
 
-    spec.user = args.user.clone().or(spec.user);
-    spec.working_dir = args.workdir.clone().or(spec.working_dir);
+    spec.user = non_empty(args.user.as_deref()).or(spec.user);
+    spec.working_dir = non_empty(args.workdir.as_deref()).or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));
     spec.labels.insert(compose_label::ONE_OFF.into(), "True".into());
     spec.cap_add.extend(args.cap_add.iter().cloned());
@@ -355,4 +355,37 @@ fn apply_overrides(
     (spec.tty, spec.open_stdin) = (tty, args.interactive);
     spec.restart = RestartPolicy::default();
     Ok(spec)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct TestCli {
+        #[command(flatten)]
+        args: RunArgs,
+    }
+
+    fn spec(flags: &str) -> ContainerSpec {
+        let words = ["run"].into_iter().chain(flags.split_whitespace()).chain(["web"]);
+        let args = TestCli::try_parse_from(words).unwrap().args;
+        let service =
+            ContainerSpec { user: Some("app".into()), working_dir: Some("/app".into()), ..ContainerSpec::default() };
+        apply_overrides(&args, service, &BTreeMap::new(), false).unwrap()
+    }
+
+    #[test]
+    fn empty_flags_keep_the_settings_of_the_service() {
+        assert_eq!(spec("--user= --workdir= --env="), spec(""));
+    }
+
+    #[test]
+    fn last_flag_for_a_variable_or_target_wins() {
+        assert_eq!(spec("-e A=x -e A=y"), spec("-e A=y"));
+        assert_eq!(spec("-e A=x -e A"), spec(""));
+        assert_eq!(spec("-v one:/a -v two:/a"), spec("-v two:/a"));
+    }
 }

@@ -98,11 +98,7 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
 /// Runs a process in a container and attaches to it, unless it is detached. The command exits with the process's exit
 /// code.
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
-    let env = flags::environment(&exec.process.env, |key| std::env::var(key).ok()).map_err(|error| Error::Flag {
-        flag: "--env",
-        value: exec.process.env.join(" "),
-        reason: error.to_string(),
-    })?;
+    let env = flags::environment(&exec.process.env, |key| std::env::var(key).ok())?;
 
     let detach = Some(stdio::detach_keys(exec.keys.detach_keys.as_deref())?);
     let offer = if exec.tty || exec.detach { None } else { client.exec_pipes().await };
