@@ -8,7 +8,8 @@ use std::sync::Arc;
 use image::store::Image;
 use model::{
     AttachConfig, ContainerId, ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode, PortSpec, Protocol,
-    RunRequest, Setting, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
+    RestartCondition, RestartPolicy, RunRequest, Setting, Task, TaskState, TaskStatus, VolumeSpec, check_object_name,
+    check_port_count,
 };
 use oci::manifest::RunConfig;
 
@@ -33,6 +34,7 @@ impl ContainerManagerInner {
         if let Some(name) = &name {
             check_object_name("container", name)?;
         }
+        check_auto_remove(auto_remove, &spec.restart)?;
 
         unset_empty_settings(&mut spec);
         spec.log = spec.log.with_defaults(self.executor.default_log());
@@ -423,6 +425,16 @@ fn unset_empty_settings(spec: &mut ContainerSpec) {
     for setting in [user, working_dir, hostname, domainname, stop_signal, runtime, cgroup_parent] {
         setting.take_if(|text| text.is_empty());
     }
+}
+
+/// Rejects a restart policy for a container that is removed when it exits.
+pub(super) fn check_auto_remove(auto_remove: bool, restart: &RestartPolicy) -> Result<()> {
+    if !auto_remove || restart.condition == RestartCondition::No {
+        return Ok(());
+    }
+
+    let reason = "a container that is removed on exit cannot be restarted".into();
+    Err(Error::Spec { key: Setting::RestartPolicy, value: "with --rm".into(), reason })
 }
 
 /// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure

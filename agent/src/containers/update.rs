@@ -1,8 +1,9 @@
 //! Updates the resource limits and restart policy of a running or stopped container.
 
-use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy, Setting};
+use model::{ContainerId, ContainerSpec, Limits, RestartPolicy};
 
 use super::ContainerManager;
+use super::create::check_auto_remove;
 use crate::offload::blocking;
 use crate::task::ContainerState;
 use crate::{Error, Result, bundle, cgroup};
@@ -46,12 +47,8 @@ impl ContainerManager {
                 return Err(Error::SetByService { name: entry.record.name.clone(), setting: "restart policy" });
             }
 
-            if let Some(restart) = change.restart.as_ref().filter(|_| entry.record.auto_remove)
-                && restart.condition != RestartCondition::No
-            {
-                let value = "with --rm".into();
-                let reason = "a container that is removed on exit cannot be restarted".into();
-                return Err(Error::Spec { key: Setting::RestartPolicy, value, reason });
+            if let Some(restart) = &change.restart {
+                check_auto_remove(entry.record.auto_remove, restart)?;
             }
 
             let runs = matches!(entry.machine.state(), ContainerState::Running { .. });

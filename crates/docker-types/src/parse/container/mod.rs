@@ -7,7 +7,7 @@ mod spec;
 mod tests;
 
 use api::node::{CreateContainerRequest, UpdateContainerRequest};
-use model::{AttachConfig, RestartCondition};
+use model::AttachConfig;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -48,9 +48,6 @@ pub fn container_create(
     let auto_remove = body.host_config.auto_remove;
     let publish_all = body.host_config.publish_all_ports;
     let spec = spec::spec(body, warnings)?;
-    if auto_remove && spec.restart.condition != RestartCondition::No {
-        return Err("can't create 'AutoRemove' container with restart policy".into());
-    }
 
     Ok(CreateContainerRequest {
         spec: Some(spec.into()),
