@@ -13,8 +13,6 @@ use crate::{Error, Result};
 
 /// Docker's default CPU quota period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
-/// Docker's minimum memory limit, in bytes.
-const MEMORY_MIN: u64 = 6 << 20;
 
 fn invalid_spec(key: Setting, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
@@ -204,7 +202,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
         let only_reserved = LinuxMemoryBuilder::default().reservation(i64::try_from(reserved).unwrap_or(i64::MAX));
         return Ok(if reserved == 0 { None } else { Some(only_reserved.build()?) });
     };
-    if limit < MEMORY_MIN {
+    if limit < Limits::MEMORY_MIN {
         return Err(invalid_spec(Setting::Memory, limit, "the minimum is 6 MiB"));
     }
 

@@ -50,6 +50,9 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Docker's minimum memory limit, in bytes.
+    pub const MEMORY_MIN: u64 = 6 << 20;
+
     /// Overwrites the limits that are set in `change`. The destructuring makes a forgotten field a compile error.
     pub fn update(&mut self, change: Self) {
         let Self {

@@ -1,17 +1,11 @@
 //! Runs jobs on request, and validates, stops and resumes their schedules.
 
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
-use model::{ServiceId, ServiceSpec};
+use model::ServiceId;
 use tonic::Status;
 
 use super::{ControlApi, parse};
 use crate::state::Command;
-
-/// Validates a service's schedule. The state machine cannot, because the result depends on the release.
-pub fn validate_schedule(spec: &ServiceSpec) -> Result<(), Status> {
-    let result = spec.schedule.iter().try_for_each(|schedule| schedule.validate());
-    result.map_err(|error| Status::invalid_argument(format!("service {}: {error}", spec.name)))
-}
 
 pub async fn run(api: &ControlApi, request: RunJobRequest) -> Result<RunJobResponse, Status> {
     let id: ServiceId = parse(&request.service)?;

@@ -6,7 +6,7 @@ use api::control::{
     CreateServiceRequest, CreateServiceResponse, RemoveServiceRequest, RemoveServiceResponse, UpdateServiceRequest,
     UpdateServiceResponse,
 };
-use model::{ContainerSpec, MountSource, ServiceSpec};
+use model::{ContainerSpec, Limits, MountSource, ServiceSpec};
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status, wait_until};
@@ -21,17 +21,28 @@ fn parse_spec(spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>,
     let spec =
         spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
     let spec = ServiceSpec::try_from(spec)?;
-    super::jobs::validate_schedule(&spec)?;
+    validate(&spec)?;
+    Ok(Box::new(spec))
+}
+
+/// Validates a service that is submitted alone or in a stack. The state machine cannot validate a schedule, because the
+/// result depends on the release.
+pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
+    let invalid = |reason: String| Status::invalid_argument(format!("service {}: {reason}", spec.name));
+    if let Some(schedule) = &spec.schedule {
+        schedule.validate().map_err(|error| invalid(error.to_string()))?;
+    }
+
     match invalid_setting(&spec.container).filter(|_| spec.is_swarm()) {
-        Some(reason) => Err(Status::invalid_argument(format!("service {}: {reason}", spec.name))),
-        None => Ok(Box::new(spec)),
+        Some(reason) => Err(invalid(reason)),
+        None => Ok(()),
     }
 }
 
 /// Describes a setting that no node could apply, so that an update fails before it stops a task.
 fn invalid_setting(container: &ContainerSpec) -> Option<String> {
     let limits = &container.resources.limits;
-    if limits.memory.is_some_and(|bytes| (1..6 << 20).contains(&bytes)) {
+    if limits.memory.is_some_and(|bytes| (1..Limits::MEMORY_MIN).contains(&bytes)) {
         return Some("the memory limit must be at least 6 MiB".into());
     }
     if limits.nano_cpus.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {

@@ -34,7 +34,7 @@ pub fn parse_apply_request(api: &ControlApi, request: ApplyStackRequest) -> Resu
         state.copy_external_files(&swarm.snapshot(), &mut stack);
     }
 
-    stack.services.iter().try_for_each(super::jobs::validate_schedule)?;
+    stack.services.iter().try_for_each(super::services::validate)?;
     let stale_tasks: Result<Vec<model::TaskId>, _> = request.stale_tasks.iter().map(|id| id.parse()).collect();
     Ok(ApplyStack {
         recreate: recreate(request.recreate)?,
