@@ -145,14 +145,6 @@ pub fn preference(value: &str) -> Result<PlacementPreference, ValueError> {
     Ok(PlacementPreference { spread: SpreadOver { spread_descriptor: attribute.to_string() } })
 }
 
-/// Parses a ratio from 0 to 1 and returns it in millionths.
-pub fn ratio(value: &str) -> Result<u32, ValueError> {
-    match value.parse::<f64>() {
-        Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok((ratio * 1e6).round() as u32),
-        _ => Err("expected a number from 0 to 1".into()),
-    }
-}
-
 /// Splits a command line into arguments as a shell would. An empty string gives no arguments.
 pub fn argv(value: &str) -> Result<Vec<String>, ValueError> {
     Ok(compose_spec::shell_words(value).map_err(|error| error.to_string())?)

@@ -10,7 +10,7 @@ use super::wait;
 use crate::opts::{flags, service_flags};
 
 /// Flags shared by `orca service create` and `orca service update`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub struct CommonFlags {
     #[command(flatten)]
     pub wait: wait::WaitFlags,
@@ -135,7 +135,7 @@ pub struct CommonFlags {
 pub type Argv = Vec<String>;
 
 /// Flags that configure rolling updates.
-#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub struct UpdateFlags {
     /// Try each new version as a canary first, such as weight=10,duration=5m,promote=auto ("none" to disable)
     #[arg(long, value_name = "SETTINGS")]
@@ -147,8 +147,8 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "ACTION", value_parser = or_default::<FailureAction>)]
     pub update_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during an update, from 0 to 1
-    #[arg(long, value_name = "RATIO", value_parser = service_flags::ratio)]
-    pub update_max_failure_ratio: Option<u32>,
+    #[arg(long, value_name = "RATIO")]
+    pub update_max_failure_ratio: Option<f64>,
     /// Duration after each task update to monitor for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_monitor: Option<Duration>,
@@ -164,7 +164,7 @@ pub struct UpdateFlags {
 }
 
 /// Flags that configure rollbacks.
-#[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
+#[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub struct RollbackFlags {
     /// Delay between task rollbacks
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
@@ -173,8 +173,8 @@ pub struct RollbackFlags {
     #[arg(long, value_name = "ACTION", value_parser = rollback_action)]
     pub rollback_failure_action: Option<FailureAction>,
     /// Failure rate to tolerate during a rollback, from 0 to 1
-    #[arg(long, value_name = "RATIO", value_parser = service_flags::ratio)]
-    pub rollback_max_failure_ratio: Option<u32>,
+    #[arg(long, value_name = "RATIO")]
+    pub rollback_max_failure_ratio: Option<f64>,
     /// Duration after each task rollback to monitor for failure
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub rollback_monitor: Option<Duration>,

@@ -31,7 +31,7 @@ pub struct ScheduleFlags {
 }
 
 impl ScheduleFlags {
-    /// Applies the flags that were given, and validates the resulting schedule.
+    /// Applies the flags that were given.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         if *self == Self::default() {
             return Ok(());
@@ -41,7 +41,7 @@ impl ScheduleFlags {
             let reason = "the service has no schedule; add one with --schedule".into();
             return Err(Error::Flag { flag: "--schedule-*", value: String::new(), reason });
         };
-        let schedule = spec.schedule.insert(Schedule {
+        spec.schedule = Some(Schedule {
             cron: self.schedule.clone().unwrap_or(before.cron),
             timezone: self.schedule_timezone.clone().unwrap_or(before.timezone),
             overlap: self.schedule_overlap.unwrap_or(before.overlap),
@@ -49,16 +49,6 @@ impl ScheduleFlags {
             timeout: self.schedule_timeout.or(before.timeout).filter(|limit| !limit.is_zero()),
             history: self.schedule_history.unwrap_or(before.history),
         });
-
-        schedule.validate().map_err(|error| {
-            let (flag, value) = match error.key {
-                "timezone" => ("--schedule-timezone", schedule.timezone.clone()),
-                "deadline" => ("--schedule-deadline", format!("{:?}", schedule.deadline.unwrap_or_default())),
-                "timeout" => ("--schedule-timeout", format!("{:?}", schedule.timeout.unwrap_or_default())),
-                "history" => ("--schedule-history", schedule.history.to_string()),
-                _ => ("--schedule", schedule.cron.clone()),
-            };
-            Error::Flag { flag, value, reason: error.reason }
-        })
+        Ok(())
     }
 }

@@ -137,7 +137,7 @@ impl UpdateFlags {
     fn apply(&self, config: &mut types::UpdateConfig) {
         set_if_given(&mut config.delay, self.update_delay.map(nanos));
         set_if_given(&mut config.failure_action, self.update_failure_action.map(|it| it.as_str().into()));
-        set_if_given(&mut config.max_failure_ratio, self.update_max_failure_ratio.map(|it| f64::from(it) / 1e6));
+        set_if_given(&mut config.max_failure_ratio, self.update_max_failure_ratio);
         set_if_given(&mut config.order, self.update_order.map(|it| it.as_str().into()));
         set_if_given(&mut config.parallelism, self.update_parallelism);
     }
@@ -160,7 +160,7 @@ impl RollbackFlags {
     fn apply(&self, config: &mut types::UpdateConfig) {
         set_if_given(&mut config.delay, self.rollback_delay.map(nanos));
         set_if_given(&mut config.failure_action, self.rollback_failure_action.map(|it| it.as_str().into()));
-        set_if_given(&mut config.max_failure_ratio, self.rollback_max_failure_ratio.map(|it| f64::from(it) / 1e6));
+        set_if_given(&mut config.max_failure_ratio, self.rollback_max_failure_ratio);
         set_if_given(&mut config.order, self.rollback_order.map(|it| it.as_str().into()));
         set_if_given(&mut config.parallelism, self.rollback_parallelism);
     }
