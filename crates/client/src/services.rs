@@ -44,6 +44,20 @@ pub async fn find_in_swarm(client: &Connection, mut services: Vec<Service>, name
     Err(if is_project { Error::ProjectService(name.to_owned()) } else { missing.into() })
 }
 
+/// Derives a service name from the image name, and appends a number if that name is already in use.
+pub async fn generate_name(client: &mut Connection, image: &str) -> Result<String> {
+    let image = image.split('@').next().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    let base: String =
+        last.split(':').next().unwrap_or_default().chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
+    let base = if base.is_empty() { "service".to_owned() } else { base };
+
+    let services = client.control.services(ListServicesRequest::default()).await?;
+    let taken = |name: &str| services.iter().any(|service| service.spec.name == name);
+    let mut names = (1..).map(|number| if number == 1 { base.clone() } else { format!("{base}-{number}") });
+    Ok(names.find(|name| !taken(name)).unwrap_or(base))
+}
+
 /// Builds the request that replaces the spec of this version of `service`.
 pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
     UpdateServiceRequest { spec: Some(spec.into()), ..empty_request(service) }

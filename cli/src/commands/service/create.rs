@@ -1,13 +1,12 @@
 //! `orca service create`.
 
 use api::control::CreateServiceRequest;
-use docker_types::parse::service::generate_name;
+use client::services::generate_name;
 use model::ServiceId;
 
 use super::args::CreateArgs;
 use super::progress::{self, Operation};
 use super::wait::change_failed;
-use crate::client::services::list_all;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, reporter};
@@ -19,10 +18,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let name = match &args.name {
         Some(name) if !name.is_empty() => name.clone(),
-        _ => generate_name(
-            &list_all(&mut client, None).await?,
-            args.image_and_command.first().map_or("", String::as_str),
-        ),
+        _ => generate_name(&mut client, args.image_and_command.first().map_or("", String::as_str)).await?,
     };
 
     let resolves = !args.common.no_resolve_image;

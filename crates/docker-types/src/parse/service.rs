@@ -43,18 +43,6 @@ pub fn service_spec(
     Ok(spec)
 }
 
-/// Derives a service name from the image name, and appends a number if that name is already in use.
-pub fn generate_name(services: &[model::Service], image: &str) -> String {
-    let image = image.split('@').next().unwrap_or_default();
-    let last = image.rsplit('/').next().unwrap_or_default();
-    let base: String =
-        last.split(':').next().unwrap_or_default().chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
-    let base = if base.is_empty() { "service".to_owned() } else { base };
-    let taken = |name: &str| services.iter().any(|service| service.spec.name == name);
-    let mut names = (1..).map(|number| if number == 1 { base.clone() } else { format!("{base}-{number}") });
-    names.find(|name| !taken(name)).unwrap_or(base)
-}
-
 fn mode(given: &ServiceMode) -> Result<model::ServiceMode, ValueError> {
     Ok(match (&given.replicated, given.global, &given.replicated_job, given.global_job) {
         (None, None, None, None) => model::ServiceMode::default(),

@@ -5,8 +5,7 @@ use std::time::Duration;
 use api::control::{CreateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
 use client::networks::{self, PREDEFINED};
-use client::services::{rollback_request, update_request};
-use docker_types::parse::service::generate_name;
+use client::services::{generate_name, rollback_request, update_request};
 use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use docker_types::{convert, round_trip, select};
 use model::{EndpointMode, Network};
@@ -59,9 +58,9 @@ pub async fn create(
     headers: HeaderMap,
     Json(mut given): Json<ServiceSpec>,
 ) -> Result<(StatusCode, Json<SwarmObjectCreated>)> {
-    let services = state::all_services(&mut engine).await?;
+    state::require_manager(&mut engine).await?;
     if given.name.is_empty() {
-        given.name = generate_name(&services, &given.task_template.container_spec.image);
+        given.name = generate_name(&mut engine, &given.task_template.container_spec.image).await?;
     }
 
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;

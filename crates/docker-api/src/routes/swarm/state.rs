@@ -98,11 +98,8 @@ pub async fn networks(engine: &mut Engine) -> Result<Vec<Network>> {
 
 /// Returns the swarm's services, including those that are being removed. The services of Compose projects are left out,
 /// because Docker's clients know their tasks as plain containers.
-pub async fn all_services(engine: &mut Engine) -> Result<Vec<Service>> {
-    services_named(engine, Vec::new()).await
-}
-
-/// Like [`all_services`], but if there are `names`, may omit the services that none of them can refer to.
+///
+/// If there are `names`, may omit the services that none of them can refer to.
 pub async fn services_named(engine: &mut Engine, names: Vec<String>) -> Result<Vec<Service>> {
     require_manager(engine).await?;
     let mut services = client::services::list_named(engine, &names).await?;
@@ -117,7 +114,7 @@ pub fn is_visible(service: &Service) -> bool {
 
 /// Returns the services that clients see.
 pub async fn services(engine: &mut Engine) -> Result<Vec<Service>> {
-    Ok(all_services(engine).await?.into_iter().filter(is_visible).collect())
+    Ok(services_named(engine, Vec::new()).await?.into_iter().filter(is_visible).collect())
 }
 
 /// Returns the tasks that `request` selects. As in Swarm, the reason why a task is pending is its error.
