@@ -49,6 +49,45 @@ fn swarm_routes_have_dockers_statuses() {
 }
 
 #[test]
+fn bad_input_gets_the_same_error_as_in_the_cli_and_creates_nothing() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    init(&api);
+    let compare = |command: &str, request: &str, body: &Value, expected: &str| {
+        let message = api.call_json(request, body).error(400);
+        assert!(message.contains(expected), "{command}: {message}");
+
+        let output = node.orca(&Vec::from_iter(command.split(' ')));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{command}");
+        assert!(error.contains(&message), "{command}: {error} lacks {message}");
+    };
+
+    for (flags, host, expected) in [
+        ("-m 1m", json!({"Memory": 1_048_576}), "6 MiB"),
+        ("--restart often", json!({"RestartPolicy": {"Name": "often"}}), "unknown policy"),
+        ("--rm --restart always", json!({"AutoRemove": true, "RestartPolicy": {"Name": "always"}}), "removed on exit"),
+        ("-v one:/a -v two:/a", json!({"Binds": ["one:/a", "two:/a"]}), "Duplicate mount point"),
+    ] {
+        let body = json!({"Image": "busybox", "Cmd": ["true"], "HostConfig": host});
+        compare(&format!("create {flags} busybox true"), "POST /containers/create", &body, expected);
+    }
+
+    for (flags, mut body, expected) in [
+        ("--limit-memory 512", json!({"TaskTemplate": {"Resources": {"Limits": {"MemoryBytes": 512}}}}), "6 MiB"),
+        ("--update-max-failure-ratio 2", json!({"UpdateConfig": {"MaxFailureRatio": 2.0}}), "from 0 to 1"),
+        ("--replicas 4294967295", json!({"Mode": {"Replicated": {"Replicas": u32::MAX}}}), "too many"),
+    ] {
+        body["TaskTemplate"]["ContainerSpec"] = json!({"Image": "busybox"});
+        compare(&format!("service create -d {flags} busybox"), "POST /services/create", &body, expected);
+    }
+
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+    assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
+    assert_eq!(node.ok(&["service", "ls", "-q"]), "");
+}
+
+#[test]
 fn stack_of_the_cli_can_be_inspected_updated_and_removed() {
     let node = Node::start().with_busybox();
     let api = Api::of(&node);
