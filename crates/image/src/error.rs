@@ -38,10 +38,6 @@ pub enum Error {
     #[error("{reference} is a digest reference: a tag is required")]
     TagNeeded { reference: String },
 
-    #[error("digest mismatch on {what}: expected {expected}, got {actual}")]
-    DigestMismatch { what: String, expected: Digest, actual: Digest },
-    #[error("size mismatch on {what}: expected {expected} bytes, got {actual}")]
-    SizeMismatch { what: String, expected: u64, actual: u64 },
     #[error("blob {0} is not in the content store")]
     NoSuchBlob(Digest),
     #[error("invalid archive: {reason}")]
@@ -103,8 +99,6 @@ impl Error {
                 | Error::InvalidChange { .. }
                 | Error::AmbiguousId { .. }
                 | Error::TagNeeded { .. }
-                | Error::DigestMismatch { .. }
-                | Error::SizeMismatch { .. }
                 | Error::InvalidArchive { .. }
                 | Error::InvalidEntry { .. }
                 | Error::InvalidLayer { .. }

@@ -124,7 +124,7 @@ fn corrupt_archives_are_rejected_with_specific_errors() {
         let size = whole.len() as u64;
         let layer = Layer { blob: blob.clone(), digest, size, diff_id, chain_id: diff_id, parents: &[] };
         let error = unpack_in_process(&layer, into.path(), Limits::default()).unwrap_err();
-        assert!(matches!(error, Error::DigestMismatch { .. }), "{error}");
+        assert!(matches!(error, Error::Oci(oci::Error::DigestMismatch { .. })), "{error}");
     }
 
     // An oversized extended header is rejected before it is read.

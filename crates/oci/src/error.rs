@@ -1,5 +1,7 @@
 //! The error type of this crate.
 
+use crate::digest::Digest;
+
 /// Shorthand for results of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -14,6 +16,10 @@ pub enum Error {
     InvalidDocument { what: String, reason: String },
     #[error("{what} has {actual} bytes, more than the limit of {limit}")]
     TooLarge { what: String, actual: u64, limit: u64 },
+    #[error("digest mismatch on {what}: expected {expected}, got {actual}")]
+    DigestMismatch { what: String, expected: Digest, actual: Digest },
+    #[error("size mismatch on {what}: expected {expected} bytes, got {actual}")]
+    SizeMismatch { what: String, expected: u64, actual: u64 },
     #[error("{image} has no image for platform {wanted}: it has {}", .available.join(", "))]
     NoPlatform { image: String, wanted: String, available: Vec<String> },
 }
@@ -23,4 +29,18 @@ impl Error {
     pub fn document(what: impl ToString, reason: impl ToString) -> Error {
         Error::InvalidDocument { what: what.to_string(), reason: reason.to_string() }
     }
+}
+
+/// Checks a blob's actual digest and size against the expected values.
+///
+/// # Errors
+/// Returns [`Error::DigestMismatch`] or [`Error::SizeMismatch`].
+pub fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, actual: u64) -> Result<()> {
+    if digest != expected {
+        return Err(Error::DigestMismatch { what: what.to_owned(), expected: *expected, actual: *digest });
+    }
+    if size != actual {
+        return Err(Error::SizeMismatch { what: what.to_owned(), expected: size, actual });
+    }
+    Ok(())
 }

@@ -12,5 +12,5 @@ pub mod manifest;
 pub mod reference;
 
 pub use digest::{Digest, Hasher, ParseDigestError, chain_ids};
-pub use error::{Error, Result};
+pub use error::{Error, Result, verify};
 pub use reference::Reference;

@@ -4,15 +4,19 @@
 //! - [`server`]: the hosted registry, and the servers that offer a node's images to other nodes and to the CLI
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
+// The portable modules have helpers that only the Linux modules call.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, unused_imports))]
 
 mod body;
 mod client;
+#[cfg(target_os = "linux")]
 pub mod server;
 
 pub use body::Body;
+#[cfg(target_os = "linux")]
+pub use client::{CopyEndpoint, Peer, PullRequest, PushRequest, WebFile};
 pub use client::{
-    CopyEndpoint, Credentials, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM,
-    Peer, Proxies, PullRequest, PushRequest, Registries, RemoteImage, RemoteRef, Reporter, Resolved, Result,
-    SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebFile, artifact, credentials,
-    endpoint, login, lookup, masked_proxy_env,
+    Credentials, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM, Proxies,
+    Registries, RemoteImage, RemoteRef, Reporter, Resolved, Result, SINCE_PARAM, SearchResult, Settings,
+    TransferResult, TunnelDialer, WebClient, artifact, credentials, endpoint, login, lookup, masked_proxy_env,
 };

@@ -213,7 +213,7 @@ impl Context {
     /// client reported.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`] if the file has changed in the meantime, or [`Error::Io`].
+    /// Returns [`oci::Error::DigestMismatch`] if the file has changed in the meantime, or [`Error::Io`].
     pub fn receive(&self, number: u32, size: u64, source: &mut impl Read) -> Result<()> {
         let path = self.spool.join(number.to_string());
         let failed = |error| Error::io("write", path.display(), error);
@@ -242,7 +242,7 @@ impl Context {
             let path = self.files.iter().find(|(_, (own, _))| *own == number).map(|(path, _)| path.as_slice());
             let name = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
             let what = format!("{name} in the build context (the file has changed while being read)");
-            return Err(Error::DigestMismatch { what, expected, actual: digest });
+            return Err(Error::Oci(oci::Error::DigestMismatch { what, expected, actual: digest }));
         }
 
         self.received.lock().insert(number);

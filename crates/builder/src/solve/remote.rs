@@ -86,7 +86,7 @@ impl Builder {
         let (name, digest) = self.remote_file(&remote.origin).await?;
         if let Some(expected) = remote.checksum.filter(|expected| *expected != digest) {
             let what = redact_url(&remote.origin.name);
-            return Err(image::Error::DigestMismatch { what, expected, actual: digest }.into());
+            return Err(image::Error::Oci(oci::Error::DigestMismatch { what, expected, actual: digest }).into());
         }
         // Escape glob characters so that the name is matched literally.
         let escaped = name.chars().flat_map(|c| "\\*?[".contains(c).then_some('\\').into_iter().chain([c])).collect();

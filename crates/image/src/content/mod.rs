@@ -113,8 +113,8 @@ impl ContentStore {
     /// Stores all of `source`, which must have the digest `expected` and `size` bytes.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`] with both digests, [`Error::SizeMismatch`] or [`Error::Io`]. Nothing is stored
-    /// on error.
+    /// Returns [`oci::Error::DigestMismatch`] with both digests, [`oci::Error::SizeMismatch`] or [`Error::Io`]. Nothing
+    /// is stored on error.
     pub fn put_expected(&self, source: impl Read, expected: &Digest, size: u64) -> Result<()> {
         self.write_verified(self.writer()?, source, expected, size)
     }
@@ -129,7 +129,7 @@ impl ContentStore {
         let mut source = BufReader::with_capacity(CHUNK_SIZE, source.take(size.saturating_add(1)));
         io::copy(&mut source, &mut writer).map_err(|error| Error::io("store", expected, error))?;
         let blob = writer.finish()?;
-        verify(&format!("blob {expected}"), expected, size, &blob.digest, blob.size)?;
+        oci::verify(&format!("blob {expected}"), expected, size, &blob.digest, blob.size)?;
         self.publish(blob)
     }
 
@@ -143,7 +143,7 @@ impl ContentStore {
     /// Reads and verifies a blob of at most `limit` bytes.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchBlob`], [`oci::Error::TooLarge`], [`Error::DigestMismatch`] or [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`oci::Error::TooLarge`], [`oci::Error::DigestMismatch`] or [`Error::Io`].
     pub fn read(&self, digest: &Digest, limit: u64) -> Result<Vec<u8>> {
         let (file, actual) = self.open_file(digest)?;
         if actual > limit {
@@ -159,11 +159,15 @@ impl ContentStore {
     /// Opens a blob for reading. The reader returns an error instead of EOF if the content does not match `digest`.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchBlob`], [`Error::SizeMismatch`] or [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`oci::Error::SizeMismatch`] or [`Error::Io`].
     pub fn open_verified(&self, digest: &Digest, size: u64) -> Result<impl Read + use<>> {
         let (file, actual) = self.open_file(digest)?;
         if actual != size {
-            return Err(Error::SizeMismatch { what: format!("blob {digest}"), expected: size, actual });
+            return Err(Error::Oci(oci::Error::SizeMismatch {
+                what: format!("blob {digest}"),
+                expected: size,
+                actual,
+            }));
         }
         Ok(VerifiedReader::new(file, *digest, size))
     }
@@ -206,20 +210,6 @@ impl ContentStore {
         }
         Ok(digests)
     }
-}
-
-/// Checks a blob's actual digest and size against the expected values.
-///
-/// # Errors
-/// Returns [`Error::DigestMismatch`] or [`Error::SizeMismatch`].
-pub fn verify(what: &str, expected: &Digest, size: u64, digest: &Digest, actual: u64) -> Result<()> {
-    if digest != expected {
-        return Err(Error::DigestMismatch { what: what.to_owned(), expected: *expected, actual: *digest });
-    }
-    if size != actual {
-        return Err(Error::SizeMismatch { what: what.to_owned(), expected: size, actual });
-    }
-    Ok(())
 }
 
 /// Fsyncs the directory `dir`, so that its entries survive a crash.

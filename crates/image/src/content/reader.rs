@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use oci::{Digest, Hasher};
 
-use super::verify;
+use crate::error::Error;
 
 /// A reader that fails at EOF unless the blob had the expected digest and size.
 pub(crate) struct VerifiedReader<R> {
@@ -32,7 +32,8 @@ impl<R: Read> Read for VerifiedReader<R> {
 
         if let Some(hasher) = self.hasher.take() {
             let actual = hasher.size();
-            verify(&format!("blob {}", self.expected), &self.expected, self.size, &hasher.finish(), actual)?;
+            oci::verify(&format!("blob {}", self.expected), &self.expected, self.size, &hasher.finish(), actual)
+                .map_err(Error::from)?;
         }
         Ok(0)
     }

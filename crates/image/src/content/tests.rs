@@ -47,12 +47,12 @@ fn read_detects_on_disk_corruption() {
     let f = fixture();
     let digest = f.store.put(b"hello").unwrap();
     fs::write(f.store.path(&digest), b"jello").unwrap();
-    assert!(matches!(f.store.read(&digest, 100), Err(Error::DigestMismatch { .. })));
+    assert!(matches!(f.store.read(&digest, 100), Err(Error::Oci(oci::Error::DigestMismatch { .. }))));
     let mut sink = Vec::new();
     let error = f.store.open_verified(&digest, 5).unwrap().read_to_end(&mut sink).unwrap_err();
-    assert!(matches!(Error::io("read", "blob", error), Error::DigestMismatch { .. }));
+    assert!(matches!(Error::io("read", "blob", error), Error::Oci(oci::Error::DigestMismatch { .. })));
     fs::write(f.store.path(&digest), b"hell").unwrap();
-    assert!(matches!(f.store.open_verified(&digest, 5), Err(Error::SizeMismatch { .. })));
+    assert!(matches!(f.store.open_verified(&digest, 5), Err(Error::Oci(oci::Error::SizeMismatch { .. }))));
 }
 
 #[test]

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use sys::fs::{AtomicFile, Durability};
 
 use crate::archive::Limits;
-use crate::content::{ContentStore, verify};
+use crate::content::ContentStore;
 use crate::error::{Error, Result};
 use crate::snapshot::remove_tree;
 use crate::store::load::oci_layout::{FULL_NAME, REF_NAME, check_marker, index};
@@ -175,7 +175,7 @@ impl Layout {
 
         let digest = &descriptor.digest;
         let size = bytes.len() as u64;
-        verify(&format!("document {digest}"), digest, descriptor.size, digest, size)?;
+        oci::verify(&format!("document {digest}"), digest, descriptor.size, digest, size)?;
         Ok(bytes)
     }
 

@@ -115,6 +115,6 @@ fn invalid_index_and_mismatched_documents_are_rejected() {
     let wrong_size = Descriptor { size: image.size + 1, ..image.clone() };
     assert!(layout.document(&wrong_size).is_err());
     fs::write(layout.content().path(&image.digest), "other").unwrap();
-    assert!(matches!(layout.document(&image), Err(Error::DigestMismatch { .. })));
+    assert!(matches!(layout.document(&image), Err(Error::Oci(oci::Error::DigestMismatch { .. }))));
     assert!(layout.document(&Descriptor { digest: Digest::sha256(b"none"), ..image }).is_err());
 }

@@ -240,7 +240,7 @@ fn exceeded_limits_and_digest_mismatches_are_reported() {
 
     let wrong = u.unpack("wrong", &gzip, b"other", &[], Limits::default());
     assert!(
-        matches!(&wrong, Err(Error::DigestMismatch { expected, actual, .. }) if *expected == Digest::sha256(b"other") && *actual == Digest::sha256(&tar))
+        matches!(&wrong, Err(Error::Oci(oci::Error::DigestMismatch { expected, actual, .. })) if *expected == Digest::sha256(b"other") && *actual == Digest::sha256(&tar))
     );
     assert!(message(u.unpack("cut", &gzip[..gzip.len() / 2], &tar, &[], Limits::default())).contains("truncated"));
 

@@ -13,7 +13,7 @@ use super::remove::remove_at;
 use super::safe_path::{DirOpener, c_string, components, stat};
 use super::{Layer, UnpackStats};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
-use crate::content::{DiskBudget, VerifiedReader, verify};
+use crate::content::{DiskBudget, VerifiedReader};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
@@ -48,7 +48,7 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
 
     let (entries, (diff_id, size)) = unpacked.map_err(read_failed)??;
     decoder.drain().map_err(read_failed)?;
-    verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
+    oci::verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
     Ok(UnpackStats { entries, bytes: size })
 }
 

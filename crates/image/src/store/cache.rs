@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use sys::fs::{AtomicFile, Durability};
 
 use super::{BuiltLayer, Lease, Store};
-use crate::content::verify;
 use crate::error::{Error, Result};
 use crate::gc::GcRefs;
 
@@ -167,8 +166,8 @@ impl Store {
     /// and fills in the layer's uncompressed size.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`] or another error if the layer is invalid. The record is not stored in that
-    /// case.
+    /// Returns [`oci::Error::DigestMismatch`] or another error if the layer is invalid. The record is not stored in
+    /// that case.
     pub fn import_cache_record(&self, key: &CacheKey, mut record: CacheRecord, source: impl Read) -> Result<()> {
         // Take a lease instead of `gc_lock`. Reading `source` may be slow, and holding the lock would block garbage
         // collection for that long.
@@ -179,7 +178,7 @@ impl Store {
                 None => self.ingest_layer(source, &layer.descriptor)?,
             };
             let what = format!("layer {} uncompressed", layer.descriptor.digest);
-            verify(&what, &layer.diff_id, info.size, &info.diff_id, info.size)?;
+            oci::verify(&what, &layer.diff_id, info.size, &info.diff_id, info.size)?;
             layer.size = info.size;
         }
         self.cache_put(key, &record)

@@ -17,7 +17,7 @@ use oci::reference::Reference;
 
 use super::Store;
 use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader, decode_xz_or_bzip2};
-use crate::content::{ContentStore, Ingested, ingest, verify};
+use crate::content::{ContentStore, Ingested, ingest};
 use crate::error::{Error, Result};
 
 /// Maximum number of files in an image archive. Enough for the layers, manifests and configs of a few hundred images.
@@ -218,7 +218,7 @@ impl ArchiveFiles {
     fn blob(&self, descriptor: &Descriptor) -> Result<&Ingested> {
         let name = format!("blobs/sha256/{}", descriptor.digest.hex());
         let file = self.find(&name).ok_or_else(|| Error::archive(format!("blob {} is missing", descriptor.digest)))?;
-        verify(
+        oci::verify(
             &format!("blob {}", descriptor.digest),
             &descriptor.digest,
             descriptor.size,
@@ -244,7 +244,7 @@ impl ArchiveFiles {
             let file = self.blobs.get(&layer.digest).ok_or(Error::NoSuchBlob(layer.digest))?;
             let (actual, bytes) =
                 file.diff.as_ref().map_err(|reason| Error::document(format!("layer {}", layer.digest), reason))?;
-            verify(&format!("layer {} uncompressed", layer.digest), expected, *bytes, actual, *bytes)?;
+            oci::verify(&format!("layer {} uncompressed", layer.digest), expected, *bytes, actual, *bytes)?;
             sizes.push(*bytes);
         }
 

@@ -10,7 +10,6 @@ use oci::manifest::{
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 
 use super::{Image, Store};
-use crate::content::verify;
 use crate::error::{Error, Result};
 
 /// A stored manifest or index, with the content that it references.
@@ -180,7 +179,8 @@ impl Store {
         let size = |(layer, expected): (&Descriptor, &Digest)| {
             let info = self.layer_info(layer)?.ok_or(Error::NoSuchBlob(layer.digest))?;
             let what = format!("layer {} uncompressed", layer.digest);
-            verify(&what, expected, info.size, &info.diff_id, info.size).map(|()| info.size)
+            oci::verify(&what, expected, info.size, &info.diff_id, info.size)?;
+            Ok(info.size)
         };
         layers.map(size).collect()
     }

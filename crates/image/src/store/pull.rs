@@ -11,7 +11,7 @@ use oci::reference::Reference;
 use super::{Image, Store};
 use crate::archive::LimitedReader;
 use crate::catalog::ImageRecord;
-use crate::content::{ContentStore, compute_diff, ingest, verify};
+use crate::content::{ContentStore, compute_diff, ingest};
 use crate::error::{Error, Result};
 use crate::hashing::drain;
 use crate::snapshot::Unpacker;
@@ -52,12 +52,12 @@ impl Store {
     /// Stores a layer from `source`. The content must match `expected` and must decompress successfully.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`oci::Error::InvalidDocument`] or [`Error::Io`].
-    /// Nothing is stored on error.
+    /// Returns [`oci::Error::DigestMismatch`], [`oci::Error::SizeMismatch`], [`oci::Error::InvalidDocument`] or
+    /// [`Error::Io`]. Nothing is stored on error.
     pub fn ingest_layer(&self, source: impl Read, expected: &Descriptor) -> Result<LayerInfo> {
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let what = format!("layer {}", expected.digest);
-        verify(&what, &expected.digest, expected.size, &layer.blob.digest, layer.blob.size)?;
+        oci::verify(&what, &expected.digest, expected.size, &layer.blob.digest, layer.blob.size)?;
         let (diff_id, size) = layer.diff.map_err(|reason| Error::document(&what, reason))?;
         self.publish(layer.blob)?;
         Ok(LayerInfo { diff_id, size })
@@ -67,8 +67,8 @@ impl Store {
     /// uncompressed content later.
     ///
     /// # Errors
-    /// Returns [`Error::DigestMismatch`], [`Error::SizeMismatch`], [`Error::LimitExceeded`] or [`Error::Io`]. Nothing
-    /// is stored on error.
+    /// Returns [`oci::Error::DigestMismatch`], [`oci::Error::SizeMismatch`], [`Error::LimitExceeded`] or [`Error::Io`].
+    /// Nothing is stored on error.
     pub fn ingest_blob(&self, source: impl Read, expected: &Descriptor) -> Result<()> {
         self.content.put_shared(LimitedReader::new(source, self.limits.bytes, "bytes"), &expected.digest, expected.size)
     }
@@ -84,7 +84,7 @@ impl Store {
             // The existing snapshot may come from a different blob. Verify this blob anyway, because it will be trusted
             // to have this diff ID from now on.
             let info = self.layer_info(blob)?.ok_or(Error::NoSuchBlob(blob.digest))?;
-            verify(&format!("layer {} uncompressed", blob.digest), diff_id, info.size, &info.diff_id, info.size)?;
+            oci::verify(&format!("layer {} uncompressed", blob.digest), diff_id, info.size, &info.diff_id, info.size)?;
             Ok(info.size)
         })
     }
@@ -286,7 +286,7 @@ impl Store {
     /// Opens a blob for upload. The reader verifies the blob's digest.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchBlob`], [`Error::SizeMismatch`] or [`Error::Io`].
+    /// Returns [`Error::NoSuchBlob`], [`oci::Error::SizeMismatch`] or [`Error::Io`].
     pub fn blob_reader(&self, blob: &Descriptor) -> Result<impl Read + use<>> {
         self.content.open_verified(&blob.digest, blob.size)
     }

@@ -17,10 +17,10 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// Returns the platform that this binary was compiled for.
+    /// Returns the platform of the images for this machine. The OS is Linux even on a macOS client.
     pub fn host() -> Platform {
         let architecture = normalize_architecture(std::env::consts::ARCH);
-        Platform { os: std::env::consts::OS.to_owned(), architecture: architecture.to_owned(), variant: None }
+        Platform { os: "linux".to_owned(), architecture: architecture.to_owned(), variant: None }
     }
 
     /// Normalizes the variant as BuildKit does: `arm` defaults to `v7`, and the baseline variants of `arm64` and

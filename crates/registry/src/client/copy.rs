@@ -13,10 +13,10 @@ use image::layout::{Layout, LayoutRef};
 use image::store::{Lease, Store};
 use oci::Digest;
 use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, References, parse_json};
-use oci::reference::{CLUSTER_DOMAIN, Reference};
+use oci::reference::Reference;
 use url::Url;
 
-use super::http::HttpClient;
+use super::documents::{tag, tag_or_digest};
 use super::proxy::TunnelDialer;
 use super::pull::blocking;
 use super::push::watch_for_stall;
@@ -25,15 +25,8 @@ use super::resume::ResumedBody;
 use super::retry::wait_before_retry;
 use super::select_platform::media_type;
 use super::upload::BlobUpload;
-use super::{Credentials, Error, Registries, Result, transfer};
+use super::{Registries, RemoteRef, Result, transfer};
 use crate::body::{Body, file_range_body};
-
-/// An image reference with the credentials for its registry.
-#[derive(Clone, Debug)]
-pub struct RemoteRef {
-    pub reference: Reference,
-    pub credentials: Option<Credentials>,
-}
 
 /// The source or destination of an image copy.
 #[derive(Clone)]
@@ -88,18 +81,7 @@ pub(super) async fn fetch_all_platforms(
     Ok(copy.leases.map(|(_, leases)| leases).unwrap_or_default())
 }
 
-/// Returns the digest of `name` or, if it has none, its tag.
-fn tag_or_digest(name: &Reference) -> String {
-    name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string)
-}
-
 impl Registries {
-    /// Fetches the manifest or index of `remote` from its registry.
-    pub async fn manifest(&self, remote: &RemoteRef) -> Result<Document> {
-        let name = remote.reference.clone().with_default_tag();
-        self.repository_client(remote)?.manifest(&tag_or_digest(&name)).await.map_err(|error| error.for_pull(&name))
-    }
-
     /// Fetches the manifest of `image` from the node that `dialer` connects to, verifies it against the digest in
     /// `image`, and returns the image ID. Returns `None` for an index.
     ///
@@ -112,22 +94,6 @@ impl Registries {
             .await
             .map_err(|error| error.for_pull(image))?;
         Ok(Manifest::parse("the manifest", &document.bytes).ok().map(|manifest| manifest.config.digest))
-    }
-
-    /// Downloads and verifies a small blob, such as an image config, from the repository of `remote`.
-    pub async fn document(&self, remote: &RemoteRef, descriptor: &Descriptor) -> Result<Vec<u8>> {
-        let document = self.repository_client(remote)?.document(descriptor).await;
-        document.map_err(|error| error.for_pull(&remote.reference))
-    }
-
-    /// Pushes `document` under the tag of `remote`. If `remote` names the document's digest, pushes it without a tag.
-    /// The content that the document references must already be in the repository.
-    pub async fn put_manifest(&self, remote: &RemoteRef, document: &Document) -> Result<()> {
-        let name = remote.reference.clone().with_default_tag();
-        let digest = name.digest().filter(|digest| **digest == document.descriptor.digest);
-        let tag = digest.map_or_else(|| tag(&name).map(str::to_owned), |digest| Ok(digest.to_string()))?;
-        let put = self.repository_client(remote)?.put_manifest(&tag, document).await;
-        put.map_err(|error| error.for_push(&name))
     }
 
     /// Copies the image `from` to `to`, with all platforms or only `platform`. Returns the descriptor of the copied
@@ -194,29 +160,6 @@ impl Registries {
         }
         Ok(descriptor)
     }
-
-    pub(super) fn repository_client(&self, remote: &RemoteRef) -> Result<Arc<Repository>> {
-        if let Some(dialer) = self.cluster.as_ref().filter(|_| remote.reference.domain() == CLUSTER_DOMAIN) {
-            return self.node_client(dialer, &remote.reference);
-        }
-        let repositories = self.repositories(&remote.reference, remote.credentials.as_ref())?;
-        // Mirrors are used only for pulling complete images.
-        repositories.into_iter().next_back().ok_or(Error::Internal("looking for a registry"))
-    }
-
-    /// Returns a client for the repository of `image` on another node.
-    pub(super) fn node_client(&self, dialer: &TunnelDialer, image: &Reference) -> Result<Arc<Repository>> {
-        let http = HttpClient::via_tunnel(Arc::clone(&self.settings), Arc::clone(dialer));
-        let base = Url::parse("http://node/").map_err(|_| Error::Internal("looking for a node"))?;
-        Ok(Arc::new(Repository::for_node(Arc::new(http), base, image.clone())))
-    }
-}
-
-fn tag(name: &Reference) -> Result<&str> {
-    let reason = "cannot push to a digest: specify a tag";
-    name.tag()
-        .filter(|_| name.digest().is_none())
-        .ok_or_else(|| Error::InvalidSetting { text: name.familiar(), reason })
 }
 
 impl CopyEndpoint {

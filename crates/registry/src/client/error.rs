@@ -14,8 +14,12 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// An error from a registry operation. The messages are written for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    #[cfg(target_os = "linux")]
     #[error(transparent)]
     Image(#[from] image::Error),
+    #[cfg(not(target_os = "linux"))]
+    #[error(transparent)]
+    Oci(#[from] oci::Error),
     #[error("pull access denied for {name}, repository does not exist or may require 'orca login': {message}")]
     PullDenied { name: String, message: String },
     #[error("push access denied for {name}: {message}; run 'orca login' with an account that has push access")]
@@ -77,6 +81,7 @@ pub enum Error {
     Internal(&'static str),
 }
 
+#[cfg(target_os = "linux")]
 impl From<oci::Error> for Error {
     fn from(error: oci::Error) -> Self {
         Self::Image(error.into())

@@ -9,7 +9,7 @@
 //! | [`login`] | I/O | `config.json` on disk, and credential helpers |
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
-//! | [`artifact`] | I/O | OCI artifacts |
+//! | `documents`, [`artifact`] | I/O | single manifests; OCI artifacts |
 //! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTPS servers |
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
 //! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
@@ -22,14 +22,19 @@
 //!
 //! The daemon sends the registry requests. The CLI reads the user's `config.json` and passes the credentials with each
 //! call; the daemon's client does not store them.
+//!
+//! The modules that use a node's image store exist only on Linux.
 
 pub mod artifact;
 mod auth;
 mod backoff;
 mod challenge;
+#[cfg(target_os = "linux")]
 mod copy;
 pub mod credentials;
 mod dns;
+mod documents;
+#[cfg(target_os = "linux")]
 mod download;
 pub mod endpoint;
 mod error;
@@ -37,22 +42,29 @@ mod error_body;
 mod http;
 mod inspect;
 pub mod login;
+#[cfg(target_os = "linux")]
 mod multi_source;
 mod peer_selection;
+#[cfg(target_os = "linux")]
 mod peers;
 mod progress;
 mod proxy;
+#[cfg(target_os = "linux")]
 mod pull;
+#[cfg(target_os = "linux")]
 mod push;
 mod range;
 pub(crate) mod repository;
 mod resume;
 mod retry;
+#[cfg(target_os = "linux")]
 mod select_platform;
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 mod throughput;
 mod tls;
+#[cfg(target_os = "linux")]
 mod transfer;
 mod upload;
 mod web;
@@ -64,17 +76,22 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use url::Url;
 
-pub use copy::{CopyEndpoint, RemoteRef};
+#[cfg(target_os = "linux")]
+pub use copy::CopyEndpoint;
 pub use credentials::Credentials;
 pub use dns::lookup;
+#[cfg(target_os = "linux")]
 pub use download::WebFile;
 pub use endpoint::InsecureRegistry;
 pub use error::{Error, Result};
 pub use inspect::{RemoteImage, SearchResult};
+#[cfg(target_os = "linux")]
 pub use peers::Peer;
 pub use progress::{Event, LayerState, Reporter, TransferResult};
 pub use proxy::{Proxies, TunnelDialer, masked_proxy_env};
+#[cfg(target_os = "linux")]
 pub use pull::PullRequest;
+#[cfg(target_os = "linux")]
 pub use push::PushRequest;
 pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
 pub use web::WebClient;
@@ -108,8 +125,16 @@ pub struct Registries {
     settings: Arc<Settings>,
     /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
+    #[cfg(target_os = "linux")]
     transfers: transfer::Transfers,
     uploads: Semaphore,
+}
+
+/// An image reference with the credentials for its registry.
+#[derive(Clone, Debug)]
+pub struct RemoteRef {
+    pub reference: Reference,
+    pub credentials: Option<Credentials>,
 }
 
 /// The result of resolving an image reference.
@@ -134,6 +159,7 @@ impl Registries {
         Registries {
             settings: Arc::new(settings),
             cluster: None,
+            #[cfg(target_os = "linux")]
             transfers: transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS),
             uploads: Semaphore::new(MAX_CONCURRENT_UPLOADS),
         }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
+#[cfg(target_os = "linux")]
 use image::catalog::{ClusterTags, TagRecord};
+#[cfg(target_os = "linux")]
 use image::store::TagInfo;
 use oci::Digest;
 use oci::manifest::{
@@ -164,6 +166,7 @@ impl Repository {
 
     /// Replicates a tag record to another manager. That manager fetches the image from any node that has it, or removes
     /// the tag if the record has no digest.
+    #[cfg(target_os = "linux")]
     pub async fn replicate_tag(&self, tag: &str, record: &TagRecord) -> Result<()> {
         let mut url = self.url(&format!("manifests/{tag}")).await?;
         url.query_pairs_mut().append_pair(SINCE_PARAM, &record.since.to_string());
@@ -186,6 +189,7 @@ impl Repository {
     }
 
     /// Fetches another manager's records for all tags of the cluster registry.
+    #[cfg(target_os = "linux")]
     pub async fn cluster_tags(&self) -> Result<ClusterTags> {
         let mut url = join(&self.base().await?, "v2/_catalog")?;
         url.query_pairs_mut().append_pair(NAMESPACE_PARAM, CLUSTER_DOMAIN);
@@ -201,6 +205,7 @@ impl Repository {
 
     /// Looks up a tag or digest on another node, without retries. An index is reported only if the node has its content
     /// for `platform`, which may be [`ALL_PLATFORMS`].
+    #[cfg(target_os = "linux")]
     pub async fn lookup(&self, tag_or_digest: &str, platform: Option<&str>) -> Result<Option<TagInfo>> {
         let mut url = self.url(&format!("manifests/{tag_or_digest}")).await?;
         if let Some(platform) = platform {
@@ -285,7 +290,7 @@ impl Repository {
                     && expected != digest
                 {
                     let what = format!("manifest {name} from {}", self.host());
-                    return Err(image::Error::DigestMismatch { what, expected, actual: digest }.into());
+                    return Err(oci::Error::DigestMismatch { what, expected, actual: digest }.into());
                 }
             }
 
@@ -313,7 +318,7 @@ impl Repository {
             let digest = Digest::sha256(&bytes);
             let size = bytes.len() as u64;
             let what = format!("blob {} from {}", descriptor.digest, self.host());
-            image::content::verify(&what, &descriptor.digest, descriptor.size, &digest, size)?;
+            oci::verify(&what, &descriptor.digest, descriptor.size, &digest, size)?;
             Ok(bytes)
         })
         .await

@@ -47,13 +47,7 @@ impl ManifestSelector<'_> {
             let index = Index::parse(&what, &document.bytes)?;
             let next = index.pick(&name.familiar(), self.platform)?;
             let fetched = self.repository.manifest(&next.digest.to_string()).await?;
-            image::content::verify(
-                &what,
-                &next.digest,
-                next.size,
-                &fetched.descriptor.digest,
-                fetched.descriptor.size,
-            )?;
+            oci::verify(&what, &next.digest, next.size, &fetched.descriptor.digest, fetched.descriptor.size)?;
             document = fetched;
         }
 

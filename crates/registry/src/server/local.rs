@@ -7,12 +7,12 @@ use std::time::Duration;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use image::content::verify;
 use image::store::{Lease, Store};
 use image::{Error, Result};
 use oci::Digest;
 use oci::manifest::DOCUMENT_LIMIT;
 use oci::reference::Reference;
+use oci::verify;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 

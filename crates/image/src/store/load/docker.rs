@@ -56,13 +56,7 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
     // The config file is usually named after its digest. If the name is a digest, it must match.
     let stem = saved.config.rsplit('/').next().unwrap_or_default().trim_end_matches(".json");
     if let Ok(expected) = oci::Digest::from_hex(stem) {
-        crate::content::verify(
-            &saved.config,
-            &expected,
-            config_file.blob.size,
-            &config_file.blob.digest,
-            config_file.blob.size,
-        )?;
+        oci::verify(&saved.config, &expected, config_file.blob.size, &config_file.blob.digest, config_file.blob.size)?;
     }
 
     let config = ImageConfig::parse(&saved.config, &files.read(config_file)?)?;
