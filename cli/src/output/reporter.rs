@@ -15,11 +15,17 @@ pub fn session(connection: &Connection) -> Session {
     Session::new(connection.clone(), Arc::new(StderrReporter))
 }
 
-struct StderrReporter;
+/// Reports to standard error.
+#[derive(Debug)]
+pub struct StderrReporter;
 
 impl Reporter for StderrReporter {
     fn warn(&self, message: &str) {
         options::warn(message);
+    }
+
+    fn message(&self, line: &str) {
+        eprintln!("{line}");
     }
 
     fn working(&self, kind: &str, name: &str, status: &str) {

@@ -18,23 +18,18 @@ use registry::login::CredentialStore;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
-pub use builder::client::{CERT_DIRS, direct_client, registry_dialer};
+pub use builder::client::registry_dialer;
 pub use pin_digest::{ResolveImage, pin_image, pin_images, pull_private};
 pub use progress::ProgressBars;
 pub use pull::{pull_request, resolve_digest};
-pub use pull_policy::{PullFlags, create_container, find_image};
+pub use pull_policy::{PullFlags, create_container};
 pub use push::push_image;
+pub use registry::{CERT_DIRS, direct_client};
 
 impl From<registry::Error> for Error {
     fn from(error: registry::Error) -> Self {
         Self::Registry(error.to_string())
     }
-}
-
-/// Runs a future to completion on a dedicated thread and runtime. This lets synchronous code, such as the Compose file
-/// loader, make registry requests.
-pub fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
-    builder::client::block_on(work)?
 }
 
 /// Opens the user's credential store.

@@ -1,8 +1,9 @@
 //! Implements `--pull`: pulls the image of a container or service according to the pull policy.
 
 use api::missing::Missing;
-use api::node::{CreateContainerRequest, CreateContainerResponse, InspectImageRequest};
+use api::node::{CreateContainerRequest, CreateContainerResponse};
 use clap::{Args, ValueEnum};
+use client::images::find_image;
 
 use super::pull::pull_image;
 use crate::client::Client;
@@ -85,7 +86,7 @@ fn invalid_reference(image: &str) -> Option<Error> {
 
 /// Returns `false` if the image exists locally but for a different platform than `--platform` requests. With `--pull
 /// never`, that is an error.
-async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Result<bool> {
+async fn has_platform(client: &Client, image: &str, flags: &PullFlags) -> Result<bool> {
     let Some(text) = flags.platform() else { return Ok(true) };
     let wanted: oci::manifest::Platform = text.parse().map_err(|error: oci::Error| Error::Flag {
         flag: "--platform",
@@ -104,15 +105,6 @@ async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Re
         return Err(Error::Registry(format!("image {image} is for {os}/{architecture}, not for {wanted}")));
     }
     Ok(false)
-}
-
-/// Looks up an image on the node. Returns `None` if it is not present.
-pub async fn find_image(client: &mut Client, image: &str) -> Result<Option<api::node::Image>> {
-    match client.node.inspect_image(InspectImageRequest { image: image.to_owned() }).await {
-        Ok(reply) => Ok(Some(reply.into_inner())),
-        Err(status) if Missing::Image.is_cause_of(&status) => Ok(None),
-        Err(status) => Err(status.into()),
-    }
 }
 
 /// Returns whether `image` is a reference that can be pulled, as opposed to an image ID.

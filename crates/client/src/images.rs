@@ -1,6 +1,8 @@
-//! Filters images and search results.
+//! Looks up images, and filters images and search results.
 
-use api::node::Image;
+use api::client::Connection;
+use api::missing::Missing;
+use api::node::{Image, InspectImageRequest};
 use docker_types::convert::image_labels;
 use docker_types::filters::{Filters, InvalidFilter};
 use model::Timestamp;
@@ -74,5 +76,14 @@ impl SearchFilter {
     /// Returns whether a repository matches. As in Docker, no repository counts as automated.
     pub fn matches(&self, is_official: bool, stars: u64) -> bool {
         self.automated != Some(true) && self.official.is_none_or(|wanted| wanted == is_official) && stars >= self.stars
+    }
+}
+
+/// Looks up an image on the node. Returns `None` if it is not present.
+pub async fn find_image(connection: &Connection, image: &str) -> Result<Option<Image>, Status> {
+    match connection.node.clone().inspect_image(InspectImageRequest { image: image.to_owned() }).await {
+        Ok(reply) => Ok(Some(reply.into_inner())),
+        Err(status) if Missing::Image.is_cause_of(&status) => Ok(None),
+        Err(status) => Err(status),
     }
 }

@@ -1,5 +1,7 @@
 //! The error type of the workflows.
 
+use std::path::PathBuf;
+
 use tonic::{Code, Status};
 
 /// A failed workflow, with a message for the user.
@@ -28,6 +30,30 @@ pub enum Error {
     /// A service uses a namespace or the volumes of the service `owner`, which has no container.
     #[error("cannot share {what} with service {owner}: container missing")]
     MissingOwner { what: &'static str, owner: String },
+    /// The Compose files are invalid. The message lists each error with its location.
+    #[error("{0}")]
+    Compose(String),
+    /// A `COMPOSE_*` variable is not a boolean.
+    #[error("invalid value {value:?} for {name}: expected true or false")]
+    NotBoolean { name: &'static str, value: String },
+    /// The project needs a feature that Orca lacks.
+    #[error("{what} is not supported: {instead}")]
+    Unsupported { what: String, instead: String },
+    /// An operation on a local file failed.
+    #[error("cannot {action} {}: {source}", path.display())]
+    File { action: &'static str, path: PathBuf, source: std::io::Error },
+    /// The user did not confirm a remote file.
+    #[error("{0}")]
+    Declined(String),
+    /// A provider or the model runner failed, or its output is invalid.
+    #[error("{0}")]
+    Process(String),
+    /// A registry request failed, or an artifact is invalid.
+    #[error("{0}")]
+    Registry(String),
+    /// A git repository could not be fetched.
+    #[error(transparent)]
+    Git(#[from] sys::git::Error),
     /// The application did not reach the requested state.
     #[error("{0}")]
     NotConverged(String),
@@ -40,6 +66,12 @@ impl From<client::Error> for Error {
             client::Error::Api(error) => Self::Api(error),
             other => Self::Client(other),
         }
+    }
+}
+
+impl From<registry::Error> for Error {
+    fn from(error: registry::Error) -> Self {
+        Self::Registry(error.to_string())
     }
 }
 

@@ -1,8 +1,11 @@
 //! The workflows of Compose projects, as a client of the daemon's API.
 //!
-//! The caller loads the project and connects to a daemon. This crate prints nothing: a [`Session`] pairs the connection
+//! The caller selects the files and connects to a daemon. This crate prints nothing: a [`Session`] pairs the connection
 //! with a [`Reporter`], which receives progress and warnings.
 //!
+//! - [`project`], [`remote`], [`settings`]: load a project from local or remote files, on behalf of a [`Frontend`]
+//! - [`provider`]: run the programs that provide services
+//! - [`pull`], [`build`]: decide which images to pull and build
 //! - [`create`]: submit a project to the managers
 //! - [`lifecycle`]: start, stop and restart services in dependency order
 //! - [`down`], [`orphans`]: remove services and their resources
@@ -12,18 +15,20 @@
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
 //! - [`exits`]: derive the exits of containers from snapshots
-//! - [`secret_scan`]: detect secrets in files before they are published
-//! - [`debounce`]: group file changes into batches
+//! - [`publish`], [`digests`]: assemble an OCI artifact, and pin images
+//! - [`watch`], [`debounce`]: detect file changes, group them into batches and select their actions
 //! - [`stack`]: apply Swarm's defaults to a stack
 //! - [`teardown`]: plan and run `down`
 //! - [`rm`]: stop and select the containers that `rm` removes
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod build;
 mod converge;
 pub mod create;
 pub mod debounce;
 mod deployment;
+pub mod digests;
 pub mod down;
 pub mod dry_run;
 mod error;
@@ -32,32 +37,42 @@ mod external;
 mod failure_logs;
 mod findings;
 pub mod foreign;
+mod frontend;
 mod graph;
 mod holds;
 mod hooks;
 mod inherited_mounts;
 pub mod lifecycle;
 pub mod local_node;
+mod models;
 pub mod name_conflict;
 pub mod networks;
 pub mod orphans;
 mod plan;
 mod progress;
+pub mod project;
+pub mod provider;
+pub mod publish;
+pub mod pull;
+pub mod remote;
 mod reporter;
 pub mod rm;
 pub mod routes;
-pub mod secret_scan;
+mod secret_scan;
 mod selection;
 mod session;
+pub mod settings;
 mod shared;
 pub mod stack;
 mod stale_images;
 mod startup;
 pub mod teardown;
 mod volumes;
+pub mod watch;
 
 pub use deployment::Deployment;
 pub use error::{Error, Result};
+pub use frontend::{Frontend, Inputs};
 pub use graph::ServiceGraph;
 pub use hooks::{Hooks, PendingImages};
 pub use plan::{DryRunStep, Plan};

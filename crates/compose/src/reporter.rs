@@ -11,6 +11,9 @@ pub trait Reporter: Send + Sync {
     /// Reports a problem that does not stop the workflow.
     fn warn(&self, message: &str);
 
+    /// Shows a line of text, regardless of the progress mode.
+    fn message(&self, line: &str);
+
     /// Reports that a step has begun, such as kind `Volume` and status `Removing`.
     fn working(&self, kind: &str, name: &str, status: &str);
 
@@ -52,6 +55,7 @@ pub(crate) struct Silent;
 
 impl Reporter for Silent {
     fn warn(&self, _: &str) {}
+    fn message(&self, _: &str) {}
     fn working(&self, _: &str, _: &str, _: &str) {}
     fn done(&self, _: &str, _: &str, _: &str) {}
     fn dry_run_step(&self, _: &DryRunStep) {}

@@ -12,7 +12,7 @@
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
-//!   [`filter`], [`signal`], [`path`], [`capability`]
+//!   [`filter`], [`signal`], [`path`], [`capability`], [`dockerignore`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -38,6 +38,7 @@ pub mod csv;
 mod device;
 mod diff;
 mod dns;
+pub mod dockerignore;
 pub mod duration;
 mod endpoint_options;
 pub mod event;

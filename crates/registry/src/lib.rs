@@ -9,6 +9,7 @@
 
 mod body;
 mod client;
+mod direct;
 #[cfg(target_os = "linux")]
 pub mod server;
 
@@ -20,3 +21,4 @@ pub use client::{
     Registries, RemoteImage, RemoteRef, Reporter, Resolved, Result, SINCE_PARAM, SearchResult, Settings,
     TransferResult, TunnelDialer, WebClient, artifact, credentials, endpoint, login, lookup, masked_proxy_env,
 };
+pub use direct::{CERT_DIRS, block_on, direct_client};

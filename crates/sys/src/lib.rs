@@ -2,3 +2,6 @@
 #![forbid(unsafe_code)]
 
 pub mod fs;
+pub mod git;
+pub mod redact;
+pub mod watchdog;

@@ -14,7 +14,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-types", &["model", "api"]),
     ("client", &["model", "api", "docker-types", "oci"]),
     ("docker-api", &["model", "api", "client", "docker-types", "oci"]),
-    ("compose", &["model", "api", "client", "compose-spec", "docker-types"]),
+    ("compose", &["model", "api", "client", "compose-spec", "docker-types", "oci", "registry", "sys"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
     ("manager", &["model", "api", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildDone, BuildStart, Credentials};
-use builder::client::git::Access;
 use builder::client::{self, BuildContext, Fetcher, Keyring, LazyContext, Resources, Session};
 use oci::Reference;
+use sys::git::Access;
 
 use super::output::{Output, Sink};
 use super::progress::BuildProgress;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use builder::client::watchdog::Watchdog;
+use sys::watchdog::Watchdog;
 
 use crate::error::{Error, Result};
 

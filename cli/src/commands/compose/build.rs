@@ -6,10 +6,12 @@ use api::image::{BuildDone, BuildStart};
 use builder::client::{BuildSources, Dockerfile, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
-use compose_spec::{BuildConfig, Service};
+use compose::build::ordered_builds;
+use compose::project::LoadedProject;
+use compose_spec::BuildConfig;
 use model::compose_label;
 
-use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::build::{
     BuildJob, BuildProgress, CacheLocation, CacheTo, NamedContexts, Output, ProgressMode, SshAgent, execute,
@@ -18,7 +20,6 @@ use crate::commands::build::{
 use crate::error::{Error, Result};
 use crate::opts::flags;
 use crate::output::{dry_run, progress};
-use crate::registry;
 
 /// Arguments of `orca compose build`.
 #[derive(Debug, Args)]
@@ -144,54 +145,6 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
     checked
 }
 
-/// Builds the images of the services in `keys` that are missing on the node. With `--build`, also rebuilds existing
-/// images.
-pub async fn ensure_images(
-    client: &mut Client,
-    loaded: &LoadedProject,
-    keys: &BTreeSet<&str>,
-    flags: BuildFlags,
-) -> Result<()> {
-    let to_build = services_to_build(client, loaded, keys, flags).await?;
-    build_services(client, loaded, &to_build, flags.quiet_build).await
-}
-
-/// Returns the names of the images that [`ensure_images`] would build, without building them.
-pub async fn images_to_build(
-    client: &mut Client,
-    loaded: &LoadedProject,
-    keys: &BTreeSet<&str>,
-    flags: BuildFlags,
-) -> Result<BTreeSet<String>> {
-    let to_build = services_to_build(client, loaded, keys, flags).await?;
-    let services = loaded.project.services().filter(|service| to_build.contains(service.name));
-    Ok(services.map(|service| loaded.project.image_name(service)).collect())
-}
-
-async fn services_to_build(
-    client: &mut Client,
-    loaded: &LoadedProject,
-    keys: &BTreeSet<&str>,
-    flags: BuildFlags,
-) -> Result<BTreeSet<String>> {
-    let mut to_build = BTreeSet::new();
-    for service in loaded
-        .project
-        .services()
-        .filter(|candidate| keys.contains(candidate.name) && candidate.node.get("build").is_some())
-    {
-        let always = flags.build || service.text("pull_policy") == Some("build");
-        if flags.no_build {
-            continue;
-        }
-        let image = loaded.project.image_name(service);
-        if always || registry::find_image(client, &image).await?.is_none() {
-            to_build.insert(service.name.to_owned());
-        }
-    }
-    Ok(to_build)
-}
-
 /// Builds the images of the services in `to_build`. Service images that they are based on are built first.
 pub async fn build_services(
     client: &mut Client,
@@ -204,57 +157,6 @@ pub async fn build_services(
         build_service(client, loaded, &service, &build, &overrides).await?;
     }
     Ok(())
-}
-
-/// Returns the build definitions of the selected services in dependency order: a build comes after the builds whose
-/// images it uses.
-fn ordered_builds(
-    loaded: &LoadedProject,
-    is_selected: impl Fn(&Service<'_>) -> bool,
-) -> Result<Vec<(String, BuildConfig)>> {
-    let mut wanted: Vec<String> = Vec::new();
-    let mut found: BTreeMap<String, BuildConfig> = BTreeMap::new();
-    let mut pending: Vec<String> = loaded
-        .project
-        .services()
-        .filter(|service| is_selected(service))
-        .map(|service| service.name.to_owned())
-        .collect();
-
-    while let Some(name) = pending.pop() {
-        if found.contains_key(&name) {
-            continue;
-        }
-        if let Some(build) = loaded.build(&name)? {
-            pending.extend(build.depends_on.iter().cloned());
-            wanted.push(name.clone());
-            found.insert(name, build);
-        }
-    }
-
-    wanted.sort();
-    // A Dockerfile may start from the image of a service that `depends_on` names.
-    let by_dependency = compose_spec::dependency_order(&loaded.project).unwrap_or_default();
-    wanted.sort_by_key(|name| by_dependency.iter().position(|other| other == name));
-    let mut order: Vec<(String, BuildConfig)> = Vec::new();
-    while !found.is_empty() {
-        let done = |need: &String| !found.contains_key(need);
-        let Some(next) =
-            wanted.iter().find(|name| found.get(*name).is_some_and(|candidate| candidate.depends_on.iter().all(done)))
-        else {
-            let names: Vec<&str> = found.keys().map(String::as_str).collect();
-            return Err(Error::Compose(format!(
-                "circular dependency between the builds of these services: {}",
-                names.join(", ")
-            )));
-        };
-
-        let next = next.clone();
-        if let Some(build) = found.remove(&next) {
-            order.push((next, build));
-        }
-    }
-    Ok(order)
 }
 
 async fn build_service(

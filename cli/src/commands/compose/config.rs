@@ -1,14 +1,18 @@
 //! `orca compose config`.
 
 use clap::Args;
+use compose::digests;
+use compose::project::LocalFiles;
+use compose_spec::node::Node;
 use compose_spec::{Project, TranslateOptions, UninterpolatedModel};
 
-use super::digests;
-use super::project::{LoadMode, LocalFiles, ProjectArgs};
-use crate::client::DaemonTarget;
+use super::project::{LoadMode, ProjectArgs};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format::write;
+use crate::output::reporter::StderrReporter;
 use crate::output::table::Table;
+use crate::registry;
 
 /// Arguments of `orca compose config`.
 #[derive(Debug, Args)]
@@ -134,7 +138,7 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
     } else {
         let mut project = project.load_with(args.load_mode())?.project;
         if pinned {
-            digests::resolve(host, &mut project).await?;
+            pin_images(host, &mut project).await?;
         }
         render_interpolated(&project, &args)?
     };
@@ -180,10 +184,10 @@ fn render_interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
     } else if args.environment {
         lines(project.environment.iter().map(|(key, value)| format!("{key}={value}")))
     } else if args.report {
-        let rows = compose_spec::report(project, &TranslateOptions::default(), &LocalFiles);
+        let rows = compose_spec::report(project, &TranslateOptions::default(), &LocalFiles(&StderrReporter));
         lines(rows.iter().map(|row| format!("{}: {}", row.path, row.support)))
     } else if args.lock_image_digests {
-        digests::warn_unlocked_pre_start(project);
+        warn_unlocked_pre_start(project);
         let lock = digests::lock_file(project);
         if args.json() { format!("{lock:#}\n") } else { compose_spec::yaml(&lock) }
     } else {
@@ -242,4 +246,27 @@ fn hashes(project: &Project, which: &str) -> Result<String> {
         None => Err(Error::NotFound { kind: "service", name: name.to_owned() }),
     };
     names.into_iter().map(line).collect()
+}
+
+/// Pins the project's images to their current digests. Does not pull any image.
+pub async fn pin_images(host: &DaemonTarget, project: &mut Project) -> Result<()> {
+    let mut client = Client::connect_or_start(host).await?;
+    let digest_of = async |image: String| {
+        registry::resolve_digest(&mut client, &image).await.map_err(|error| compose::Error::Registry(error.to_string()))
+    };
+    Ok(digests::resolve(project, digest_of).await?)
+}
+
+/// Warns that the lock file omits `pre_start` images. Merging Compose files concatenates `pre_start` lists, so a step
+/// that was repeated in the lock file would run twice.
+fn warn_unlocked_pre_start(project: &Project) {
+    let has_image = |node: &Node| {
+        let steps = node.get("pre_start").and_then(Node::as_list).unwrap_or_default();
+        steps.iter().any(|step| step.get("image").is_some())
+    };
+    for name in project.services.iter().filter(|(_, node)| has_image(node)).map(|(name, _)| name) {
+        eprintln!(
+            "WARNING: service {name:?}: --lock-image-digests does not include pre_start images; use the full output of --resolve-image-digests to pin them"
+        );
+    }
 }

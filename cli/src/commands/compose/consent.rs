@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
+use compose::{Error, Frontend, Inputs, Result, remote};
 use compose_spec::Project;
 use parking_lot::Mutex;
 
-use super::remote;
-use crate::compat;
-use crate::error::{Error, Result};
+use crate::output::reporter::StderrReporter;
 use crate::output::table::Table;
 use crate::output::terminal;
+use crate::{compat, docker_config, registry};
 
 /// The environment variable that disables the confirmation prompt for all commands. It is read only from the process
 /// environment, so that a remote `.env` cannot set it.
@@ -53,48 +53,44 @@ pub fn assume_yes(yes: bool) {
     ASSUME_YES.store(yes, Ordering::Relaxed);
 }
 
-/// The variables and files that the loader read for a project.
-#[derive(Debug)]
-pub struct Inputs {
-    /// The names of the variables that the Compose files refer to.
-    pub variables: BTreeSet<String>,
-    /// The files that the Compose files refer to.
-    pub files: BTreeSet<PathBuf>,
-}
-
-/// Prints the variables, files and privileges that a project with remote files needs, and asks whether to continue.
-///
-/// # Errors
-/// Returns [`Error::Declined`] if the user declines, or if there is no terminal and no `--yes`.
-pub fn confirm(project: &Project, inputs: &Inputs) -> Result<()> {
-    let sources = remote::fetched();
-    if sources.is_empty() {
-        return Ok(());
+impl Frontend for StderrReporter {
+    fn config_dir(&self) -> Option<PathBuf> {
+        docker_config::directory()
     }
-    let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
-    let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
-    let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
-    prompt_once(&summary).map_err(Error::Declined)
-}
 
-/// The reason why a remote file was not confirmed: the user declined, or could not be asked.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct NotConfirmed(String);
-
-/// Asks for confirmation before a remote file includes or extends a path that contains `variables`. A remote path
-/// would send their values to a server, and a local path can select which address is fetched next.
-///
-/// # Errors
-/// Returns the reason if the file must not be loaded.
-pub fn confirm_reference(from: &Path, variables: &BTreeSet<String>) -> Result<(), NotConfirmed> {
-    if !remote::is_cached(from) || variables.is_empty() {
-        return Ok(());
+    fn credentials(&self, reference: &oci::Reference) -> Result<Option<::registry::Credentials>> {
+        registry::lookup_credentials(reference).map_err(|error| Error::Registry(error.to_string()))
     }
-    let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
-    let from = sanitize(&from.to_string_lossy());
-    let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
-    prompt_once(&summary).map_err(NotConfirmed)
+
+    /// Prints the variables, files and privileges that a project with remote files needs, and asks to continue.
+    ///
+    /// # Errors
+    /// Returns [`Error::Declined`] if the user declines, or if there is no terminal and no `--yes`.
+    fn confirm_project(&self, project: &Project, inputs: &Inputs) -> Result<()> {
+        let sources = remote::fetched();
+        if sources.is_empty() {
+            return Ok(());
+        }
+        let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
+        let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
+        let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
+        prompt_once(&summary).map_err(Error::Declined)
+    }
+
+    /// Asks for confirmation before a remote file includes or extends a path that contains `variables`. A remote path
+    /// would send their values to a server, and a local path can select which address is fetched next.
+    ///
+    /// # Errors
+    /// Returns the reason if the file must not be loaded.
+    fn confirm_reference(&self, from: &Path, variables: &BTreeSet<String>) -> Result<()> {
+        if !remote::is_cached(from) || variables.is_empty() {
+            return Ok(());
+        }
+        let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
+        let from = sanitize(&from.to_string_lossy());
+        let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
+        prompt_once(&summary).map_err(Error::Declined)
+    }
 }
 
 /// Prints `summary` and asks for confirmation. The answer is remembered, so the user is asked only once about the same

@@ -3,19 +3,22 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use client::images::find_image;
 use compose::create::{CreateOptions, PreparedRequest, RecreateOptions};
 use compose::orphans::OrphanPolicy;
-use compose::{Deployment, Hooks, PendingImages};
+use compose::project::LoadedProject;
+use compose::pull::{ImplicitPull, images_to_pull};
+use compose::{Deployment, Hooks, PendingImages, settings};
 use model::{Dependency, DependencyCondition, Stack};
 
 use super::interrupt::unless_interrupted;
-use super::project::{LoadedProject, ProjectArgs};
-use super::{build, consent, pull, settings};
+use super::project::ProjectArgs;
+use super::{build, consent, pull};
 use crate::client::{Client, DaemonTarget};
+use crate::compat;
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
 use crate::output::{reporter, terminal};
-use crate::{compat, registry};
 
 /// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Default, Args)]
@@ -135,7 +138,7 @@ pub async fn start(
 
 /// Prints what [`start`] would do.
 pub async fn dry_run_start(client: &mut Client, loaded: &LoadedProject, services: &[String]) -> Result<()> {
-    let noop = async |_: Stack, _: &compose_spec::Provider| Ok(());
+    let noop = async |_: Stack, _: &compose_spec::Provider| Ok::<(), Error>(());
     let stack = loaded.stack_with_providers(services, false, &[], true, noop).await?;
     CreateFlags::with_quiet_build(true)
         .dry_run(client, loaded, stack, true, &RecreateOptions { services, ..RecreateOptions::default() })
@@ -218,13 +221,8 @@ impl CreateFlags {
         Ok(())
     }
 
-    fn pull_plan(&self) -> pull::ImplicitPull {
-        pull::ImplicitPull { flag: self.pull, rebuilds: self.build.build }
-    }
-
-    /// Returns the build flags. `--pull build` implies `--build`.
-    fn build_flags(&self) -> build::BuildFlags {
-        build::BuildFlags { build: self.build.build || self.pull == pull::PullFlag::Build, ..self.build }
+    fn pull_plan(&self) -> ImplicitPull {
+        ImplicitPull { policy: self.pull.policy(), rebuilds: self.build.build }
     }
 
     /// Returns the flags with which `watch` recreates containers after a rebuild, even if their image is unchanged.
@@ -315,27 +313,41 @@ struct CliHooks<'a> {
     flags: &'a CreateFlags,
 }
 
+impl CliHooks<'_> {
+    async fn services_to_build(&self, keys: &BTreeSet<&str>) -> Result<BTreeSet<String>> {
+        if self.flags.build.no_build {
+            return Ok(BTreeSet::new());
+        }
+        let rebuild = self.flags.build.build || self.flags.pull == pull::PullFlag::Build;
+        Ok(compose::build::services_to_build(self.client, self.loaded, keys, rebuild).await?)
+    }
+}
+
 impl Hooks for CliHooks<'_> {
     type Error = Error;
 
     async fn ensure_images(&mut self, keys: &BTreeSet<&str>) -> Result<()> {
         pull::ensure_images(self.client, self.loaded, keys, self.flags.pull_plan(), self.flags.quiet_pull).await?;
-        build::ensure_images(self.client, self.loaded, keys, self.flags.build_flags()).await
+        let services = self.services_to_build(keys).await?;
+        build::build_services(self.client, self.loaded, &services, self.flags.quiet_build()).await
     }
 
     async fn pending_images(&mut self, keys: &BTreeSet<&str>) -> Result<PendingImages> {
-        let to_pull = pull::images_to_pull(self.client, self.loaded, keys, self.flags.pull_plan()).await?;
-        let to_build = build::images_to_build(self.client, self.loaded, keys, self.flags.build_flags()).await?;
+        let to_pull = images_to_pull(self.client, self.loaded, keys, self.flags.pull_plan()).await?;
+        let built = self.services_to_build(keys).await?;
+        let services = self.loaded.project.services().filter(|service| built.contains(service.name));
+        let to_build: BTreeSet<String> = services.map(|service| self.loaded.project.image_name(service)).collect();
+
         // A dry run cannot know whether a pull would succeed, so it reports the build.
         Ok(PendingImages { to_pull: &to_pull - &to_build, to_build })
     }
 
     async fn image_id(&mut self, image: &str) -> Result<Option<String>> {
-        Ok(registry::find_image(self.client, image).await?.map(|found| found.id))
+        Ok(find_image(self.client, image).await?.map(|found| found.id))
     }
 
     async fn image_volumes(&mut self, image: &str) -> Result<Vec<String>> {
-        let found = registry::find_image(self.client, image).await?.unwrap_or_default();
+        let found = find_image(self.client, image).await?.unwrap_or_default();
         let document: serde_json::Value = serde_json::from_str(&found.config_json).unwrap_or_default();
         let volumes = document["config"]["Volumes"].as_object().into_iter().flatten();
         Ok(volumes.map(|(path, _)| model::clean_container_path(path)).collect())

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use compose::lifecycle::Lifecycle;
+use compose::provider::ProviderAction;
 use compose::teardown::{Images, Options, Teardown};
 
 use super::project::ProjectArgs;
-use super::provider::{self, ProviderAction};
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
@@ -58,7 +58,7 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         file.confirm()?;
     }
 
-    let mut providers = provider::selected(&target)?;
+    let mut providers = target.providers()?;
     let client = Client::connect(host).await?;
     let session = reporter::session(&client);
     if let Some(file) = file {

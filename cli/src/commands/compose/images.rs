@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use super::project::ProjectArgs;
 use super::select;
 use crate::client::{Client, DaemonTarget};
+use crate::clock;
 use crate::error::Result;
 use crate::output::format::{self, Format};
 use crate::output::human;
 use crate::output::table::Table;
-use crate::{clock, registry};
 
 /// Arguments of `orca compose images`.
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
         }
 
         if !known.contains_key(&container.image_id)
-            && let Some(image) = registry::find_image(&mut client, &container.image_id).await?
+            && let Some(image) = client::images::find_image(&client, &container.image_id).await?
         {
             known.insert(container.image_id.clone(), image);
         }

@@ -1,26 +1,20 @@
 //! Selects the project that a command operates on, and loads its Compose files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use compose::DryRunStep;
-use compose::create::Application;
-use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
-use model::Stack;
+use compose::project::{FILE_MAX, LoadedProject, LocalFiles};
+use compose::{remote, settings};
+use compose_spec::LoadOptions;
 use parking_lot::Mutex;
 
-use super::consent::{self, Inputs};
-use super::{models, provider, remote, settings};
 use crate::client::DaemonTarget;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
-use crate::output::dry_run;
-use crate::output::options::{self, OutputArgs};
-
-/// The maximum size of a Compose file, secret or config, in bytes.
-const FILE_MAX: u64 = 16 << 20;
+use crate::output::options::OutputArgs;
+use crate::output::reporter::StderrReporter;
 
 /// The flags that select a project.
 #[derive(Debug, Clone, Args)]
@@ -63,62 +57,6 @@ pub struct ProjectArgs {
     /// The proxy variables that the user's Docker configuration sets for the daemon's containers.
     #[arg(skip)]
     proxies: Vec<(String, String)>,
-}
-
-/// Gives the Compose loader access to the local filesystem.
-#[derive(Debug)]
-pub struct LocalFiles;
-
-impl Files for LocalFiles {
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
-        let error = |reason: String| FileError { is_directory: path.is_dir(), reason };
-        let file = match std::fs::File::open(path) {
-            Ok(file) => file,
-            Err(source)
-                if matches!(source.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) =>
-            {
-                return Ok(None);
-            }
-            Err(source) => return Err(error(source.to_string())),
-        };
-
-        let mut bytes = Vec::new();
-        file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(|source| error(source.to_string()))?;
-        if bytes.len() as u64 > FILE_MAX {
-            return Err(error(format!("the file is larger than {} MiB", FILE_MAX >> 20)));
-        }
-        Ok(Some(bytes))
-    }
-
-    fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
-        let is_link = |part: &&Path| part.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
-        // As in the reference implementation, resolve only the first symlink and keep the rest of the path unchanged.
-        let link = path.ancestors().collect::<Vec<_>>().into_iter().rev().find(is_link)?;
-        Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?))
-    }
-
-    fn fetch_remote(&self, path: &str) -> Option<Result<PathBuf, FileError>> {
-        let found = remote::fetch_if_remote(path)?;
-        Some(found.map_err(|error| FileError { is_directory: false, reason: error.to_string() }))
-    }
-
-    fn check_reference(&self, from: &Path, _path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
-        consent::confirm_reference(from, variables).map_err(|error| error.to_string())
-    }
-}
-
-/// A project loaded from its Compose files.
-#[derive(Debug)]
-pub struct LoadedProject {
-    /// The project in canonical form.
-    pub project: Project,
-    /// Whether to include resources that no service uses.
-    pub all_resources: bool,
-    /// The absolute paths given with `--env-file`.
-    env_files: Vec<String>,
-    is_daemon_remote: bool,
-    proxies: Vec<(String, String)>,
-    inputs: Inputs,
 }
 
 /// Options that control which parts of a project are loaded and how they are processed.
@@ -175,7 +113,9 @@ impl ProjectArgs {
             return BTreeMap::new();
         }
         let options = self.options(LoadMode::default()).ok();
-        options.and_then(|options| compose_spec::load_environment(&options, &LocalFiles).ok()).unwrap_or_default()
+        options
+            .and_then(|options| compose_spec::load_environment(&options, &LocalFiles(&StderrReporter)).ok())
+            .unwrap_or_default()
     }
 
     /// Returns a copy with a different project name.
@@ -246,21 +186,10 @@ impl ProjectArgs {
     pub fn load_with(&self, mode: LoadMode) -> Result<LoadedProject> {
         let inspect_only = mode.inspect_only;
         let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
-        let loaded = compose_spec::load(&options, &LocalFiles).map_err(|errors| Error::Compose(errors.to_string()))?;
-        warn_once(loaded.warnings.iter());
-        remote::check_paths(&loaded.project)?;
+        let mut loaded = LoadedProject::load(&StderrReporter, &options)?;
+        loaded.is_daemon_remote = self.is_daemon_remote;
+        loaded.proxies.clone_from(&self.proxies);
 
-        let inputs = Inputs { variables: loaded.variables, files: loaded.files_read };
-        let absolute = self.env_file.iter().filter_map(|path| std::path::absolute(path).ok());
-        let env_files = absolute.map(|path| path.display().to_string()).collect();
-        let loaded = LoadedProject {
-            project: loaded.project,
-            all_resources: self.all_resources,
-            env_files,
-            is_daemon_remote: self.is_daemon_remote,
-            proxies: self.proxies.clone(),
-            inputs,
-        };
         if !inspect_only {
             loaded.confirm()?;
         }
@@ -270,10 +199,7 @@ impl ProjectArgs {
     /// Loads the project without interpolating variables, and prints any warnings to standard error.
     pub fn load_uninterpolated(&self, mode: LoadMode) -> Result<compose_spec::UninterpolatedModel> {
         let options = LoadOptions { stdin: self.stdin()?, ..self.options(mode)? };
-        let model = compose_spec::load_uninterpolated(&options, &LocalFiles)
-            .map_err(|errors| Error::Compose(errors.to_string()))?;
-        warn_once(model.warnings.iter());
-        Ok(model)
+        Ok(compose::project::load_uninterpolated(&StderrReporter, &options)?)
     }
 
     /// Returns the Compose file from standard input, if `-f -` was given.
@@ -291,10 +217,10 @@ impl ProjectArgs {
         env.entry("PWD".to_owned()).or_insert_with(|| working_dir.to_string_lossy().into_owned());
 
         let profiles = if mode.all_profiles { vec!["*".into()] } else { self.profile.clone() };
-        let local =
-            |path: &PathBuf| path.to_str().and_then(remote::fetch_if_remote).unwrap_or_else(|| Ok(path.clone()));
+        let fetch = |path: &str| remote::fetch_if_remote(&StderrReporter, path);
+        let local = |path: &PathBuf| path.to_str().and_then(fetch).unwrap_or_else(|| Ok(path.clone()));
         Ok(LoadOptions {
-            files: self.file.iter().map(local).collect::<Result<_>>()?,
+            files: self.file.iter().map(local).collect::<compose::Result<_>>()?,
             stdin: None,
             project_directory: self.project_directory.clone(),
             project_name: self.project_name.clone(),
@@ -388,17 +314,6 @@ impl ProjectArgs {
     }
 }
 
-/// Prints each distinct warning only once, even if a command loads the files several times.
-fn warn_once(warnings: impl Iterator<Item = impl ToString>) {
-    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut printed = PRINTED.lock();
-    for warning in warnings.map(|warning| warning.to_string()) {
-        if printed.insert(warning.clone()) {
-            options::warn(&warning);
-        }
-    }
-}
-
 /// Reads standard input and caches it, because a command may load the files several times.
 fn read_stdin() -> Result<Vec<u8>> {
     static READ: Mutex<Option<Vec<u8>>> = Mutex::new(None);
@@ -416,186 +331,6 @@ fn read_stdin() -> Result<Vec<u8>> {
 
     *cached = Some(bytes.clone());
     Ok(bytes)
-}
-
-impl LoadedProject {
-    /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
-    pub fn confirm(&self) -> Result<()> {
-        consent::confirm(&self.project, &self.inputs)
-    }
-
-    pub fn name(&self) -> &str {
-        &self.project.name
-    }
-
-    /// Returns whether the project's directory is in the cache of remote Compose files.
-    pub fn is_remote(&self) -> bool {
-        remote::cache_path("").is_ok_and(|cache| self.project.directory.starts_with(cache))
-    }
-
-    /// Converts the project into the [`Application`] that `compose::create` takes.
-    pub fn application(&self) -> Result<Application<'_>> {
-        let unused = self.unused_resources()?;
-        Ok(Application {
-            project: &self.project,
-            is_remote: self.is_remote(),
-            unused_volumes: unused.volumes,
-            unused_networks: unused.networks,
-            kept_replicas: self.kept_replicas()?,
-        })
-    }
-
-    /// Returns the keys of the services with `attach: false`.
-    pub fn unattached_services(&self) -> BTreeSet<String> {
-        let is_silent = |service: &compose_spec::Service<'_>| {
-            service.node.get("attach").and_then(compose_spec::node::Node::as_bool) == Some(false)
-        };
-        self.project.services().filter(is_silent).map(|service| service.name.to_owned()).collect()
-    }
-
-    /// Returns the keys of the services with `x-orca-replicas: keep`, whose replica count is managed outside the
-    /// Compose file.
-    pub fn kept_replicas(&self) -> Result<Vec<String>> {
-        let mut kept = Vec::new();
-        for service in self.project.services() {
-            match service.node.get("x-orca-replicas") {
-                None => {}
-                Some(value) if value.as_str() == Some("keep") => kept.push(service.name.to_owned()),
-                Some(_) => {
-                    let key_path = format!("services.{}.x-orca-replicas", service.name);
-                    return Err(Error::Compose(format!("{key_path}: the only supported value is keep")));
-                }
-            }
-        }
-        Ok(kept)
-    }
-
-    /// Returns the keys of all services, including those disabled by profiles.
-    pub fn all_services(&self) -> BTreeSet<String> {
-        self.project.all_services().map(|service| service.name.to_owned()).collect()
-    }
-
-    /// Returns the build definition of a service, or `None` if it has no `build` section.
-    pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
-        let Some(service) = self.project.any_service(service) else { return Ok(None) };
-        let build = compose_spec::build(&self.project, service, &LocalFiles);
-        let build = build.map_err(|errors| Error::Compose(errors.to_string()))?;
-        warn_once(build.iter().flat_map(|build| &build.warnings));
-        Ok(build)
-    }
-
-    /// Returns the networks and volumes that no service uses. The result is empty without `--all-resources`.
-    fn unused_resources(&self) -> Result<compose_spec::UnusedResources> {
-        if !self.all_resources {
-            return Ok(Default::default());
-        }
-
-        let unused =
-            compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
-        match unused.networks.iter().find(|network| network.driver == "overlay") {
-            None => Ok(unused),
-            Some(network) => Err(Error::Unsupported {
-                what: format!("creating overlay network {}, which no service uses,", network.name),
-                instead: "create it with `orca network create -d overlay`".into(),
-            }),
-        }
-    }
-
-    /// Translates the given services and their dependencies into a [`Stack`], without the variables from providers and
-    /// models.
-    pub fn stack(&self, services: &[String], no_deps: bool, scale: &[(String, u32)]) -> Result<Stack> {
-        self.translate(&translate_options(services, no_deps, scale))
-    }
-
-    /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
-    pub fn cluster_stack(&self) -> Result<Stack> {
-        self.translate(&TranslateOptions { is_stack: true, ..translate_options(&[], false, &[]) })
-    }
-
-    /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment
-    /// variables that they return.
-    ///
-    /// If a provider depends on containers, `before` is called first with a stack of only those services. With
-    /// `dry_run`, the steps are printed instead of performed.
-    pub async fn stack_with_providers(
-        &self,
-        services: &[String],
-        no_deps: bool,
-        scale: &[(String, u32)],
-        dry_run: bool,
-        mut before: impl AsyncFnMut(Stack, &compose_spec::Provider) -> Result<()>,
-    ) -> Result<Stack> {
-        let mut options = translate_options(services, no_deps, scale);
-        // Translate first, so that no provider runs for an invalid file.
-        let stack = self.translate(&options)?;
-        let providers = compose_spec::providers(&self.project, &options);
-        let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
-
-        if dry_run {
-            dry_run::print(
-                providers.into_iter().map(|provider| DryRunStep::new("Service", provider.service, "Provided")),
-            );
-            dry_run::print(
-                compose_spec::models(&self.project).into_iter().map(|m| DryRunStep::new("Model", m.key, "Configured")),
-            );
-            return Ok(stack);
-        }
-
-        options.variables = models::ensure(&self.project).await?;
-        for provider in &providers {
-            if !provider.depends_on.is_empty() && !no_deps {
-                let services = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
-                let mut needed = TranslateOptions { services, scale: Default::default(), ..options.clone() };
-                let part = self.translate(&needed)?;
-                // Keep only the `--scale` values for services that the provider depends on.
-                let is_in_part = |key: &String| part.services.iter().any(|service| service.key() == key);
-                let scale = options.scale.iter().filter(|(key, _)| is_in_part(key));
-                needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();
-                before(self.translate(&needed)?, provider).await?;
-            }
-
-            let provided = provider::run(&self.project, provider, provider::ProviderAction::Up).await?;
-            provider::inject_env(&self.project, provider, &provided, &mut options.variables);
-        }
-        self.translate(&options)
-    }
-
-    /// Returns the services that have a `provider`.
-    pub fn providers(&self) -> Result<Vec<compose_spec::Provider>> {
-        let providers = compose_spec::providers(&self.project, &TranslateOptions::default());
-        providers.map_err(|errors| Error::Compose(errors.to_string()))
-    }
-
-    fn translate(&self, options: &TranslateOptions) -> Result<Stack> {
-        let options = TranslateOptions {
-            env_files: self.env_files.clone(),
-            is_daemon_remote: self.is_daemon_remote,
-            ..options.clone()
-        };
-
-        let translation = compose_spec::translate(&self.project, &options, &LocalFiles);
-        let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
-        warn_once(translation.warnings.iter());
-        let mut stack = translation.stack;
-        for service in &mut stack.services {
-            let container = &mut service.container;
-            for (name, value) in self.proxies.iter().filter(|(name, _)| !container.unset_env.contains(name)) {
-                container.env.entry(name.clone()).or_insert_with(|| value.clone());
-            }
-        }
-        Ok(stack)
-    }
-}
-
-fn translate_options(services: &[String], no_deps: bool, scale: &[(String, u32)]) -> TranslateOptions {
-    TranslateOptions {
-        services: services.to_vec(),
-        no_deps,
-        scale: scale.iter().cloned().collect(),
-        variables: Default::default(),
-        has_model_runner: models::runner().is_some(),
-        ..TranslateOptions::default()
-    }
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use compose::DryRunStep;
+use compose::project::LoadedProject;
 
-use super::project::{LoadMode, LoadedProject, ProjectArgs};
+use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::dry_run;

@@ -10,12 +10,13 @@ use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse, St
 use clap::Args;
 use compose::DryRunStep;
 use compose::create::RecreateOptions;
+use compose::project::LoadedProject;
 use model::{
     AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceSpec, Stack, compose_label,
 };
 
 use super::create::CreateFlags;
-use super::project::{LoadedProject, ProjectArgs};
+use super::project::ProjectArgs;
 use super::{build, pull};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;

@@ -6,9 +6,9 @@ use clap::Args;
 use compose::Progress;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
+use compose::provider::ProviderAction;
 
 use super::project::ProjectArgs;
-use super::provider::{self, ProviderAction};
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
@@ -27,7 +27,7 @@ pub struct StopArgs {
 /// Stops services, dependents first.
 pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) -> Result<()> {
     let target = Target::new(project, &args.services)?;
-    let mut providers = provider::selected(&target)?;
+    let mut providers = target.providers()?;
     let session = reporter::session(&*Client::connect(host).await?);
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
@@ -45,5 +45,5 @@ pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) ->
         }
         lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?;
     }
-    providers.shut_down_providers(ProviderAction::Stop, host.dry_run).await
+    Ok(providers.shut_down_providers(ProviderAction::Stop, host.dry_run).await?)
 }

@@ -1,8 +1,10 @@
 //! Determines the project and the services that a command on existing containers operates on.
 
+use compose::project::LoadedProject;
+use compose::provider::SelectedProviders;
 use compose::{Selection, ServiceGraph};
 
-use super::project::{LoadedProject, ProjectArgs};
+use super::project::ProjectArgs;
 use crate::error::{Error, Result};
 
 /// A project, and the services that the user has named.
@@ -38,6 +40,12 @@ impl Target {
     /// Returns the selection that the workflows take.
     pub fn selection(&self) -> Selection<'_> {
         Selection { name: &self.name, named: &self.named, file: self.file.as_ref().map(|file| &file.project) }
+    }
+
+    /// Returns the selected provider services. Without a Compose file, no providers are known.
+    pub fn providers(&self) -> Result<SelectedProviders<'_>> {
+        let Some(file) = &self.file else { return Ok(SelectedProviders::default()) };
+        Ok(file.select_providers(&self.named)?)
     }
 
     /// Fails if a named service is neither in the Compose files nor in `graph`.

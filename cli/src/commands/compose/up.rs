@@ -6,13 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use compose::create::RecreateOptions;
 use compose::lifecycle::with_wait_timeout;
+use compose::project::LoadedProject;
 use model::Stack;
 
 use super::attached::{self, AttachedApp};
 use super::consent;
 use super::create::{CreateFlags, reject_provider_deps};
 use super::interrupt::unless_interrupted;
-use super::project::{LoadedProject, ProjectArgs};
+use super::project::ProjectArgs;
 use super::watch::{RebuildOptions, WatchSession};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};

@@ -9,7 +9,6 @@ use futures::StreamExt;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::registry;
 
 /// Maximum number of nodes to query concurrently.
 const MAX_CONCURRENT: usize = 16;
@@ -58,10 +57,10 @@ async fn resolve_ids(client: &Client, required: BTreeMap<&str, BTreeSet<&str>>) 
 
     let own = client.clone().node.get_node(GetNodeRequest {}).await?.into_inner().id;
     for (node, images) in required {
-        let mut node_client = client_for(client, &own, node)?;
+        let node_client = client_for(client, &own, node)?;
         let ids = resolved.entry(node.to_owned()).or_default();
         for image in images {
-            let found = registry::find_image(&mut node_client, image).await?;
+            let found = client::images::find_image(&node_client, image).await?;
             ids.extend(found.map(|found| (image.to_owned(), found.id)));
         }
     }

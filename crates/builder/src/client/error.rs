@@ -20,6 +20,9 @@ pub enum Error {
     /// A request to a registry or a web server failed.
     #[error(transparent)]
     Registry(#[from] registry::Error),
+    /// A git repository could not be fetched.
+    #[error(transparent)]
+    Git(#[from] sys::git::Error),
     /// A gRPC request failed.
     #[error("{}", .0.message())]
     Request(#[from] tonic::Status),
@@ -50,7 +53,9 @@ impl From<Error> for tonic::Status {
     fn from(error: Error) -> tonic::Status {
         match error {
             Error::Request(status) => status,
-            Error::File { .. } | Error::Registry(_) => tonic::Status::unknown(error.to_string()),
+            Error::File { .. } | Error::Git(sys::git::Error::File { .. }) | Error::Registry(_) => {
+                tonic::Status::unknown(error.to_string())
+            }
             other => tonic::Status::invalid_argument(other.to_string()),
         }
     }

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io::Seek;
 use std::path::PathBuf;
 
+use registry::{block_on, direct_client};
+use sys::git::Access;
 use tokio::sync::watch;
 use url::Url;
 
 use super::context::spool;
 use super::error::{Error, Result};
-use super::git::Access;
-use super::registries::direct_client;
 
 /// The settings with which a build's remote inputs are fetched.
 #[derive(Debug, Clone)]
@@ -31,13 +31,14 @@ impl Fetcher {
 
     /// Blocks until `transfer` completes or is cancelled. The transfer has its own thread, so it may block on files.
     pub fn run<T: Send>(&self, transfer: impl Future<Output = Result<T>> + Send) -> Result<T> {
-        let Some(mut cancel) = self.cancel.clone() else { return block_on(transfer)? };
-        block_on(async {
+        let work = async {
+            let Some(mut cancel) = self.cancel.clone() else { return transfer.await };
             tokio::select! {
                 result = transfer => result,
                 _ = cancel.changed() => Err(Error::input("the build was cancelled")),
             }
-        })?
+        };
+        block_on(work).map_err(Error::file("run", "a network request"))?
     }
 
     /// Downloads a URL to an anonymous temporary file.
@@ -47,17 +48,4 @@ impl Fetcher {
         spool.rewind().map_err(Error::file("read", "the download"))?;
         Ok(spool)
     }
-}
-
-/// Runs a future to completion on a dedicated thread and runtime, so that synchronous code can make network requests.
-///
-/// # Errors
-/// Fails if the thread or the runtime cannot be started.
-pub fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> Result<T> {
-    let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().map(|own| own.block_on(work));
-    let result = std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, run)?;
-        thread.join().unwrap_or_else(|_| Err(std::io::Error::other("the thread panicked")))
-    });
-    result.map_err(Error::file("run", "a network request"))
 }

@@ -2,28 +2,26 @@
 //!
 //! - `input`: finds the Dockerfile and the main context
 //! - `context`: context files from a directory or an archive
-//! - `remote`, [`git`]: repositories and URLs, which a [`Fetcher`] downloads
+//! - `remote`: repositories and URLs, which a [`Fetcher`] downloads
 //! - `images`: external build caches and OCI layouts
 //! - `session`: starts a build and serves the builder's requests
 
 mod context;
 mod error;
 mod fetcher;
-pub mod git;
 mod images;
 mod input;
 mod progress;
 mod registries;
 mod remote;
 mod session;
-pub mod watchdog;
 
 pub use context::{BuildContext, LazyContext, ignore_rules, spool};
 pub use error::{Error, Result};
-pub use fetcher::{Fetcher, block_on};
+pub use fetcher::Fetcher;
 pub use images::{BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
 pub use input::{BuildSources, DOCKERFILE, Dockerfile, archive_ignore_rules, keeps_git_dir, lowercase_fallback};
 pub use progress::layer_status;
-pub use registries::{CERT_DIRS, direct_client, registry_dialer};
+pub use registries::registry_dialer;
 pub use remote::Remote;
 pub use session::{BuildStream, Keyring, Resources, Session};

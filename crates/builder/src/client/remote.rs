@@ -8,14 +8,15 @@ use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use registry::direct_client;
+use sys::git::GitRef;
+use sys::redact::redact_url;
+use sys::watchdog::{REMOVE_DIRECTORY, Watchdog};
 use url::Url;
 
 use super::context::{BuildContext, is_archive, spool};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
-use super::git::GitRef;
-use super::registries::direct_client;
-use super::watchdog::{REMOVE_DIRECTORY, Watchdog};
 use crate::layer::{ContextEntry, ContextKind, TarFile};
 
 /// A remote build source.
@@ -31,18 +32,19 @@ impl Remote {
     /// Parses a git reference or an HTTP URL. Returns `None` if `text` is a local path.
     pub fn parse(text: &str, fetcher: &Fetcher) -> Option<Result<Remote>> {
         if let Some(repository) = GitRef::parse(text) {
-            return Some(repository.and_then(|found| found.with_access(fetcher.access)).map(Remote::Repository));
+            let repository = repository.and_then(|found| found.with_access(fetcher.access));
+            return Some(repository.map(Remote::Repository).map_err(Error::from));
         }
         let is_web = text.starts_with("http://") || text.starts_with("https://");
         is_web.then(|| match Url::parse(text) {
             Ok(url) => Ok(Remote::File(url)),
-            Err(error) => Err(Error::Input(format!("{}: {error}", crate::layer::redact_url(text)))),
+            Err(error) => Err(Error::Input(format!("{}: {error}", redact_url(text)))),
         })
     }
 
     /// Like [`Remote::parse`], but a local path is an error.
     pub fn require(text: &str, fetcher: &Fetcher) -> Result<Remote> {
-        let local = || format!("cannot fetch {}: not a git repository or an HTTP URL", crate::layer::redact_url(text));
+        let local = || format!("cannot fetch {}: not a git repository or an HTTP URL", redact_url(text));
         Remote::parse(text, fetcher).unwrap_or_else(|| Err(Error::Input(local())))
     }
 
@@ -52,7 +54,7 @@ impl Remote {
     /// version that the server reports, if any.
     pub fn pin(&mut self, fetcher: &Fetcher) -> Result<Option<String>> {
         match self {
-            Remote::Repository(repository) => repository.pin().map(Some),
+            Remote::Repository(repository) => Ok(Some(repository.pin()?)),
             Remote::File(url) => fetcher.run(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
         }
     }

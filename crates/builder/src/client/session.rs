@@ -25,7 +25,7 @@ use super::context::{BuildContext, LazyContext, send_all, send_exactly, spool};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use super::images::{ImageSource, read_image};
-use super::registries::{direct_client, registry_dialer};
+use super::registries::registry_dialer;
 use super::remote::Remote;
 
 /// The maximum number of files or digests per message.
@@ -76,7 +76,7 @@ impl Session {
             let known = daemon.images.clone().get_registries(GetRegistriesRequest {}).await?.into_inner().insecure;
             insecure.extend(known.iter().filter_map(|name| InsecureRegistry::parse(name).ok()));
         }
-        let registries = direct_client(insecure).with_cluster(registry_dialer(daemon));
+        let registries = registry::direct_client(insecure).with_cluster(registry_dialer(daemon));
         Ok(Session(Arc::new(Mutex::new(Responder { resources, remotes: BTreeMap::new(), registries }))))
     }
 

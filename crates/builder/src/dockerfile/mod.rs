@@ -11,7 +11,7 @@
 //! - [`graph`]: finds and orders the stages that a target needs
 //! - [`scope`]: the variables of a stage
 //! - [`lint`]: build checks (lint rules)
-//! - [`ignore`]: the rules of `.dockerignore`
+//! - [`IgnoreRules`]: the rules of `.dockerignore`
 
 mod apply;
 mod device;
@@ -20,7 +20,6 @@ mod expand;
 mod glob;
 mod graph;
 mod healthcheck;
-mod ignore;
 mod instruction;
 mod lexer;
 mod lint;
@@ -36,10 +35,10 @@ pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;
 pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
-pub use ignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
 pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
 pub use lint::{Finding, LintConfig, LintInput, lint};
+pub use model::dockerignore::{IgnoreRules, SIZE_LIMIT as IGNORE_SIZE_LIMIT};
 pub use mount::{Mount, MountKind, Sharing};
 pub use parser::{Dockerfile, Stage};
 pub use scope::{CACHE_NAMESPACE, HOSTNAME, Scope, platform_args};

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use axum::body::Body;
 use docker_api::http::Engine;
 use parking_lot::Mutex;
+use sys::git::Access;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -14,7 +15,6 @@ use super::proto::{Attrs, SolveRequest};
 use super::session::Client;
 use super::status::{Events, Progress};
 use super::table::Table;
-use crate::client::git::Access;
 use crate::client::{BuildContext, Fetcher};
 
 /// The number of concurrent builds. Others wait, because each may occupy threads while its client is slow.

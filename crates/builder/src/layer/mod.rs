@@ -14,7 +14,6 @@ mod chmod;
 mod context;
 mod files;
 pub mod inline_cache;
-mod redact;
 mod select;
 #[cfg(test)]
 mod tests;
@@ -25,6 +24,5 @@ pub use cache_key::{KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
 pub use context::{Context, ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
-pub use redact::redact_url;
 pub use select::{Selection, SourceItem, select, select_path};
 pub use write::{CopyOptions, InlineFile, create_dirs, pack_trees, write};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use agent::offload::blocking;
 use futures::FutureExt;
+use sys::redact::redact_url;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
@@ -12,7 +13,7 @@ use super::sources::Source;
 use super::stage::{StageCursor, Step, StepLayer, absolute, resolve_owner};
 use super::state::StageState;
 use crate::dockerfile::{Copy, Expander, Instruction};
-use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, redact_url, write};
+use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, write};
 
 /// The source of the files in a `COPY` or `ADD` layer.
 #[derive(Clone)]

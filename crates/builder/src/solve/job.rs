@@ -19,6 +19,7 @@ use oci::Reference;
 use oci::manifest::Platform;
 use parking_lot::Mutex;
 use registry::RemoteRef;
+use sys::redact::redact_url;
 use tokio::sync::OnceCell;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,7 +31,7 @@ use super::error::{BuildError, Result};
 use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
 use crate::dockerfile::{Dockerfile, LintConfig};
-use crate::layer::{Context, redact_url};
+use crate::layer::Context;
 
 /// A value computed once, by the first task that needs it.
 pub type SharedCell<T> = Arc<OnceCell<T>>;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use oci::Digest;
+use sys::redact::redact_url;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::session::Origin;
 use super::sources::Source;
 use crate::dockerfile::Copy;
-use crate::layer::{FileTree, redact_url};
+use crate::layer::FileTree;
 
 /// A URL or Git repository used as a source of `ADD`.
 #[derive(Clone)]

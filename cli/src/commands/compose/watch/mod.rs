@@ -1,39 +1,33 @@
 //! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 //!
-//! [`watcher`] reports changed files, [`Batch`] groups the changes into batches, [`rules`] selects the actions for a
+//! [`FileWatcher`] reports changes, [`Batch`] groups them into batches, [`plan`] selects the actions for a
 //! batch, and [`sync`] and [`rebuild`] perform those actions.
 
 mod rebuild;
-mod rules;
 mod sync;
-#[cfg(test)]
-mod tests;
-mod watcher;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use builder::dockerfile::IgnoreRules;
 use clap::Args;
 use compose::debounce::Batch;
 use compose::lifecycle::Lifecycle;
+use compose::project::LoadedProject;
+use compose::watch::load_rules;
+use compose::watch::rules::{Plan, Rule, initial_plan, plan};
+use compose::watch::watcher::FileWatcher;
 use compose::{DryRunStep, ServiceGraph};
-use compose_spec::Service;
-use compose_spec::node::Node;
-use compose_spec::watch::{Action, Trigger};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::create::{self, CreateFlags};
 use super::interrupt::INTERRUPTED;
-use super::project::{LoadedProject, LocalFiles, ProjectArgs};
+use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{dry_run, reporter};
-use rules::{Context, Plan, Rule, initial_plan, plan};
-use watcher::FileWatcher;
 
 pub use rebuild::RebuildOptions;
 
@@ -138,7 +132,7 @@ impl WatchSession {
 }
 
 /// Sends changes to the channel until the receiver is dropped or the watcher fails.
-fn send_changes(mut watcher: FileWatcher, sender: &mpsc::Sender<Result<BTreeSet<PathBuf>>>) {
+fn send_changes(mut watcher: FileWatcher, sender: &mpsc::Sender<compose::Result<BTreeSet<PathBuf>>>) {
     loop {
         let changes = watcher.changes();
         let is_last = changes.is_err();
@@ -210,77 +204,4 @@ fn quoted<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
 /// Prints a line to standard output, ignoring write errors.
 fn print_line(message: &str) {
     let _ = crate::output::format::write(&format!("{message}\n"));
-}
-
-/// Builds the watch rules of the project's services.
-fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
-    let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
-    if triggers.is_empty() {
-        return Err(Error::Compose(
-            "none of the services is configured for watch: add a `develop.watch` section to at least one".into(),
-        ));
-    }
-
-    let builds = triggers.iter().filter(|trigger| trigger.action == Action::Rebuild);
-    rebuild::check(loaded, &builds.map(|trigger| trigger.service.clone()).collect())?;
-    let services: BTreeMap<&str, Service<'_>> =
-        loaded.project.services().map(|service| (service.name, service)).collect();
-    let mut contexts = BTreeMap::new();
-    let mut rules = Vec::new();
-    for trigger in triggers {
-        let Some(service) = services.get(trigger.service.as_str()) else { continue };
-        if trigger.action.syncs() && is_bind_mounted(service, &trigger.path) {
-            let path = trigger.path.display();
-            eprintln!(
-                "WARNING: {path} is already bind-mounted in service {:?} and will not be watched",
-                trigger.service
-            );
-            continue;
-        }
-
-        if !contexts.contains_key(service.name) {
-            contexts.insert(service.name, load_ignore_context(service)?.map(Arc::new));
-        }
-
-        let context = contexts.get(service.name).cloned().flatten();
-        rules.push(rule(trigger, context)?);
-    }
-    Ok(rules)
-}
-
-fn rule(trigger: Trigger, context: Option<Arc<Context>>) -> Result<Rule> {
-    let is_file = trigger.path.is_file();
-    let key_path = format!("services.{}.develop.watch", trigger.service);
-    Rule::new(trigger, is_file, context)
-        .map_err(|error| Error::Compose(format!("{key_path}: invalid ignore pattern: {error}")))
-}
-
-/// Returns whether `path` is inside one of the service's bind mounts.
-fn is_bind_mounted(service: &Service<'_>, path: &Path) -> bool {
-    let binds = service.list(&["volumes"]).iter();
-    let binds = binds.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
-    binds.filter_map(|mount| mount.get("source")?.as_str()).any(|source| path.starts_with(source))
-}
-
-/// Returns the service's build context and its ignore rules, if the context is a local directory that has an ignore
-/// file.
-fn load_ignore_context(service: &Service<'_>) -> Result<Option<Context>> {
-    let build = |key: &str| service.node.get_path(&["build", key]).and_then(Node::as_str);
-    let Some(directory) = build("context").map(PathBuf::from).filter(|context| context.is_absolute()) else {
-        return Ok(None);
-    };
-    let dockerfile = directory.join(build("dockerfile").unwrap_or("Dockerfile"));
-    let mut specific = dockerfile.into_os_string();
-    specific.push(".dockerignore");
-
-    for path in [PathBuf::from(specific), directory.join(".dockerignore")] {
-        let read = compose_spec::Files::read(&LocalFiles, &path);
-        let read = read.map_err(|error| Error::Compose(format!("{}: {}", path.display(), error.reason)))?;
-        if let Some(text) = read {
-            let read = IgnoreRules::parse(&String::from_utf8_lossy(&text));
-            let ignored = read.map_err(|error| Error::Compose(format!("{}: {error}", path.display())))?;
-            return Ok(Some(Context { directory, ignored }));
-        }
-    }
-    Ok(None)
 }

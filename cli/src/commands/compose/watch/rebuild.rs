@@ -3,22 +3,11 @@
 use std::collections::BTreeSet;
 
 use api::image::PruneRequest;
+use compose::project::LoadedProject;
 
 use crate::client::Client;
-use crate::commands::compose::project::LoadedProject;
 use crate::commands::compose::{build, create};
-use crate::error::{Error, Result};
-
-/// Checks that each of these services has a `build` section.
-pub fn check(loaded: &LoadedProject, services: &BTreeSet<String>) -> Result<()> {
-    for service in services {
-        if loaded.build(service)?.is_none() {
-            let what = format!("develop.watch with the action rebuild (service {service})");
-            return Err(Error::Unsupported { what, instead: "the service has no build section".into() });
-        }
-    }
-    Ok(())
-}
+use crate::error::Result;
 
 /// Options for rebuilds triggered by file changes.
 #[derive(Debug, Clone, Copy)]

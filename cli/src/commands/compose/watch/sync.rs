@@ -9,11 +9,11 @@ use std::path::Path;
 use api::node::stream_output::Output;
 use api::node::{Container, ExecInput, ExecStart, exec_input};
 use client::projects::containers;
+use compose::watch::rules::{SyncMap, topmost};
 use compose_spec::watch::Hook;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::rules::{SyncMap, topmost};
 use crate::client::Client;
 use crate::commands::container::copy;
 use crate::error::{Error, Result};

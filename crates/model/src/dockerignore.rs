@@ -1,8 +1,9 @@
 //! Implements `.dockerignore`, which excludes files from the build context. The rules follow Docker's `patternmatcher`.
 
-use model::glob;
+use crate::glob;
 
-use super::Reason;
+/// Why a pattern is invalid.
+pub type Reason = String;
 
 /// Maximum size of a `.dockerignore` file, in bytes.
 pub const SIZE_LIMIT: u64 = 1 << 20;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
+use model::dockerignore::IgnoreRules;
 use proptest::prelude::*;
 
 use super::rules::{self, Context, Rule, initial_plan, plan, topmost};

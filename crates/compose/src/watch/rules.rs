@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use builder::dockerfile::IgnoreRules;
 use compose_spec::watch::{Action, Trigger};
-
-use crate::opts::ValueError;
+use model::dockerignore::{IgnoreRules, Reason};
 
 /// Editor temporary files and Git metadata, which are always ignored, as in Compose.
 const ALWAYS_IGNORED: &str = "
@@ -67,7 +65,7 @@ pub struct Plan {
 
 impl Rule {
     /// Creates a rule by compiling the trigger's patterns.
-    pub fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, ValueError> {
+    pub(super) fn new(trigger: Trigger, is_file: bool, context: Option<Arc<Context>>) -> Result<Self, Reason> {
         Ok(Self {
             always_ignored: IgnoreRules::parse(ALWAYS_IGNORED)?,
             ignored: IgnoreRules::from_patterns(&trigger.ignore)?,

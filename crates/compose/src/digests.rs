@@ -5,23 +5,20 @@ use compose_spec::node::{Node, Value};
 use oci::Reference;
 use serde_json::json;
 
-use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::registry;
 
-/// Pins every service image and image volume to its current digest in the registry. Does not pull any image.
-pub async fn resolve(host: &DaemonTarget, project: &mut Project) -> Result<()> {
-    let mut client = Client::connect_or_start(host).await?;
+/// Pins every service image and image volume to its current digest in the registry. `digest_of` looks up one image.
+pub async fn resolve(project: &mut Project, mut digest_of: impl AsyncFnMut(String) -> Result<String>) -> Result<()> {
     let names: Vec<String> = project.services.keys().cloned().collect();
     for (service, node) in &mut project.services {
         let service_error = |error: Error| Error::Registry(format!("service {service}: {error}"));
         if let Some(node) = node.get_mut("image") {
-            pin_image(&mut client, node).await.map_err(service_error)?;
+            pin_image(&mut digest_of, node).await.map_err(service_error)?;
         }
 
         for step in node.get_mut("pre_start").and_then(Node::as_list_mut).into_iter().flatten() {
             if let Some(node) = step.get_mut("image") {
-                pin_image(&mut client, node).await.map_err(service_error)?;
+                pin_image(&mut digest_of, node).await.map_err(service_error)?;
             }
         }
 
@@ -32,7 +29,7 @@ pub async fn resolve(host: &DaemonTarget, project: &mut Project) -> Result<()> {
                 source.as_str().is_some_and(|name| names.iter().any(|service_name| service_name == name))
             };
             if let Some(source) = mount.get_mut("source").filter(|source| is_image_mount && !is_service(source)) {
-                pin_image(&mut client, source).await.map_err(service_error)?;
+                pin_image(&mut digest_of, source).await.map_err(service_error)?;
             }
         }
     }
@@ -41,13 +38,13 @@ pub async fn resolve(host: &DaemonTarget, project: &mut Project) -> Result<()> {
 
 /// Rewrites an image name to its full form with tag and digest. As in Docker Compose, a name that already has a digest
 /// loses its tag.
-async fn pin_image(client: &mut Client, node: &mut Node) -> Result<()> {
+async fn pin_image(digest_of: &mut impl AsyncFnMut(String) -> Result<String>, node: &mut Node) -> Result<()> {
     let Some(name) = node.as_str().map(str::to_owned) else { return Ok(()) };
     let reference: Reference = name.parse().map_err(|error| Error::Registry(format!("{name}: {error}")))?;
     node.value = Value::String(match reference.digest() {
         Some(digest) => format!("{}@{digest}", reference.name()),
         None => {
-            let digest = registry::resolve_digest(client, &name).await?;
+            let digest = digest_of(name).await?;
             format!("{}@{digest}", reference.with_default_tag())
         }
     });
@@ -71,18 +68,4 @@ pub fn lock_file(project: &Project) -> serde_json::Value {
     let mut services: Vec<_> = project.services.iter().map(|(name, node)| (name.clone(), locked(node))).collect();
     services.sort_by(|a, b| a.0.cmp(&b.0));
     json!({ "services": serde_json::Map::from_iter(services) })
-}
-
-/// Warns that the lock file omits `pre_start` images. Merging Compose files concatenates `pre_start` lists, so a step
-/// that was repeated in the lock file would run twice.
-pub fn warn_unlocked_pre_start(project: &Project) {
-    let has_image = |node: &Node| {
-        let steps = node.get("pre_start").and_then(Node::as_list).unwrap_or_default();
-        steps.iter().any(|step| step.get("image").is_some())
-    };
-    for name in project.services.iter().filter(|(_, node)| has_image(node)).map(|(name, _)| name) {
-        eprintln!(
-            "WARNING: service {name:?}: --lock-image-digests does not include pre_start images; use the full output of --resolve-image-digests to pin them"
-        );
-    }
 }

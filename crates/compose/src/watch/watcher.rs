@@ -40,6 +40,7 @@ pub struct FileWatcher {
 /// The file metadata that is compared to detect a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileStamp {
+    is_dir: bool,
     inode: u64,
     mode: u32,
     size: u64,
@@ -238,6 +239,7 @@ impl FileWatcher {
 impl FileStamp {
     fn from_metadata(found: &std::fs::Metadata) -> Self {
         Self {
+            is_dir: found.is_dir(),
             inode: found.ino(),
             mode: found.mode(),
             size: found.size(),
@@ -247,8 +249,7 @@ impl FileStamp {
 
     /// Returns whether the file has changed since this stamp. A directory counts as changed only if its inode differs.
     fn differs_from(self, now: FileStamp) -> bool {
-        let is_dir = |stamp: FileStamp| stamp.mode & libc::S_IFMT == libc::S_IFDIR;
-        if is_dir(self) && is_dir(now) { self.inode != now.inode } else { self != now }
+        if self.is_dir && now.is_dir { self.inode != now.inode } else { self != now }
     }
 }
 

@@ -9,8 +9,24 @@ use std::path::{Component, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::error::{Error, Result};
-use super::watchdog::{KILL_GROUP, Watchdog};
+use crate::redact::redact_url;
+use crate::watchdog::{KILL_GROUP, Watchdog};
+
+/// A failure to fetch a repository.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A program could not be run.
+    #[error("cannot {action} {}: {source}", path.display())]
+    File { action: &'static str, path: PathBuf, source: std::io::Error },
+    /// The reference is invalid or unavailable. The message names it.
+    #[error("{0}")]
+    Input(String),
+    /// Git is not installed.
+    #[error("{what} is not supported: {instead}")]
+    Unsupported { what: String, instead: String },
+}
+
+type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The timeout for one git command.
 const GIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -353,7 +369,7 @@ fn printable(text: &str) -> String {
 
 /// Returns the URL with its password redacted.
 fn without_password(remote: &str) -> String {
-    printable(&crate::layer::redact_url(remote))
+    printable(&redact_url(remote))
 }
 
 #[cfg(test)]

@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use compose::lifecycle::Lifecycle;
-use compose::{DryRunStep, Progress, ServiceGraph};
 use compose_spec::{Project, Provider, ServiceVariables};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 
-use super::project::LoadedProject;
-use super::target::Target;
-use crate::docker_config;
 use crate::error::{Error, Result};
-use crate::output::table::printable;
-use crate::output::{self, dry_run};
+use crate::frontend::Frontend;
+use crate::graph::ServiceGraph;
+use crate::lifecycle::Lifecycle;
+use crate::plan::DryRunStep;
+use crate::progress::Progress;
+use crate::reporter::Reporter;
 
 /// The maximum size of a message from a provider, in bytes.
 const MESSAGE_MAX: u64 = 1 << 20;
@@ -64,7 +63,7 @@ pub struct ProviderEnv {
 
 /// Finds the executable for a provider type: `orca-KIND` in `PATH`, then the Docker plugin `docker-KIND`, then `KIND`
 /// in `PATH`.
-pub fn find(kind: &str) -> Option<PathBuf> {
+pub fn find(kind: &str, config_dir: Option<PathBuf>) -> Option<PathBuf> {
     let is_name = kind.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) && kind != "compose";
     if kind.is_empty() || kind.starts_with('.') || !is_name {
         return None;
@@ -72,8 +71,7 @@ pub fn find(kind: &str) -> Option<PathBuf> {
 
     let path = std::env::var_os("PATH").unwrap_or_default();
     let in_path = |name: String| std::env::split_paths(&path).map(move |dir| dir.join(&name)).collect::<Vec<_>>();
-    let plugins =
-        docker_config::directory().map(|dir| dir.join("cli-plugins")).into_iter().chain(PLUGIN_DIRS.map(PathBuf::from));
+    let plugins = config_dir.map(|dir| dir.join("cli-plugins")).into_iter().chain(PLUGIN_DIRS.map(PathBuf::from));
     let plugins = plugins.map(|dir| dir.join(format!("docker-{kind}")));
     let candidates = in_path(format!("orca-{kind}"))
         .into_iter()
@@ -96,10 +94,15 @@ fn is_executable(path: &Path) -> bool {
 }
 
 /// Runs a provider action and returns the variables that the provider set.
-pub async fn run(project: &Project, provider: &Provider, action: ProviderAction) -> Result<ProviderEnv> {
+pub async fn run(
+    frontend: &dyn Frontend,
+    project: &Project,
+    provider: &Provider,
+    action: ProviderAction,
+) -> Result<ProviderEnv> {
     let failed = |reason: String| Error::Process(format!("service {}: {reason}", provider.service));
     let kind = &provider.kind;
-    let program = find(kind).ok_or_else(|| {
+    let program = find(kind, frontend.config_dir()).ok_or_else(|| {
         failed(format!("provider {kind:?} not found: there is no orca-{kind}, docker-{kind} or {kind} in PATH"))
     })?;
     let metadata = metadata(&program, project).await;
@@ -116,7 +119,7 @@ pub async fn run(project: &Project, provider: &Provider, action: ProviderAction)
     let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
         return Err(failed("cannot open the provider's standard input and output".into()));
     };
-    let provided = handle_messages(project, provider, stdin, BufReader::new(stdout)).await.map_err(failed)?;
+    let provided = handle_messages(frontend, project, provider, stdin, BufReader::new(stdout)).await.map_err(failed)?;
     let status = child.wait().await.map_err(|source| Error::File { action: "wait for", path: program, source })?;
     if status.success() { Ok(provided) } else { Err(failed(format!("provider {kind:?} failed with {status}"))) }
 }
@@ -124,6 +127,7 @@ pub async fn run(project: &Project, provider: &Provider, action: ProviderAction)
 /// Handles the provider's messages until it closes its output. Responses are written by a separate task to avoid a
 /// deadlock.
 async fn handle_messages(
+    reporter: &dyn Reporter,
     project: &Project,
     provider: &Provider,
     stdin: ChildStdin,
@@ -150,7 +154,9 @@ async fn handle_messages(
             Err(error) => break Err(format!("cannot read from the provider: {error}")),
         }
 
-        match parse_message(&line).and_then(|message| handle_message(message, provider, &mut provided)) {
+        match parse_message(reporter, &line)
+            .and_then(|message| handle_message(reporter, message, provider, &mut provided))
+        {
             Ok(false) => {}
             Ok(true) => {
                 let config = project.config_json()["services"][&provider.service].to_string();
@@ -170,8 +176,8 @@ async fn handle_messages(
 }
 
 /// Parses a message into its type and text.
-fn parse_message(line: &str) -> Result<(String, String), String> {
-    let invalid = || format!("invalid message from the provider: {}", printable(line.trim()));
+fn parse_message(reporter: &dyn Reporter, line: &str) -> Result<(String, String), String> {
+    let invalid = || format!("invalid message from the provider: {}", reporter.sanitize(line.trim()));
     let value: Value = serde_json::from_str(line).map_err(|_| invalid())?;
     let kind = value["type"].as_str().ok_or_else(invalid)?.to_owned();
     Ok((kind, value["message"].as_str().unwrap_or_default().to_owned()))
@@ -179,6 +185,7 @@ fn parse_message(line: &str) -> Result<(String, String), String> {
 
 /// Handles one message from a provider. Returns `true` if the provider requested the service's configuration.
 fn handle_message(
+    reporter: &dyn Reporter,
     (kind, text): (String, String),
     provider: &Provider,
     provided: &mut ProviderEnv,
@@ -190,8 +197,11 @@ fn handle_message(
     };
 
     match kind.as_str() {
-        "error" => return Err(printable(&text)),
-        "info" => eprintln!(" {}  {}", provider.service, printable(text.lines().next().unwrap_or_default())),
+        "error" => return Err(reporter.sanitize(&text)),
+        "info" => {
+            let line = reporter.sanitize(text.lines().next().unwrap_or_default());
+            reporter.message(&format!(" {}  {line}", provider.service));
+        }
         "debug" => tracing::debug!(service = provider.service, "{text}"),
         "setenv" => drop(pair().map(|(key, value)| provided.prefixed.insert(key, value))?),
         "rawsetenv" => drop(pair().map(|(key, value)| provided.raw.insert(key, value))?),
@@ -228,25 +238,10 @@ fn options(provider: &Provider, metadata: &Value, action: ProviderAction) -> Res
     Ok(given.flat_map(|(key, values)| values.iter().map(move |value| format!("--{key}={value}"))).collect())
 }
 
-/// Returns the provider services among the target's services. Without a Compose file, no providers are known.
-pub fn selected(target: &Target) -> Result<SelectedProviders<'_>> {
-    let Some(loaded) = &target.file else { return Ok(SelectedProviders { providers: None }) };
-    let named = |provider: &Provider| target.named.is_empty() || target.named.contains(&provider.service);
-    let has_provider = loaded.project.services().any(|service| service.node.get("provider").is_some());
-    let mut providers = if has_provider { loaded.providers()? } else { Vec::new() };
-    providers.retain(named);
-    // Ask the user to confirm remote files, because stopping a provider service runs a program that the Compose file
-    // chooses.
-    if !providers.is_empty() {
-        loaded.confirm()?;
-    }
-    Ok(SelectedProviders { providers: Some((loaded, providers)) })
-}
-
 /// The provider services that `stop` or `down` shuts down.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SelectedProviders<'a> {
-    providers: Option<(&'a LoadedProject, Vec<Provider>)>,
+    pub(crate) providers: Option<(&'a dyn Frontend, &'a Project, Vec<Provider>)>,
 }
 
 impl SelectedProviders<'_> {
@@ -258,28 +253,28 @@ impl SelectedProviders<'_> {
         graph: &ServiceGraph,
         action: ProviderAction,
     ) -> Result<()> {
-        let Some((loaded, providers)) = &mut self.providers else { return Ok(()) };
+        let Some((frontend, project, providers)) = &mut self.providers else { return Ok(()) };
         let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.depends_on.is_empty());
         *providers = late;
         for provider in Vec::<Provider>::into_iter(early).rev() {
-            let dependents = compose_spec::all_dependents(&loaded.project, &provider.service);
+            let dependents = compose_spec::all_dependents(project, &provider.service);
             if !dependents.is_empty() {
                 lifecycle.stop(graph, &dependents, &mut Progress::new(lifecycle.session)).await?;
             }
-            run(&loaded.project, &provider, action).await?;
+            run(*frontend, project, &provider, action).await?;
         }
         Ok(())
     }
 
-    /// Stops or removes the remaining providers, dependents first. With `dry_run`, only prints the steps.
+    /// Stops or removes the remaining providers, dependents first. With `dry_run`, only reports the steps.
     pub async fn shut_down_providers(&self, action: ProviderAction, dry_run: bool) -> Result<()> {
-        let Some((loaded, providers)) = &self.providers else { return Ok(()) };
+        let Some((frontend, project, providers)) = &self.providers else { return Ok(()) };
         for provider in providers.iter().rev() {
             if dry_run {
                 let status = if action == ProviderAction::Down { "Removed" } else { "Stopped" };
-                dry_run::print([DryRunStep::new("Service", provider.service.clone(), status)]);
+                frontend.dry_run_step(&DryRunStep::new("Service", provider.service.clone(), status));
             } else {
-                run(&loaded.project, provider, action).await?;
+                run(*frontend, project, provider, action).await?;
             }
         }
         Ok(())
@@ -287,7 +282,13 @@ impl SelectedProviders<'_> {
 }
 
 /// Adds a provider's variables to the environment of the services that depend on it.
-pub fn inject_env(project: &Project, provider: &Provider, provided: &ProviderEnv, variables: &mut ServiceVariables) {
+pub fn inject_env(
+    reporter: &dyn Reporter,
+    project: &Project,
+    provider: &Provider,
+    provided: &ProviderEnv,
+    variables: &mut ServiceVariables,
+) {
     let prefix = provider.service.to_uppercase();
     for dependent in compose_spec::dependents(project, &provider.service) {
         let env = variables.entry(dependent.to_owned()).or_default();
@@ -296,9 +297,8 @@ pub fn inject_env(project: &Project, provider: &Provider, provided: &ProviderEnv
         for (key, value) in &provided.raw {
             if declared.and_then(|declared| declared.get(key)).is_some_and(|own| own.as_str() != Some(value.as_str())) {
                 let name = &provider.service;
-                output::options::warn(&format!(
-                    "provider {name} overrides environment variable {key:?} of service {dependent}"
-                ));
+                reporter
+                    .warn(&format!("provider {name} overrides environment variable {key:?} of service {dependent}"));
             }
         }
         env.extend(provided.raw.clone());
@@ -308,6 +308,7 @@ pub fn inject_env(project: &Project, provider: &Provider, provided: &ProviderEnv
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reporter::Silent;
 
     fn provider() -> Provider {
         let options = vec![("type".into(), vec!["small".into()]), ("tag".into(), vec!["a".into(), "b".into()])];
@@ -317,8 +318,10 @@ mod tests {
     #[test]
     fn valid_messages_are_handled_and_invalid_ones_rejected() {
         let mut provided = ProviderEnv::default();
-        let mut handle =
-            |line: &str| parse_message(line).and_then(|message| handle_message(message, &provider(), &mut provided));
+        let mut handle = |line: &str| {
+            parse_message(&Silent, line)
+                .and_then(|message| handle_message(&Silent, message, &provider(), &mut provided))
+        };
         assert_eq!(handle(r#"{"type":"setenv","message":"URL=https://x?a=b"}"#), Ok(false));
         assert_eq!(handle(r#"{"type":"rawsetenv","message":"PLAIN=1"}"#), Ok(false));
         assert_eq!(handle(r#"{"type":"get-service-config"}"#), Ok(true));
@@ -352,8 +355,8 @@ mod tests {
     #[test]
     fn find_rejects_invalid_provider_types() {
         for bad in ["", "compose", "../x", "/bin/sh", ".hidden", "a b"] {
-            assert_eq!(find(bad), None, "{bad}");
+            assert_eq!(find(bad, None), None, "{bad}");
         }
-        assert!(find("true").is_some());
+        assert!(find("true", None).is_some());
     }
 }

@@ -7,9 +7,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use builder::client::git::GitRef;
+use sys::git::GitRef;
 
-use super::remote::{cache_path, create_private_dir};
+use super::{cache_path, create_private_dir};
 use crate::error::{Error, Result};
 
 /// The default Compose file names, in order of preference.
@@ -17,7 +17,7 @@ const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-co
 
 /// Checks out the repository unless it is cached, and returns the local path of its Compose file.
 pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
-    super::settings::require_remotes("git", "COMPOSE_EXPERIMENTAL_GIT_REMOTE")?;
+    crate::settings::require_remotes("git", "COMPOSE_EXPERIMENTAL_GIT_REMOTE")?;
     let cache = cache_path("compose-git")?;
     create_private_dir(&cache)?;
     let commit = repository.commit()?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use crate::compat;
 use crate::error::{Error, Result};
 
 static ENV_FILES: OnceLock<BTreeMap<String, String>> = OnceLock::new();
@@ -21,9 +20,9 @@ pub fn get(name: &str) -> Option<String> {
 /// Fails if the variable `name` disables a kind of remote Compose file, or is not a boolean.
 pub fn require_remotes(kind: &str, name: &'static str) -> Result<()> {
     let Some(value) = get(name) else { return Ok(()) };
-    match compat::go_bool(&value) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Error::Compose(format!("{kind} remotes are disabled by {name}"))),
-        Err(error) => Err(Error::Flag { flag: name, value, reason: error.to_string() }),
+    match model::parse_go_bool(&value) {
+        Some(true) => Ok(()),
+        Some(false) => Err(Error::Compose(format!("{kind} remotes are disabled by {name}"))),
+        None => Err(Error::NotBoolean { name, value }),
     }
 }

@@ -1,8 +1,10 @@
-//! Remote Compose files, from git repositories ([`git`](super::git)) and from registries (`-f
+//! Remote Compose files, from git repositories (`git`) and from registries (`-f
 //! oci://NAME[:TAG|@DIGEST]`, also in `include` and `extends`).
 //!
 //! Fetched artifacts are stored in the user's cache, one directory per digest, and are used from there. Only tags are
 //! resolved again on each use.
+
+mod git;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,17 +13,17 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use ::registry::artifact::{ArtifactLayer, ArtifactManifest};
-use builder::client::git::GitRef;
 use compose_spec::Project;
 use compose_spec::node::Node;
 use compose_spec::publish::{rewrite_references, summarize};
 use oci::Reference;
 use parking_lot::Mutex;
+use registry::artifact::{ArtifactLayer, ArtifactManifest};
+use sys::git::GitRef;
 
-use super::{git, settings};
 use crate::error::{Error, Result};
-use crate::registry;
+use crate::frontend::Frontend;
+use crate::settings;
 
 /// The artifact type of a Compose application. This and the following media types and annotations are defined by Docker
 /// Compose.
@@ -58,10 +60,12 @@ const MAX_CACHED: usize = 64;
 static FETCHED: LazyLock<Mutex<BTreeMap<String, PathBuf>>> = LazyLock::new(Mutex::default);
 
 /// Fetches a remote Compose file and returns its local path. Returns `None` if `path` is already local.
-pub fn fetch_if_remote(path: &str) -> Option<Result<PathBuf>> {
+pub fn fetch_if_remote(frontend: &dyn Frontend, path: &str) -> Option<Result<PathBuf>> {
     if let Some(name) = path.strip_prefix(SCHEME) {
         let enabled = settings::require_remotes("OCI", "COMPOSE_EXPERIMENTAL_OCI_REMOTE");
-        return Some(enabled.and_then(|()| fetch_once(path, || registry::block_on(fetch(name)))));
+        let failed = file_error("run", Path::new("a network request"));
+        let download = || registry::block_on(fetch(frontend, name)).map_err(failed)?;
+        return Some(enabled.and_then(|()| fetch_once(path, download)));
     }
 
     if let Some(repository) = GitRef::parse(path) {
@@ -113,7 +117,7 @@ fn fetch_once(name: &str, fetch: impl FnOnce() -> Result<PathBuf>) -> Result<Pat
     Ok(path)
 }
 
-async fn fetch(name: &str) -> Result<PathBuf> {
+async fn fetch(frontend: &dyn Frontend, name: &str) -> Result<PathBuf> {
     let reference: Reference = name.parse().map_err(|error| Error::Registry(format!("{SCHEME}{name}: {error}")))?;
     let cache = cache_path("compose")?;
     create_private_dir(&cache)?;
@@ -127,7 +131,7 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     }
 
     let registries = registry::direct_client(Vec::new());
-    let credentials = registry::lookup_credentials(&reference)?;
+    let credentials = frontend.credentials(&reference)?;
     let (digest, manifest) = registries.artifact(&reference, credentials.as_ref(), PROJECT_ARTIFACT_TYPE).await?;
     check_artifact_type(name, &manifest)?;
     let digest_dir = cache.join(digest.hex());
@@ -159,7 +163,7 @@ fn check_artifact_type(name: &str, manifest: &ArtifactManifest) -> Result<()> {
 ///
 /// # Errors
 /// Fails if a layer has an invalid file name or there is no Compose file.
-pub fn files(name: &str, parts: &[ArtifactLayer]) -> Result<BTreeMap<String, Vec<u8>>> {
+fn files(name: &str, parts: &[ArtifactLayer]) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     for part in parts {
         let annotation = |key: &str| part.annotations.get(key).map(String::as_str).unwrap_or_default();
@@ -225,7 +229,7 @@ pub fn cache_path(subdir: &str) -> Result<PathBuf> {
 }
 
 /// Creates a directory and its parents with mode 0700.
-pub fn create_private_dir(directory: &Path) -> Result<()> {
+fn create_private_dir(directory: &Path) -> Result<()> {
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.map_err(file_error("create", directory))
 }

@@ -6,18 +6,19 @@ use std::path::PathBuf;
 use compose_spec::{AiModel, Project, ServiceVariables};
 use serde_json::Value;
 
-use super::provider;
 use crate::error::{Error, Result};
+use crate::frontend::Frontend;
+use crate::provider;
 
 /// Returns the path of the model runner, if it is installed.
-pub fn runner() -> Option<PathBuf> {
-    provider::find("model")
+pub fn runner(frontend: &dyn Frontend) -> Option<PathBuf> {
+    provider::find("model", frontend.config_dir())
 }
 
 /// Pulls and configures a project's models, and returns the environment variables for the services that use them.
-pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
+pub async fn ensure(frontend: &dyn Frontend, project: &Project) -> Result<ServiceVariables> {
     let models = compose_spec::models(project);
-    let (Some(program), false) = (runner(), models.is_empty()) else { return Ok(ServiceVariables::new()) };
+    let (Some(program), false) = (runner(frontend), models.is_empty()) else { return Ok(ServiceVariables::new()) };
     let run = async |args: &[String]| {
         let output = provider::command(&program, project).args(args).output().await;
         let output = output.map_err(|source| Error::File { action: "run", path: program.clone(), source })?;
@@ -39,9 +40,9 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
     let installed = tags(&json(["ls", "--json"]).await?);
     for model in &models {
         if !installed.contains(&model.model) {
-            eprintln!(" Model {}  Pulling", model.key);
+            frontend.message(&format!(" Model {}  Pulling", model.key));
             run(&["pull".into(), model.model.clone()]).await?;
-            eprintln!(" Model {} Pulled", model.key);
+            frontend.message(&format!(" Model {} Pulled", model.key));
         }
         run(&configure_args(model)).await?;
     }

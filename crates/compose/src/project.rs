@@ -1,0 +1,312 @@
+//! Loads a project's Compose files, and translates the project into a stack.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, UninterpolatedModel};
+use model::Stack;
+use parking_lot::Mutex;
+
+use crate::create::Application;
+use crate::error::{Error, Result};
+use crate::frontend::{Frontend, Inputs};
+use crate::plan::DryRunStep;
+use crate::provider::{self, SelectedProviders};
+use crate::{models, remote};
+
+/// The maximum size of a Compose file, secret or config, in bytes.
+pub const FILE_MAX: u64 = 16 << 20;
+
+/// Gives the Compose loader access to the local filesystem.
+#[derive(Debug)]
+pub struct LocalFiles(pub &'static dyn Frontend);
+
+impl Files for LocalFiles {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+        let error = |reason: String| FileError { is_directory: path.is_dir(), reason };
+        let file = match std::fs::File::open(path) {
+            Ok(file) => file,
+            Err(source)
+                if matches!(source.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) =>
+            {
+                return Ok(None);
+            }
+            Err(source) => return Err(error(source.to_string())),
+        };
+
+        let mut bytes = Vec::new();
+        file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(|source| error(source.to_string()))?;
+        if bytes.len() as u64 > FILE_MAX {
+            return Err(error(format!("the file is larger than {} MiB", FILE_MAX >> 20)));
+        }
+        Ok(Some(bytes))
+    }
+
+    fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
+        let is_link = |part: &&Path| part.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
+        // As in the reference implementation, resolve only the first symlink and keep the rest of the path unchanged.
+        let link = path.ancestors().collect::<Vec<_>>().into_iter().rev().find(is_link)?;
+        Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?))
+    }
+
+    fn fetch_remote(&self, path: &str) -> Option<Result<PathBuf, FileError>> {
+        let found = remote::fetch_if_remote(self.0, path)?;
+        Some(found.map_err(|error| FileError { is_directory: false, reason: error.to_string() }))
+    }
+
+    fn check_reference(&self, from: &Path, _path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
+        self.0.confirm_reference(from, variables).map_err(|error| error.to_string())
+    }
+}
+
+/// A project loaded from its Compose files.
+#[derive(Debug)]
+pub struct LoadedProject {
+    /// The project in canonical form.
+    pub project: Project,
+    /// Whether to include resources that no service uses.
+    pub all_resources: bool,
+    /// The absolute paths given with `--env-file`.
+    env_files: Vec<String>,
+    /// Whether the daemon runs on another machine.
+    pub is_daemon_remote: bool,
+    /// The proxy variables that containers receive by default.
+    pub proxies: Vec<(String, String)>,
+    inputs: Inputs,
+    pub(crate) frontend: &'static dyn Frontend,
+}
+
+/// Loads a project without interpolating variables, and reports its warnings.
+pub fn load_uninterpolated(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<UninterpolatedModel> {
+    let model = compose_spec::load_uninterpolated(options, &LocalFiles(frontend));
+    let model = model.map_err(|errors| Error::Compose(errors.to_string()))?;
+    warn_once(frontend, model.warnings.iter());
+    Ok(model)
+}
+
+impl LoadedProject {
+    /// Loads a project and reports its warnings. Call [`confirm`](Self::confirm) before acting on it.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read or fetched, or is invalid.
+    pub fn load(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<Self> {
+        let loaded = compose_spec::load(options, &LocalFiles(frontend));
+        let loaded = loaded.map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(frontend, loaded.warnings.iter());
+        remote::check_paths(&loaded.project)?;
+
+        let env_files = options.env_files.iter().filter_map(|path| std::path::absolute(path).ok());
+        Ok(Self {
+            project: loaded.project,
+            all_resources: options.keep_unused,
+            env_files: env_files.map(|path| path.display().to_string()).collect(),
+            is_daemon_remote: false,
+            proxies: Vec::new(),
+            inputs: Inputs { variables: loaded.variables, files: loaded.files_read },
+            frontend,
+        })
+    }
+
+    /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
+    pub fn confirm(&self) -> Result<()> {
+        self.frontend.confirm_project(&self.project, &self.inputs)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.project.name
+    }
+
+    /// Returns whether the project's directory is in the cache of remote Compose files.
+    pub fn is_remote(&self) -> bool {
+        remote::cache_path("").is_ok_and(|cache| self.project.directory.starts_with(cache))
+    }
+
+    /// Converts the project into the [`Application`] that `compose::create` takes.
+    pub fn application(&self) -> Result<Application<'_>> {
+        let unused = self.unused_resources()?;
+        Ok(Application {
+            project: &self.project,
+            is_remote: self.is_remote(),
+            unused_volumes: unused.volumes,
+            unused_networks: unused.networks,
+            kept_replicas: self.kept_replicas()?,
+        })
+    }
+
+    /// Returns the keys of the services with `attach: false`.
+    pub fn unattached_services(&self) -> BTreeSet<String> {
+        let is_silent = |service: &compose_spec::Service<'_>| {
+            service.node.get("attach").and_then(compose_spec::node::Node::as_bool) == Some(false)
+        };
+        self.project.services().filter(is_silent).map(|service| service.name.to_owned()).collect()
+    }
+
+    /// Returns the keys of the services with `x-orca-replicas: keep`, whose replica count is managed outside the
+    /// Compose file.
+    pub fn kept_replicas(&self) -> Result<Vec<String>> {
+        let mut kept = Vec::new();
+        for service in self.project.services() {
+            match service.node.get("x-orca-replicas") {
+                None => {}
+                Some(value) if value.as_str() == Some("keep") => kept.push(service.name.to_owned()),
+                Some(_) => {
+                    let key_path = format!("services.{}.x-orca-replicas", service.name);
+                    return Err(Error::Compose(format!("{key_path}: the only supported value is keep")));
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    /// Returns the keys of all services, including those disabled by profiles.
+    pub fn all_services(&self) -> BTreeSet<String> {
+        self.project.all_services().map(|service| service.name.to_owned()).collect()
+    }
+
+    /// Returns the build definition of a service, or `None` if it has no `build` section.
+    pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
+        let Some(service) = self.project.any_service(service) else { return Ok(None) };
+        let build = compose_spec::build(&self.project, service, &LocalFiles(self.frontend));
+        let build = build.map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(self.frontend, build.iter().flat_map(|build| &build.warnings));
+        Ok(build)
+    }
+
+    /// Returns the networks and volumes that no service uses. The result is empty without `--all-resources`.
+    fn unused_resources(&self) -> Result<compose_spec::UnusedResources> {
+        if !self.all_resources {
+            return Ok(Default::default());
+        }
+
+        let unused =
+            compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
+        match unused.networks.iter().find(|network| network.driver == "overlay") {
+            None => Ok(unused),
+            Some(network) => Err(Error::Unsupported {
+                what: format!("creating overlay network {}, which no service uses,", network.name),
+                instead: "create it with `orca network create -d overlay`".into(),
+            }),
+        }
+    }
+
+    /// Translates the given services and their dependencies into a [`Stack`], without the variables from providers and
+    /// models.
+    pub fn stack(&self, services: &[String], no_deps: bool, scale: &[(String, u32)]) -> Result<Stack> {
+        self.translate(&self.translate_options(services, no_deps, scale))
+    }
+
+    /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
+    pub fn cluster_stack(&self) -> Result<Stack> {
+        self.translate(&TranslateOptions { is_stack: true, ..self.translate_options(&[], false, &[]) })
+    }
+
+    /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment
+    /// variables that they return.
+    ///
+    /// If a provider depends on containers, `before` is called first with a stack of only those services. With
+    /// `dry_run`, the steps are reported instead of performed.
+    pub async fn stack_with_providers<E: From<Error>>(
+        &self,
+        services: &[String],
+        no_deps: bool,
+        scale: &[(String, u32)],
+        dry_run: bool,
+        mut before: impl AsyncFnMut(Stack, &compose_spec::Provider) -> Result<(), E>,
+    ) -> Result<Stack, E> {
+        let mut options = self.translate_options(services, no_deps, scale);
+        // Translate first, so that no provider runs for an invalid file.
+        let stack = self.translate(&options)?;
+        let providers = compose_spec::providers(&self.project, &options);
+        let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
+
+        if dry_run {
+            for provider in providers {
+                self.frontend.dry_run_step(&DryRunStep::new("Service", provider.service, "Provided"));
+            }
+            for model in compose_spec::models(&self.project) {
+                self.frontend.dry_run_step(&DryRunStep::new("Model", model.key, "Configured"));
+            }
+            return Ok(stack);
+        }
+
+        options.variables = models::ensure(self.frontend, &self.project).await?;
+        for provider in &providers {
+            if !provider.depends_on.is_empty() && !no_deps {
+                let services = provider.depends_on.iter().map(|(service, _)| service.clone()).collect();
+                let mut needed = TranslateOptions { services, scale: Default::default(), ..options.clone() };
+                let part = self.translate(&needed)?;
+                // Keep only the `--scale` values for services that the provider depends on.
+                let is_in_part = |key: &String| part.services.iter().any(|service| service.key() == key);
+                let scale = options.scale.iter().filter(|(key, _)| is_in_part(key));
+                needed.scale = scale.map(|(key, number)| (key.clone(), *number)).collect();
+                before(self.translate(&needed)?, provider).await?;
+            }
+
+            let provided = provider::run(self.frontend, &self.project, provider, provider::ProviderAction::Up).await?;
+            provider::inject_env(self.frontend, &self.project, provider, &provided, &mut options.variables);
+        }
+        Ok(self.translate(&options)?)
+    }
+
+    /// Returns the services that have a `provider`.
+    pub fn providers(&self) -> Result<Vec<compose_spec::Provider>> {
+        let providers = compose_spec::providers(&self.project, &TranslateOptions::default());
+        providers.map_err(|errors| Error::Compose(errors.to_string()))
+    }
+
+    /// Selects the provider services among `named`, or all of them if `named` is empty.
+    pub fn select_providers(&self, named: &[String]) -> Result<SelectedProviders<'_>> {
+        let has_provider = self.project.services().any(|service| service.node.get("provider").is_some());
+        let mut providers = if has_provider { self.providers()? } else { Vec::new() };
+        providers.retain(|provider| named.is_empty() || named.contains(&provider.service));
+
+        // Stopping a provider service runs a program that the Compose file chooses.
+        if !providers.is_empty() {
+            self.confirm()?;
+        }
+        Ok(SelectedProviders { providers: Some((self.frontend, &self.project, providers)) })
+    }
+
+    fn translate_options(&self, services: &[String], no_deps: bool, scale: &[(String, u32)]) -> TranslateOptions {
+        TranslateOptions {
+            services: services.to_vec(),
+            no_deps,
+            scale: scale.iter().cloned().collect(),
+            variables: Default::default(),
+            has_model_runner: models::runner(self.frontend).is_some(),
+            ..TranslateOptions::default()
+        }
+    }
+
+    fn translate(&self, options: &TranslateOptions) -> Result<Stack> {
+        let options = TranslateOptions {
+            env_files: self.env_files.clone(),
+            is_daemon_remote: self.is_daemon_remote,
+            ..options.clone()
+        };
+
+        let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend));
+        let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(self.frontend, translation.warnings.iter());
+        let mut stack = translation.stack;
+        for service in &mut stack.services {
+            let container = &mut service.container;
+            for (name, value) in self.proxies.iter().filter(|(name, _)| !container.unset_env.contains(name)) {
+                container.env.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(stack)
+    }
+}
+
+/// Reports each distinct warning only once, even if a command loads the files several times.
+fn warn_once(frontend: &dyn Frontend, warnings: impl Iterator<Item = impl ToString>) {
+    static REPORTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut reported = REPORTED.lock();
+    for warning in warnings.map(|warning| warning.to_string()) {
+        if reported.insert(warning.clone()) {
+            frontend.warn(&warning);
+        }
+    }
+}
