@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::changed_keys::changed_keys;
 use crate::{
     CgroupnsMode, ConfigId, Device, DeviceRequest, DnsConfig, Healthcheck, IpcMode, LogConfig, Mount, NameServer,
     NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
@@ -120,6 +121,35 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Returns the Compose keys whose values differ in `after`, for `plan` to show.
+    pub(crate) fn changed_keys(&self, after: &Self) -> Vec<&'static str> {
+        // Compose's own labels change whenever anything else changes, so they are ignored.
+        let labels = |spec: &ContainerSpec| {
+            let labels = spec.labels.clone().into_iter();
+            labels.filter(|(key, _)| !key.starts_with(crate::compose_label::PREFIX)).collect::<BTreeMap<_, _>>()
+        };
+
+        let mut words = changed_keys!(
+            ContainerSpec, self, after,
+            image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
+            working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname",
+            domainname: "domainname", annotations: "annotations", tty: "tty", open_stdin: "stdin_open",
+            stop_signal: "stop_signal", stop_grace_period: "stop_grace_period", read_only: "read_only",
+            privileged: "privileged", cap_add: "cap_add", cap_drop: "cap_drop", security: "security_opt",
+            mounts: "volumes", secrets: "secrets", configs: "configs", healthcheck: "healthcheck",
+            extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search", dns_options: "dns_opt",
+            sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
+            device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
+            pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup",
+            cgroup_parent: "cgroup_parent", runtime: "runtime", oom_score_adj: "oom_score_adj",
+            restart: "deploy.restart_policy", log: "logging", exposed: "expose", init: "init",
+            systemd: "x-orca-systemd", post_start: "post_start", pre_stop: "pre_stop"; labels
+        );
+
+        words.extend((labels(self) != labels(after)).then_some("labels"));
+        words
+    }
+
     /// Returns the container's DNS settings. Each list that it leaves empty is taken from `defaults`.
     pub fn dns_config(&self, defaults: &DnsConfig) -> DnsConfig {
         fn or<T: Clone>(own: &[T], default: &[T]) -> Vec<T> {

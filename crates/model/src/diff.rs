@@ -1,18 +1,8 @@
 //! Compares two service specs and reports the changes by Compose key. Adding a spec field without mapping it to a key
 //! is a compile error.
 
-use crate::{ContainerSpec, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
-
-macro_rules! changed_keys {
-    ($type:ident, $before:expr, $after:expr, $($field:ident: $word:literal),+ $(; $($rest:ident),+)?) => {{
-        let $type { $($field,)+ $($($rest: _,)+)? } = $before;
-        let mut words = Vec::new();
-        $(if *$field != $after.$field {
-            words.push($word);
-        })+
-        words
-    }};
-}
+use crate::changed_keys::changed_keys;
+use crate::{LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
 
 /// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +34,7 @@ impl ServiceSpec {
             container, network, placement, balancing, verbatim
         );
 
-        words.extend(container(&self.container, &after.container));
+        words.extend(self.container.changed_keys(&after.container));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
         words.extend(changed_keys!(
@@ -65,35 +55,6 @@ impl ServiceSpec {
         }
         found
     }
-}
-
-fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str> {
-    // Compose's own labels change whenever anything else changes, so they are ignored.
-    let labels = |spec: &ContainerSpec| {
-        let labels = spec.labels.clone().into_iter();
-        labels
-            .filter(|(key, _)| !key.starts_with(crate::compose_label::PREFIX))
-            .collect::<std::collections::BTreeMap<_, _>>()
-    };
-
-    let mut words = changed_keys!(
-        ContainerSpec, before, after,
-        image: "image", entrypoint: "entrypoint", command: "command", env: "environment", unset_env: "environment",
-        working_dir: "working_dir", user: "user", group_add: "group_add", hostname: "hostname", domainname: "domainname",
-        annotations: "annotations", tty: "tty", open_stdin: "stdin_open", stop_signal: "stop_signal",
-        stop_grace_period: "stop_grace_period", read_only: "read_only", privileged: "privileged", cap_add: "cap_add",
-        cap_drop: "cap_drop", security: "security_opt", mounts: "volumes", secrets: "secrets", configs: "configs",
-        healthcheck: "healthcheck", extra_hosts: "extra_hosts", dns: "dns", dns_search: "dns_search",
-        dns_options: "dns_opt", sysctls: "sysctls", ulimits: "ulimits", shm_size: "shm_size", devices: "devices",
-        device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
-        pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup", cgroup_parent: "cgroup_parent",
-        runtime: "runtime", oom_score_adj: "oom_score_adj", restart: "deploy.restart_policy", log: "logging",
-        exposed: "expose", init: "init", systemd: "x-orca-systemd", post_start: "post_start",
-        pre_stop: "pre_stop"; labels
-    );
-
-    words.extend((labels(before) != labels(after)).then_some("labels"));
-    words
 }
 
 fn network(before: &NetworkMode, after: &NetworkMode) -> Option<&'static str> {

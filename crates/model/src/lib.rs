@@ -29,6 +29,7 @@ mod canary;
 pub mod capability;
 mod certificate;
 pub mod cgroup;
+mod changed_keys;
 mod cluster;
 pub mod compose_label;
 mod condition;
