@@ -91,7 +91,7 @@ enum Command {
     /// Create a container without starting it
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca create [OPTIONS] IMAGE [COMMAND] [ARG...]")]
-    Create(Box<container::create::CreateArgs>),
+    Create(Box<container::request::CreateArgs>),
     /// List containers
     Ps(container::ps::PsArgs),
     /// Fetch the logs of a container

@@ -19,7 +19,7 @@ pub mod prune;
 pub mod ps;
 pub mod remove;
 pub mod rename;
-mod request;
+pub mod request;
 pub mod restart;
 pub mod run;
 mod security_flags;
@@ -46,7 +46,7 @@ pub enum ContainerCommand {
     /// Create a new container without starting it
     #[command(disable_help_flag = true)]
     #[command(override_usage = "orca container create [OPTIONS] IMAGE [COMMAND] [ARG...]")]
-    Create(Box<create::CreateArgs>),
+    Create(Box<request::CreateArgs>),
     /// List containers
     #[command(alias = "ps", alias = "list")]
     Ls(ps::PsArgs),

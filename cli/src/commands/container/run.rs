@@ -6,7 +6,8 @@ use model::AttachConfig;
 
 use super::attach::{self, DetachKeysArgs, SigProxyArgs};
 use super::cidfile::Cidfile;
-use super::create::{CreateArgs, create_container};
+use super::create::create_container;
+use super::request::CreateArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, terminal};
