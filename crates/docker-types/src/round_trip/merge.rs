@@ -7,6 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{AttachmentSpec, ContainerSpec, NetworkMode, ServiceSpec};
 
+/// Replaces the stored value of each listed field that has changed.
+macro_rules! take_fields {
+    ($stored:ident, $unchanged:ident, $given:ident; $($field:ident),+) => {
+        $(take_changed(&mut $stored.$field, &$unchanged.$field, $given.$field);)+
+    };
+}
+
 /// Merges a struct of the model. Every field must be listed: under `take` if a changed value replaces the stored one,
 /// under `custom` if other code merges it, or under `keep` if Docker's format cannot express it.
 macro_rules! merge_fields {
@@ -50,13 +57,11 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
         stored.stop_grace_period = given.stop_grace_period;
     }
 
-    merge_fields!(ContainerSpec, stored, unchanged, given;
-        take: image, labels, entrypoint, command, hostname, env, unset_env, working_dir, user, group_add, tty,
-            open_stdin, read_only, stop_signal, healthcheck, extra_hosts, dns, dns_search, dns_options, init, sysctls,
-            ulimits, oom_score_adj, log;
-        custom: stop_grace_period, cap_add, cap_drop, mounts, secrets, configs, restart, security, resources;
-        keep: domainname, annotations, privileged, shm_size, devices, device_requests, device_cgroup_rules, pid, ipc,
-            uts, userns, cgroupns, cgroup_parent, runtime, exposed, systemd, post_start, pre_stop;
+    // Settings that Docker's services lack keep their stored values. The tests check that all others are merged.
+    take_fields!(stored, unchanged, given;
+        image, labels, entrypoint, command, hostname, env, unset_env, working_dir, user, group_add, tty, open_stdin,
+        read_only, stop_signal, healthcheck, extra_hosts, dns, dns_search, dns_options, init, sysctls, ulimits,
+        oom_score_adj, log
     );
     merge_fields!(RestartPolicy, stored.restart, unchanged.restart, given.restart;
         take: condition, max_attempts, delay, window;

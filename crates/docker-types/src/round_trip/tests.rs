@@ -66,6 +66,31 @@ fn docker_spec() -> Value {
         "EndpointSpec": {"Mode": "dnsrr", "Ports": [port]}, "UpdateConfig": rolling, "RollbackConfig": rolling})
 }
 
+/// A field that is added to Docker's task must be added to the sample, so that the next test notices if it is dropped.
+#[test]
+fn sample_changes_every_field_of_a_task() {
+    macro_rules! assert_all_differ {
+        ($type:ident, $sample:expr, $stored:expr; $($field:ident),+ $(; $constant:ident)?) => {{
+            let crate::types::$type { $($field,)+ $($constant: _,)? } = &$sample;
+            $(assert_ne!(*$field, $stored.$field, "docker_spec() must change {}", stringify!($field));)+
+        }};
+    }
+
+    let sample = serde_json::from_value::<ServiceSpec>(docker_spec()).unwrap().task_template;
+    let stored = inspect(&orca_spec()).task_template;
+    assert_all_differ!(TaskSpec, sample, stored;
+        container_spec, resources, restart_policy, placement, networks, log_driver, force_update; runtime
+    );
+    assert_all_differ!(ContainerSpec, sample.container_spec, stored.container_spec;
+        image, labels, command, args, hostname, env, dir, user, groups, privileges, tty, open_stdin, read_only, mounts,
+        stop_signal, stop_grace_period, healthcheck, hosts, dns_config, secrets, configs, init, sysctls, capability_add,
+        capability_drop, ulimits, oom_score_adj; isolation
+    );
+    assert_all_differ!(DnsConfig, sample.container_spec.dns_config, stored.container_spec.dns_config;
+        nameservers, search, options
+    );
+}
+
 #[test]
 fn every_submitted_field_is_returned_after_create_and_update() {
     for current in [None, Some(model::ServiceSpec { singleton: false, ..orca_spec() })] {
