@@ -3,12 +3,14 @@
 //! - [`types`] defines the JSON objects, and [`json`] parses them by Go's rules
 //! - [`parse`] converts requests to `api` and `model` values
 //! - [`convert`] converts those values to responses
+//! - [`container`] does all three for containers, whose settings change together
 //! - [`round_trip`] lets a client read a service, change it and write it back
 //! - [`filters`] selects the objects of a list or a prune
 //! - [`select`] finds services, tasks and nodes
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod container;
 pub mod convert;
 pub mod filters;
 pub mod json;

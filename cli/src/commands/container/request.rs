@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::node::CreateContainerRequest;
 use clap::Args;
+use docker_types::container::container_create;
 use docker_types::parse;
 use docker_types::types::{
     ContainerCreate, DeviceRequest, Empty, HealthConfig, HostConfig, LogConfig, PortBinding, PortMap, Resources,
@@ -202,7 +203,7 @@ impl CreateArgs {
     pub fn request(mut self, detached: bool) -> Result<CreateContainerRequest> {
         let name = self.name.take();
         let mut warnings = Vec::new();
-        let request = parse::container_create(self.body(detached)?, &mut warnings)?;
+        let request = container_create(self.body(detached)?, &mut warnings)?;
 
         warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
         Ok(CreateContainerRequest { name, ..request })

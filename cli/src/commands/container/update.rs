@@ -2,7 +2,7 @@
 
 use api::node::UpdateContainerRequest;
 use clap::Args;
-use docker_types::parse;
+use docker_types::container::container_update;
 use docker_types::types::RestartPolicy;
 
 use super::batch::for_each_container;
@@ -35,7 +35,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
 
     let restart = args.restart.unwrap_or_default();
     // The converter warns only about settings for which `update` has no flag.
-    let mut change = parse::container_update(String::new(), args.limits.resources(), &restart, &mut Vec::new())?;
+    let mut change = container_update(String::new(), args.limits.resources(), &restart, &mut Vec::new())?;
     args.limits.remove_zero_limits(&mut change);
 
     for_each_container(host, &args.containers, "update", 1, async |client, container| {

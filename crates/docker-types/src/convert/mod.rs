@@ -1,19 +1,20 @@
 //! Conversions from `api` and `model` values to Docker's JSON objects.
 
 mod canary;
-mod container;
 mod event;
-mod fields;
+pub(crate) mod fields;
 pub mod human;
 mod image;
-mod mount;
+pub(crate) mod mount;
 mod network;
 mod node;
+mod path_stat;
 mod progress;
 mod route;
 mod schedule;
 mod secret;
 mod service;
+pub mod summary;
 mod swarm;
 mod system;
 mod task;
@@ -23,12 +24,12 @@ mod tests;
 mod usage;
 mod volume;
 
-pub use container::{container_inspect, container_summaries, container_summary, host_config, path_stat, summary};
 pub use event::event_message;
 pub use fields::{generic_resources, nanos, ulimits};
 pub use image::{build_cache_kind, history_item, image_inspect, image_labels, image_summary};
 pub use network::{has_ip_family, network, network_scope, network_services};
 pub use node::{node, node_state};
+pub use path_stat::path_stat;
 pub use progress::{digest_status, layer_message, pull_status, pulling_message, transfer_messages};
 pub use route::route;
 pub use secret::{config, secret};

@@ -7,6 +7,7 @@ use model::{Healthcheck, ServiceMode, ServiceSpec};
 use serde_json::{Value as Json, json};
 
 use super::*;
+use crate::container::container_inspect;
 
 fn keys(object: &Json) -> String {
     object.as_object().unwrap().keys().cloned().collect::<Vec<_>>().join(" ")

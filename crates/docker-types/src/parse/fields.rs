@@ -13,12 +13,12 @@ use super::values::parse_links;
 use crate::types::{EndpointSettings, HealthConfig, Ulimit};
 
 /// Returns `None` for the zero value, which Go clients send for a field that is not set.
-pub(super) fn non_zero<T: Default + PartialEq>(value: T) -> Option<T> {
+pub(crate) fn non_zero<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
 /// Parses a field for which an empty string means that it is not set.
-pub(super) fn optional<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<Option<T>, ValueError> {
+pub(crate) fn optional<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<Option<T>, ValueError> {
     let parsed = non_zero(text).map(str::parse::<T>).transpose();
     parsed.map_err(|error| format!("invalid {field} {text:?}: {error}").into())
 }

@@ -1,18 +1,16 @@
 //! Conversions from Docker's request objects and flag syntax to `api` and `model` values. Pure.
 
-mod container;
 pub mod detach_keys;
-mod fields;
+pub(crate) mod fields;
 mod mount_flag;
 mod mount_object;
 pub mod mounts;
 pub mod service;
 pub mod swarm;
 pub mod task_spec;
-mod value_error;
-mod values;
+pub(crate) mod value_error;
+pub(crate) mod values;
 
-pub use container::{commit_config, container_body, container_create, container_update, update_body};
 pub use fields::{endpoint, environment, healthcheck, ulimits};
 pub use mount_flag::mount_flag;
 pub use mount_object::mount;

@@ -28,7 +28,7 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError
     Ok(mount)
 }
 
-pub(super) fn checked_target(target: &str) -> Result<String, ValueError> {
+pub(crate) fn checked_target(target: &str) -> Result<String, ValueError> {
     if !target.starts_with('/') {
         return Err(format!("the target {target:?} must be an absolute path").into());
     }
@@ -56,7 +56,7 @@ fn bind(path: String) -> MountSource {
     }
 }
 
-pub(super) fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
+pub(crate) fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
     // Skip validation if the name contains a service template, which is validated after expansion. Outside a service,
     // such a name is later rejected as invalid.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {

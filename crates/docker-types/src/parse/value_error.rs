@@ -18,6 +18,6 @@ impl From<&str> for ValueError {
 }
 
 /// Returns a closure for `map_err` that prefixes a reason with the name of the request's field.
-pub(super) fn invalid<E: std::fmt::Display>(field: &str) -> impl Fn(E) -> ValueError {
+pub(crate) fn invalid<E: std::fmt::Display>(field: &str) -> impl Fn(E) -> ValueError {
     move |reason| ValueError(format!("invalid {field}: {reason}"))
 }

@@ -2,7 +2,7 @@
 
 use api::node::{InspectContainerRequest, InspectImageRequest};
 use clap::Args;
-use docker_types::convert;
+use docker_types::container::container_inspect;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget, locate};
@@ -39,7 +39,7 @@ pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
     // the image may have been force-removed.
     let image = InspectImageRequest { image: container.image_id.clone() };
     let image = client.node.inspect_image(image).await.map(tonic::Response::into_inner).unwrap_or_default();
-    Ok(json!(convert::container_inspect(&container, &image)?))
+    Ok(json!(container_inspect(&container, &image)?))
 }
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
         ];
 
         let spec = ContainerSpec { mounts: mounts.map(Result::unwrap).to_vec(), ..ContainerSpec::default() };
-        let object = json!(convert::host_config(&Container::default(), &spec));
+        let object = json!(docker_types::container::host_config(&Container::default(), &spec));
         assert_eq!(object["Binds"], json!(["/host:/a:ro", "data:/b"]));
         let driver = json!({ "Name": "local", "Options": { "type": "tmpfs" } });
         assert_eq!(

@@ -4,7 +4,7 @@ use api::missing::Missing;
 use api::node::{Image, InspectImageRequest, RenameContainerRequest};
 use axum::http::StatusCode;
 use client::containers::inspect;
-use docker_types::parse;
+use docker_types::container::{container_body, container_create, container_update, update_body};
 use docker_types::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -18,7 +18,7 @@ pub async fn create(
     query: Query,
     Json(json): Json<Value>,
 ) -> Result<(StatusCode, Json<ContainerCreateResponse>)> {
-    let mut body = parse::container_body(&json)?;
+    let mut body = container_body(&json)?;
     if body == ContainerCreate::default() {
         return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
     }
@@ -39,7 +39,7 @@ pub async fn create(
     }
 
     let mut warnings = Vec::new();
-    let mut request = parse::container_create(body, &mut warnings)?;
+    let mut request = container_create(body, &mut warnings)?;
     let name = query.get("name").unwrap_or_default().to_owned();
     request.name = Some(name.clone());
     let created = uninterrupted(async move {
@@ -113,8 +113,8 @@ pub async fn update(
     Json(json): Json<Value>,
 ) -> Result<Json<ContainerUpdateResponse>> {
     let mut warnings = Vec::new();
-    let (resources, restart) = parse::update_body(&json)?;
-    let mut request = parse::container_update(name, resources, &restart, &mut warnings)?;
+    let (resources, restart) = update_body(&json)?;
+    let mut request = container_update(name, resources, &restart, &mut warnings)?;
     // These clients always send 0, which would remove the limit.
     if version < ApiVersion(40) {
         request.limits.get_or_insert_default().pids = None;

@@ -11,8 +11,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use docker_types::container::commit_config;
+use docker_types::convert;
 use docker_types::types::{ContainerCommitResponse, ContainerCreate, FilesystemChange};
-use docker_types::{convert, parse};
 use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 
@@ -118,7 +119,7 @@ pub async fn commit(
         message: text("comment"),
         changes: query.all("changes").flat_map(instructions).collect(),
         pause: query.get("pause").is_none() || query.flag("pause"),
-        config_json: config.map(parse::commit_config),
+        config_json: config.map(commit_config),
     };
 
     let id = uninterrupted(async move { Ok(engine.files.commit(request).await?.into_inner().id) }).await?;

@@ -3,7 +3,7 @@
 use api::node::{InspectContainerRequest, InspectImageRequest, TopContainerRequest};
 use client::clock;
 use client::containers::{self, FILTER_KEYS, Selection};
-use docker_types::convert;
+use docker_types::container::{container_inspect, container_summaries};
 use docker_types::types::{ContainerInspect, ContainerSummary, ContainerTopResponse};
 
 use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
@@ -14,7 +14,7 @@ pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Resu
     selection.check()?;
     let mut found = containers::list(&mut engine, &selection, query.flag("size")).await?;
     containers::replace_moved_images(&mut engine, &mut found, true).await;
-    let mut entries = convert::container_summaries(found, clock::now());
+    let mut entries = container_summaries(found, clock::now());
     if version < ApiVersion(46) {
         entries.iter_mut().for_each(|entry| entry.host_config.annotations.clear());
     }
@@ -35,8 +35,7 @@ pub async fn inspect(
 
     // The image may have been removed by force.
     let image = engine.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
-    let mut inspect =
-        convert::container_inspect(&container, &image.map(tonic::Response::into_inner).unwrap_or_default())?;
+    let mut inspect = container_inspect(&container, &image.map(tonic::Response::into_inner).unwrap_or_default())?;
     if version < ApiVersion(45) {
         add_implicit_aliases(&mut inspect);
     }

@@ -4,6 +4,7 @@ use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 use api::node::{ListContainersRequest, ListImagesRequest, ListVolumesRequest};
 use client::clock;
 use client::layers::Layers;
+use docker_types::container::container_summary;
 use docker_types::convert;
 use docker_types::types::{BuildCache, DiskUsage, Volume, VolumeUsageData};
 use model::rfc3339;
@@ -33,7 +34,7 @@ pub async fn disk_usage(mut engine: Engine, version: ApiVersion, query: Query) -
         let request = ListContainersRequest { all: true, size: true, ..Default::default() };
         let all = engine.node.list_containers(request).await?.into_inner().containers;
         let now = clock::now();
-        usage.containers = Some(all.into_iter().map(|container| convert::container_summary(container, now)).collect());
+        usage.containers = Some(all.into_iter().map(|container| container_summary(container, now)).collect());
     }
 
     if wants("volume") {

@@ -6,7 +6,7 @@ use std::path::Path;
 use model::{ContainerSpec, LogDriver, Mount, MountSource, Reservations, SecurityOptions, clean_container_path};
 use serde::de::IgnoredAny;
 
-use super::network;
+use super::request_network;
 use super::resources::{self, device, device_request};
 use crate::parse::fields::{environment, healthcheck, non_zero, optional, ulimits};
 use crate::parse::value_error::{ValueError, invalid};
@@ -48,7 +48,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
         stop_signal: non_zero(body.stop_signal),
         stop_grace_period: body.stop_timeout.map(grace_period),
         healthcheck: healthcheck(body.healthcheck)?,
-        exposed: network::exposed(body.exposed_ports.keys())?,
+        exposed: request_network::exposed(body.exposed_ports.keys())?,
         mounts,
         group_add: host.group_add.unwrap_or_default(),
         annotations: host.annotations,

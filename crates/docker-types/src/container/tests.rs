@@ -1,10 +1,9 @@
-use api::node::{Container, Image};
-use model::NetworkMode;
-
-use model::ContainerSpec;
+use api::node::{Container, CreateContainerRequest, Image};
+use model::{ContainerSpec, NetworkMode};
+use serde_json::{Value, json};
 
 use super::*;
-use crate::convert::container_inspect;
+use crate::parse::ValueError;
 
 fn create(mut json: Value) -> Result<(CreateContainerRequest, Vec<String>), ValueError> {
     json["Image"] = "app".into();

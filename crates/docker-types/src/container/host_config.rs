@@ -5,9 +5,9 @@ use api::types::network_mode::Mode;
 use model::{CgroupnsMode, ContainerSpec, DeviceRate, MountSource, RestartCondition, SeccompProfile};
 
 use super::network::{attachment_specs, requested_bindings};
-use super::summary;
 use crate::convert::fields::{DEFAULT_RUNTIME, non_empty, strings, ulimits};
 use crate::convert::mount::{mount, needs_long_syntax, short_options};
+use crate::convert::summary;
 use crate::types::{
     DeviceMapping, DeviceRequest, HostConfig, LogConfig, OrderedMap, Resources, RestartPolicy, ThrottleDevice,
     WeightDevice,

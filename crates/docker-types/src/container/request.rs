@@ -1,19 +1,14 @@
 //! Converts the requests that create, update and commit a container. Pure.
 
-mod network;
-mod resources;
-mod spec;
-#[cfg(test)]
-mod tests;
-
 use api::node::{CreateContainerRequest, UpdateContainerRequest};
 use model::AttachConfig;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fields::non_zero;
-use super::value_error::{ValueError, invalid};
+use super::{request_network, resources, settings};
 use crate::json::{InvalidField, from_value};
+use crate::parse::fields::non_zero;
+use crate::parse::value_error::{ValueError, invalid};
 use crate::types::{ContainerCreate, HostConfig, Resources, RestartPolicy, VerbatimContainer};
 
 /// Reads the body of a create request, including the resources that are embedded in `HostConfig`.
@@ -43,11 +38,11 @@ pub fn container_create(
     warnings: &mut Vec<String>,
 ) -> Result<CreateContainerRequest, ValueError> {
     let attach = attach_config(&body)?;
-    let network = network::mode(&body, warnings)?;
-    let ports = network::published(&body.host_config.port_bindings)?;
+    let network = request_network::mode(&body, warnings)?;
+    let ports = request_network::published(&body.host_config.port_bindings)?;
     let auto_remove = body.host_config.auto_remove;
     let publish_all = body.host_config.publish_all_ports;
-    let spec = spec::spec(body, warnings)?;
+    let spec = settings::spec(body, warnings)?;
 
     Ok(CreateContainerRequest {
         spec: Some(spec.into()),
@@ -69,7 +64,7 @@ fn attach_config(body: &ContainerCreate) -> Result<AttachConfig, ValueError> {
         env_names: body.env.iter().filter_map(|entry| entry.split('=').next()).map(str::to_owned).collect(),
         volumes: body.volumes.keys().cloned().collect(),
         driver_opts: endpoints
-            .filter_map(|(name, it)| Some((network::name(name).into(), it.driver_opts.clone()?)))
+            .filter_map(|(name, it)| Some((request_network::name(name).into(), it.driver_opts.clone()?)))
             .collect(),
         empty_entrypoint: body.entrypoint.as_ref().is_some_and(Vec::is_empty),
         network_disabled: body.network_disabled,

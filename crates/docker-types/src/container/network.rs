@@ -6,8 +6,8 @@ use api::node::{Container, NamedAttachment};
 use api::types::network_mode::Mode;
 use api::types::{AttachmentSpec, PortSpec};
 
-use super::summary;
 use crate::convert::fields::{key_values, non_empty};
+use crate::convert::summary;
 use crate::types::{EndpointIpamConfig, EndpointSettings, NetworkSettings, PortBinding, PortMap};
 
 /// The name of the default network.

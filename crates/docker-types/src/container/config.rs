@@ -7,9 +7,9 @@ use api::node::{Container, Image};
 use model::{ContainerSpec, Mount, MountSource};
 use serde_json::{Map, Value as Json};
 
-use super::summary;
 use crate::convert::fields::{health_config, non_empty};
 use crate::convert::mount::needs_long_syntax;
+use crate::convert::summary;
 use crate::types::{ContainerConfig, Empty, HealthConfig, Inheritable};
 
 pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Image) -> ContainerConfig {

@@ -6,9 +6,9 @@ use api::node::Container;
 use model::{ContainerSpec, Timestamp};
 
 use super::host_config::network_mode;
+use super::inspect::mount_point;
 use super::network::{attachment_specs, network_settings};
-use super::{mount_point, summary};
-use crate::convert::human;
+use crate::convert::{human, summary};
 use crate::types::{ContainerSummary, HostConfigSummary, NetworkSettingsSummary, PortMap, PortSummary};
 
 /// Builds the entries of a list, including the names that the listed containers have through links to each other.

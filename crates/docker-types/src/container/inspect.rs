@@ -1,24 +1,15 @@
 //! Converts containers to the output of `container inspect`.
 
-mod config;
-mod host_config;
-mod list;
-mod network;
-mod path_stat;
-pub mod summary;
-mod verbatim;
-
 use std::path::Path;
 
 use api::node::{Container, Image};
 use api::types::ContainerPhase;
 use model::{ContainerSpec, MountSource, Timestamp};
 
-pub use self::host_config::host_config;
-pub use self::list::{container_summaries, container_summary};
-pub use self::path_stat::path_stat;
-use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
-use super::mount::{needs_long_syntax, short_options};
+use super::{config, host_config, network, verbatim};
+use crate::convert::fields::{STORAGE_DRIVER, non_empty, optional_time};
+use crate::convert::mount::{needs_long_syntax, short_options};
+use crate::convert::summary;
 use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
 
 /// Builds the output of `container inspect`. `image` supplies the settings that the container does not override; pass a
@@ -55,7 +46,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         process_label: container.process_label.clone(),
         app_armor_profile: container.apparmor_profile.clone(),
         exec_ids: non_empty(container.execs.clone()),
-        host_config: host_config(container, &spec),
+        host_config: host_config::host_config(container, &spec),
         graph_driver: DriverData { data: Some(overlay_dirs(container, image, directory)), name: STORAGE_DRIVER.into() },
         size_rw,
         size_root_fs,
@@ -125,7 +116,7 @@ fn mode(mount: &model::Mount, spec: &ContainerSpec) -> String {
     }
 }
 
-fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoint {
+pub(super) fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoint {
     let declared = spec.mounts.iter().find(|mount| mount.target == point.target);
     let is_volume = point.kind == "volume";
     MountPoint {
