@@ -2,7 +2,7 @@
 
 use api::node::UpdateContainerRequest;
 use clap::Args;
-use docker_types::types::Resources;
+use docker_types::container::Resources;
 
 use crate::opts::{ValueError, flags};
 

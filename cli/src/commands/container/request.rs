@@ -7,12 +7,9 @@ use std::time::Duration;
 
 use api::node::CreateContainerRequest;
 use clap::Args;
-use docker_types::container::container_create;
+use docker_types::container::{ContainerCreate, HostConfig, Resources, container_create};
 use docker_types::parse;
-use docker_types::types::{
-    ContainerCreate, DeviceRequest, Empty, HealthConfig, HostConfig, LogConfig, PortBinding, PortMap, Resources,
-    RestartPolicy, Ulimit,
-};
+use docker_types::types::{DeviceRequest, Empty, HealthConfig, LogConfig, PortBinding, PortMap, RestartPolicy, Ulimit};
 
 use super::limits::LimitArgs;
 use super::run;

@@ -2,7 +2,8 @@
 //! in [`super::create`].
 
 use clap::Args;
-use docker_types::types::{HostConfig, Resources, ThrottleDevice, WeightDevice};
+use docker_types::container::{HostConfig, Resources};
+use docker_types::types::{ThrottleDevice, WeightDevice};
 
 use crate::error::{Error, Result};
 use crate::opts::{ValueError, flags};

@@ -5,12 +5,55 @@ use std::path::Path;
 use api::node::{Container, Image};
 use api::types::ContainerPhase;
 use model::{ContainerSpec, MountSource, Timestamp};
+use serde::Serialize;
 
-use super::{config, host_config, network, verbatim};
+use super::settings::{ContainerConfig, HostConfig, container_config, host_config, is_from_compose};
+use super::{network, verbatim};
 use crate::convert::fields::{STORAGE_DRIVER, non_empty, optional_time};
 use crate::convert::mount::{needs_long_syntax, short_options};
 use crate::convert::summary;
-use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
+use crate::types::{
+    ContainerState, DriverData, Health, HealthcheckResult, MountPoint, NetworkSettings, OverlayDirs, is_default,
+};
+
+/// A container's state and configuration. Times are in RFC 3339 format.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ContainerInspect {
+    pub id: String,
+    pub created: String,
+    /// The program that the container runs.
+    pub path: String,
+    pub args: Vec<String>,
+    pub state: ContainerState,
+    /// The image ID. The reference that the user gave is in [`ContainerConfig::image`].
+    pub image: String,
+    pub resolv_conf_path: String,
+    pub hostname_path: String,
+    pub hosts_path: String,
+    pub log_path: String,
+    /// The container name with a leading slash.
+    pub name: String,
+    pub restart_count: u32,
+    pub driver: String,
+    pub platform: String,
+    pub mount_label: String,
+    pub process_label: String,
+    pub app_armor_profile: String,
+    #[serde(rename = "ExecIDs")]
+    pub exec_ids: Option<Vec<String>>,
+    pub host_config: HostConfig,
+    pub graph_driver: DriverData,
+    /// The size of the writable layer in bytes, if sizes were requested.
+    #[serde(skip_serializing_if = "is_default")]
+    pub size_rw: Option<u64>,
+    /// The size of all layers in bytes, if sizes were requested.
+    #[serde(skip_serializing_if = "is_default")]
+    pub size_root_fs: Option<u64>,
+    pub mounts: Vec<MountPoint>,
+    pub config: ContainerConfig,
+    pub network_settings: NetworkSettings,
+}
 
 /// Builds the output of `container inspect`. `image` supplies the settings that the container does not override; pass a
 /// default value if the image was removed.
@@ -46,12 +89,12 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         process_label: container.process_label.clone(),
         app_armor_profile: container.apparmor_profile.clone(),
         exec_ids: non_empty(container.execs.clone()),
-        host_config: host_config::host_config(container, &spec),
+        host_config: host_config(container, &spec),
         graph_driver: DriverData { data: Some(overlay_dirs(container, image, directory)), name: STORAGE_DRIVER.into() },
         size_rw,
         size_root_fs,
         mounts: container.mounts.iter().map(|mount| mount_point(mount, &spec)).collect(),
-        config: config::container_config(container, &spec, image),
+        config: container_config(container, &spec, image),
         network_settings: network::network_settings(container),
     };
 
@@ -110,7 +153,7 @@ fn mode(mount: &model::Mount, spec: &ContainerSpec) -> String {
     match mount.source {
         _ if !options.is_empty() => options,
         MountSource::Volume { name: None, .. } => options,
-        _ if is_short && host_config::is_from_compose(spec) => "rw".into(),
+        _ if is_short && is_from_compose(spec) => "rw".into(),
         MountSource::Volume { .. } => "z".into(),
         _ => options,
     }

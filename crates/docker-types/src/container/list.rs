@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use api::node::Container;
 use model::{ContainerSpec, Timestamp};
 
-use super::host_config::network_mode;
 use super::inspect::mount_point;
 use super::network::{attachment_specs, network_settings};
+use super::settings::network_mode;
 use crate::convert::{human, summary};
 use crate::types::{ContainerSummary, HostConfigSummary, NetworkSettingsSummary, PortMap, PortSummary};
 

@@ -5,11 +5,12 @@ use model::AttachConfig;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{request_network, resources, settings};
+use super::verbatim::VerbatimContainer;
+use super::{ContainerCreate, HostConfig, Resources, request_network, resources, settings};
 use crate::json::{InvalidField, from_value};
 use crate::parse::fields::non_zero;
 use crate::parse::value_error::{ValueError, invalid};
-use crate::types::{ContainerCreate, HostConfig, Resources, RestartPolicy, VerbatimContainer};
+use crate::types::RestartPolicy;
 
 /// Reads the body of a create request, including the resources that are embedded in `HostConfig`.
 ///

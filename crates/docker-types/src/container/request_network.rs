@@ -2,10 +2,11 @@
 
 use model::{AttachmentSpec, NetworkMode, PortSpec};
 
+use super::ContainerCreate;
 use crate::parse::fields::{endpoint, optional};
 use crate::parse::value_error::{ValueError, invalid};
 use crate::parse::values::{self, parse_links};
-use crate::types::{ContainerCreate, PortMap};
+use crate::types::PortMap;
 
 /// Every port of the three protocols. Overlapping ranges could otherwise expand to any size.
 const EXPOSED_MAX: usize = 3 << 16;

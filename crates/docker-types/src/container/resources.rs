@@ -1,10 +1,58 @@
-//! Converts the limits, devices and restart policy of a container. Pure.
+//! A container's limits, devices and restart policy, with their conversions in both directions. Pure.
 
-use model::{BlockIo, DeviceRate, Limits, RestartCondition};
+use model::{BlockIo, ContainerSpec, DeviceRate, Limits, RestartCondition};
+use serde::{Deserialize, Serialize};
 
+use super::settings::flag_list;
+use crate::convert::fields::{non_empty, ulimits};
 use crate::parse::ValueError;
 use crate::parse::fields::non_zero;
-use crate::types::{DeviceMapping, DeviceRequest, Resources, RestartPolicy, ThrottleDevice};
+use crate::types::{DeviceMapping, DeviceRequest, RestartPolicy, ThrottleDevice, Ulimit, WeightDevice};
+
+/// The cgroup settings and ulimits of a container. Memory is in bytes, CPU periods and quotas are in microseconds, and
+/// zero means not set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Resources {
+    pub cpu_shares: u64,
+    pub memory: u64,
+    pub nano_cpus: u64,
+    pub cgroup_parent: String,
+    pub blkio_weight: u16,
+    pub blkio_weight_device: Option<Vec<WeightDevice>>,
+    pub blkio_device_read_bps: Option<Vec<ThrottleDevice>>,
+    pub blkio_device_write_bps: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceReadIOps")]
+    pub blkio_device_read_iops: Option<Vec<ThrottleDevice>>,
+    #[serde(rename = "BlkioDeviceWriteIOps")]
+    pub blkio_device_write_iops: Option<Vec<ThrottleDevice>>,
+    pub cpu_period: u64,
+    pub cpu_quota: i64,
+    pub cpu_realtime_period: u64,
+    pub cpu_realtime_runtime: i64,
+    pub cpuset_cpus: String,
+    pub cpuset_mems: String,
+    pub devices: Option<Vec<DeviceMapping>>,
+    pub device_cgroup_rules: Option<Vec<String>>,
+    pub device_requests: Option<Vec<DeviceRequest>>,
+    #[serde(skip_serializing)]
+    pub kernel_memory: i64,
+    #[serde(rename = "KernelMemoryTCP", skip_serializing)]
+    pub kernel_memory_tcp: i64,
+    pub memory_reservation: u64,
+    /// The limit for memory and swap together, or -1 for unlimited swap.
+    pub memory_swap: i64,
+    pub memory_swappiness: Option<i64>,
+    pub oom_kill_disable: bool,
+    pub pids_limit: Option<i64>,
+    pub ulimits: Option<Vec<Ulimit>>,
+    pub cpu_count: u64,
+    pub cpu_percent: u64,
+    #[serde(rename = "IOMaximumIOps")]
+    pub io_maximum_iops: u64,
+    #[serde(rename = "IOMaximumBandwidth")]
+    pub io_maximum_bandwidth: u64,
+}
 
 /// Returns a warning for each of these fields that is set.
 pub fn discarded(fields: &[(&str, bool)]) -> Vec<String> {
@@ -102,4 +150,76 @@ pub fn restart(policy: &RestartPolicy) -> Result<model::RestartPolicy, ValueErro
         return Err("invalid restart policy: maximum retry count can only be used with 'on-failure'".into());
     }
     Ok(model::RestartPolicy { condition, max_attempts, ..model::RestartPolicy::default() })
+}
+
+/// Converts the limits and devices of `spec` for `container inspect`.
+pub fn show(spec: &ContainerSpec) -> Resources {
+    let limits = &spec.resources.limits;
+    let block = &limits.block_io;
+    let weight = |device: &DeviceRate| WeightDevice { path: device.path.clone(), weight: device.rate };
+    let device = |device: &model::Device| DeviceMapping {
+        path_on_host: device.source.clone(),
+        path_in_container: device.target.clone(),
+        cgroup_permissions: device.permissions.clone(),
+    };
+
+    Resources {
+        cpu_shares: limits.cpu_shares.unwrap_or(0),
+        memory: limits.memory.unwrap_or(0),
+        nano_cpus: limits.nano_cpus.unwrap_or(0),
+        cgroup_parent: spec.cgroup_parent.clone().unwrap_or_default(),
+        blkio_weight: block.weight.unwrap_or(0),
+        blkio_weight_device: flag_list(spec, block.weight_devices.iter().map(weight).collect()),
+        blkio_device_read_bps: flag_list(spec, rates(&block.read_bps)),
+        blkio_device_write_bps: flag_list(spec, rates(&block.write_bps)),
+        blkio_device_read_iops: flag_list(spec, rates(&block.read_iops)),
+        blkio_device_write_iops: flag_list(spec, rates(&block.write_iops)),
+        cpu_period: limits.cpu_period.unwrap_or(0),
+        cpu_quota: limits.cpu_quota.unwrap_or(0),
+        cpu_realtime_period: limits.cpu_rt_period.unwrap_or(0),
+        cpu_realtime_runtime: limits.cpu_rt_runtime.unwrap_or(0),
+        cpuset_cpus: limits.cpuset.clone().unwrap_or_default(),
+        cpuset_mems: limits.cpuset_mems.clone().unwrap_or_default(),
+        devices: flag_list(spec, spec.devices.iter().map(device).collect()),
+        device_cgroup_rules: non_empty(spec.device_cgroup_rules.clone()),
+        device_requests: non_empty(spec.device_requests.iter().map(show_device_request).collect()),
+        memory_reservation: spec.resources.reservations.memory,
+        memory_swap: limits.memory_swap.unwrap_or_else(|| default_memory_swap(limits.memory)),
+        memory_swappiness: limits.memory_swappiness.map(u64::cast_signed),
+        oom_kill_disable: limits.oom_kill_disable,
+        pids_limit: limits.pids.map(|limit| limit.max(0)),
+        ulimits: flag_list(spec, ulimits(&spec.ulimits)),
+        // The remaining fields apply only to Windows.
+        ..Resources::default()
+    }
+}
+
+/// Returns the default `MemorySwap`, which is twice the memory limit. By default Docker allows as much swap as memory.
+fn default_memory_swap(memory: Option<u64>) -> i64 {
+    memory.and_then(|bytes| i64::try_from(bytes).ok()?.checked_mul(2)).unwrap_or(0)
+}
+
+fn show_device_request(request: &model::DeviceRequest) -> DeviceRequest {
+    DeviceRequest {
+        driver: request.driver.clone(),
+        count: request.count,
+        device_ids: non_empty(request.device_ids.clone()),
+        capabilities: non_empty(request.capabilities.clone()).map(|required| vec![required]),
+        options: request.options.clone(),
+    }
+}
+
+fn rates(rates: &[DeviceRate]) -> Vec<ThrottleDevice> {
+    rates.iter().map(|device| ThrottleDevice { path: device.path.clone(), rate: device.rate }).collect()
+}
+
+/// Converts the restart policy of `spec` for `container inspect`.
+pub fn show_restart(spec: &ContainerSpec) -> RestartPolicy {
+    let name = match spec.restart.condition {
+        RestartCondition::No => "no",
+        RestartCondition::OnFailure => "on-failure",
+        RestartCondition::Always => "always",
+        RestartCondition::UnlessStopped => "unless-stopped",
+    };
+    RestartPolicy { name: name.into(), maximum_retry_count: spec.restart.max_attempts.unwrap_or(0) }
 }

@@ -4,9 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use api::node::Container;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::types::{ContainerConfig, ContainerInspect, HostConfig, Inheritable, MountPoint, VerbatimContainer};
+use super::{ContainerConfig, ContainerInspect, HostConfig};
+use crate::types::{Inheritable, MountPoint, is_default};
+
+/// The parts of a create request whose spelling the model does not keep. Stored in [`model::AttachConfig::verbatim`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct VerbatimContainer {
+    pub host_config: HostConfig,
+    /// The names of the environment variables, in the order of the request.
+    pub env_names: Vec<String>,
+    pub volumes: Vec<String>,
+    /// Whether `Entrypoint` was `[]`.
+    pub empty_entrypoint: bool,
+    /// Endpoint driver options by network name or ID.
+    pub driver_opts: BTreeMap<String, BTreeMap<String, String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub network_disabled: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub mac_address: String,
+}
 
 /// Replaces the settings that were derived from the model. Does nothing for containers of other clients.
 pub fn restore(inspect: &mut ContainerInspect, container: &Container) {

@@ -1,50 +1,9 @@
-//! The response of `GET /containers/{id}/json`.
-
-use std::collections::BTreeMap;
+//! The objects inside the response of `GET /containers/{id}/json`.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::{Empty, HostConfig, NetworkSettings, is_default};
-
-/// A container's state and configuration. Times are in RFC 3339 format.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ContainerInspect {
-    pub id: String,
-    pub created: String,
-    /// The program that the container runs.
-    pub path: String,
-    pub args: Vec<String>,
-    pub state: ContainerState,
-    /// The image ID. The reference that the user gave is in [`ContainerConfig::image`].
-    pub image: String,
-    pub resolv_conf_path: String,
-    pub hostname_path: String,
-    pub hosts_path: String,
-    pub log_path: String,
-    /// The container name with a leading slash.
-    pub name: String,
-    pub restart_count: u32,
-    pub driver: String,
-    pub platform: String,
-    pub mount_label: String,
-    pub process_label: String,
-    pub app_armor_profile: String,
-    #[serde(rename = "ExecIDs")]
-    pub exec_ids: Option<Vec<String>>,
-    pub host_config: HostConfig,
-    pub graph_driver: DriverData,
-    /// The size of the writable layer in bytes, if sizes were requested.
-    #[serde(skip_serializing_if = "is_default")]
-    pub size_rw: Option<u64>,
-    /// The size of all layers in bytes, if sizes were requested.
-    #[serde(skip_serializing_if = "is_default")]
-    pub size_root_fs: Option<u64>,
-    pub mounts: Vec<MountPoint>,
-    pub config: ContainerConfig,
-    pub network_settings: NetworkSettings,
-}
+use super::is_default;
 
 /// The state of a container's main process. A time that is not set is `0001-01-01T00:00:00Z`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -124,44 +83,6 @@ pub struct MountPoint {
     #[serde(rename = "RW")]
     pub rw: bool,
     pub propagation: String,
-}
-
-/// The host-independent settings of a container, merged with those of its image.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ContainerConfig {
-    pub hostname: String,
-    pub domainname: String,
-    pub user: String,
-    pub attach_stdin: bool,
-    pub attach_stdout: bool,
-    pub attach_stderr: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    pub exposed_ports: BTreeMap<String, Empty>,
-    pub tty: bool,
-    pub open_stdin: bool,
-    pub stdin_once: bool,
-    pub env: Option<Vec<String>>,
-    pub cmd: Option<Inheritable<Vec<String>>>,
-    #[serde(skip_serializing_if = "is_default")]
-    pub healthcheck: Option<Inheritable<HealthConfig>>,
-    pub image: String,
-    /// The paths of anonymous volumes. The image's entries are copied unchanged.
-    pub volumes: Option<Map<String, Value>>,
-    pub working_dir: String,
-    pub entrypoint: Option<Inheritable<Vec<String>>>,
-    #[serde(skip_serializing_if = "is_default")]
-    pub network_disabled: bool,
-    #[serde(skip_serializing_if = "is_default")]
-    pub mac_address: String,
-    /// Copied unchanged from the image config.
-    pub on_build: Value,
-    pub labels: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "is_default")]
-    pub stop_signal: String,
-    /// The stop timeout in seconds, or -1 to wait indefinitely.
-    #[serde(skip_serializing_if = "is_default")]
-    pub stop_timeout: Option<i64>,
 }
 
 /// A setting that a container either defines or inherits from its image.

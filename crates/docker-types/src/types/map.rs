@@ -40,7 +40,7 @@ impl<'de, V: DeserializeOwned> Deserialize<'de> for OrderedMap<V> {
 pub struct Empty {}
 
 /// Reads Docker's `StrSlice`, in which one string is a list of one element.
-pub(super) fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+pub(crate) fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a string or a list of strings")]
     enum Words {

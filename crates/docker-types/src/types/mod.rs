@@ -5,7 +5,6 @@
 
 mod canary;
 mod container;
-mod container_request;
 mod container_response;
 mod disk_usage;
 mod event;
@@ -34,7 +33,6 @@ mod volume;
 
 pub use canary::*;
 pub use container::*;
-pub use container_request::*;
 pub use container_response::*;
 pub use disk_usage::*;
 pub use event::*;
@@ -62,6 +60,6 @@ pub use version::*;
 pub use volume::*;
 
 /// Returns whether a field is empty, like Go's `omitempty`. `Some(0)` and `Some("")` are not empty.
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -104,3 +104,11 @@ pub struct EndpointIpamConfig {
     #[serde(rename = "LinkLocalIPs", skip_serializing_if = "is_default")]
     pub link_local_ips: Vec<String>,
 }
+
+/// The networks that a new container joins.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkingConfig {
+    /// Endpoints by network name or ID.
+    pub endpoints_config: OrderedMap<EndpointSettings>,
+}

@@ -4,8 +4,10 @@ use api::missing::Missing;
 use api::node::{Image, InspectImageRequest, RenameContainerRequest};
 use axum::http::StatusCode;
 use client::containers::inspect;
-use docker_types::container::{container_body, container_create, container_update, update_body};
-use docker_types::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
+use docker_types::container::{
+    ContainerCreate, HostConfig, container_body, container_create, container_update, update_body,
+};
+use docker_types::types::{ContainerCreateResponse, ContainerUpdateResponse};
 use serde_json::Value;
 use tonic::{Code, Status};
 

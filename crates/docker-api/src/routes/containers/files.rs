@@ -11,9 +11,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use docker_types::container::commit_config;
+use docker_types::container::{ContainerCreate, commit_config};
 use docker_types::convert;
-use docker_types::types::{ContainerCommitResponse, ContainerCreate, FilesystemChange};
+use docker_types::types::{ContainerCommitResponse, FilesystemChange};
 use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 

@@ -3,8 +3,8 @@
 use api::node::{InspectContainerRequest, InspectImageRequest, TopContainerRequest};
 use client::clock;
 use client::containers::{self, FILTER_KEYS, Selection};
-use docker_types::container::{container_inspect, container_summaries};
-use docker_types::types::{ContainerInspect, ContainerSummary, ContainerTopResponse};
+use docker_types::container::{ContainerInspect, container_inspect, container_summaries};
+use docker_types::types::{ContainerSummary, ContainerTopResponse};
 
 use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
 
