@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use docker_types::parse::{bytes, exposed, extra_host, ports, split_protocol, ulimit};
+pub use docker_types::parse::{bytes, exposed, extra_host, ports, ulimit};
 use docker_types::types::{DeviceMapping, DeviceRequest, RestartPolicy};
 use model::PortSpec;
 

@@ -206,16 +206,13 @@ fn exposed(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<String> {
     // Ranges may overlap, so deduplicate the ports.
     let mut seen = std::collections::BTreeSet::new();
     for text in fields.texts("expose") {
-        let lower = text.to_lowercase();
-        let (range, protocol) = lower.split_once('/').unwrap_or((&lower, ""));
-        let protocol = if protocol.is_empty() { "tcp" } else { protocol };
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        match (first.parse::<u16>(), last.parse::<u16>(), protocol) {
-            (Ok(first @ 1..), Ok(last), "tcp" | "udp" | "sctp") if first <= last => {
-                let new = (first..=last).filter(|port| seen.insert((*port, protocol.to_owned())));
+        let (range, protocol) = text.split_once('/').unwrap_or((&text, ""));
+        match (model::port::parse_range(range), model::port::parse_protocol(protocol)) {
+            (Some(range), Ok(protocol)) if range.first > 0 => {
+                let new = (range.first..=range.last).filter(|port| seen.insert((*port, protocol)));
                 exposed.extend(new.map(|port| format!("{port}/{protocol}")));
             }
-            (Ok(first), Ok(last), _) if first <= last => {
+            (Some(_), _) => {
                 fields.no_effect("expose", format!("{text:?} is not a TCP, UDP or SCTP port"), diagnostics);
             }
             _ => {

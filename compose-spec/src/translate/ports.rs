@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use model::{AttachmentSpec, NetworkMode, NetworkSpec, PortRange, PortSpec, Protocol, PublishMode, Stack};
+use model::port::{parse_protocol, parse_range};
+use model::{AttachmentSpec, NetworkMode, NetworkSpec, PortSpec, PublishMode, Stack};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -54,14 +55,6 @@ pub fn published(
     Vec::new()
 }
 
-/// Parses a host port range such as `8000-8010`, from which one port is chosen.
-fn range(text: &str) -> Option<PortRange> {
-    let (first, last) = text.split_once('-')?;
-    let first = first.parse().ok()?;
-    let last = last.parse().ok()?;
-    (0 < first && first <= last).then_some(PortRange { first, last })
-}
-
 fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Option<PortSpec> {
     // `app_protocol` is only a hint for other tools.
     fields.take("app_protocol");
@@ -74,7 +67,7 @@ fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Optio
     };
     let (published, choose_from) = match fields.text("published").as_deref() {
         None | Some("" | "0") => (None, None),
-        Some(text) => match (text.parse(), range(text)) {
+        Some(text) => match (text.parse(), parse_range(text).filter(|range| range.first > 0)) {
             (Ok(port), _) => (Some(port), None),
             (Err(_), Some(range)) => (None, Some(range)),
             (Err(_), None) => {
@@ -84,14 +77,9 @@ fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Optio
         },
     };
 
-    let protocol = match fields.text("protocol").map(|protocol| protocol.to_lowercase()).as_deref() {
-        None | Some("tcp") => Protocol::Tcp,
-        Some("udp") => Protocol::Udp,
-        Some("sctp") => Protocol::Sctp,
-        Some(_) => {
-            fields.unsupported("protocol", Some("use tcp, udp or sctp"), diagnostics);
-            return None;
-        }
+    let Ok(protocol) = parse_protocol(&fields.text("protocol").unwrap_or_default()) else {
+        fields.unsupported("protocol", Some("use tcp, udp or sctp"), diagnostics);
+        return None;
     };
 
     let mode = match fields.text("mode").as_deref() {

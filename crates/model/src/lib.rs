@@ -12,7 +12,7 @@
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
-//!   [`filter`], [`signal`], [`path`], [`capability`], [`dockerignore`]
+//!   [`filter`], [`signal`], [`path`], [`port`], [`capability`], [`dockerignore`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -64,6 +64,7 @@ mod network_driver;
 mod object;
 pub mod path;
 mod placement;
+pub mod port;
 pub mod proxy;
 mod resources;
 mod revision;

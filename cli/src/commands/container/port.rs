@@ -7,7 +7,7 @@ use docker_types::convert::summary;
 use super::batch::inspect;
 use crate::client::{Client, DaemonTarget, locate};
 use crate::error::{Error, Result};
-use crate::opts::{ValueError, flags};
+use crate::opts::ValueError;
 use crate::output::{format, human};
 
 /// Arguments of `orca port`.
@@ -62,7 +62,7 @@ pub fn format_ports(container: &Container, private: Option<&str>) -> Result<Stri
 }
 
 fn parse_private_port(text: &str) -> Result<(u32, String), ValueError> {
-    let (number, protocol) = flags::split_protocol(text)?;
+    let (number, protocol) = model::port::split_protocol(text)?;
     match number.parse::<u16>() {
         Ok(number @ 1..) => Ok((number.into(), protocol.to_string())),
         _ => Err("expected a port such as 80 or 53/udp".into()),

@@ -101,22 +101,8 @@ pub fn shell_form(config: &RunConfig, line: &str) -> Vec<String> {
 /// Parses `80`, `80/udp` or `8000-8010/tcp` into `port/protocol` keys. As in BuildKit, a host port prefix is ignored; a
 /// build check warns about it.
 fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
-    let invalid = || format!("{text:?} is not a port, port/protocol or first-last/protocol");
     let value = text.rsplit(':').next().unwrap_or_default();
-    let (range, protocol) = value.split_once('/').unwrap_or((value, "tcp"));
-    let protocol = protocol.to_ascii_lowercase();
-    if !matches!(protocol.as_str(), "tcp" | "udp" | "sctp") {
-        return Err(format!("invalid protocol {protocol:?}: expected tcp, udp or sctp"));
-    }
-
-    let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let port = |digits: &str| digits.parse::<u16>().ok().filter(|&port| port > 0).ok_or_else(invalid);
-    let first = port(first)?;
-    let last = port(last)?;
-    if last < first {
-        return Err(invalid());
-    }
-    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
+    model::port::parse_exposed(value).map_err(|error| error.to_string())
 }
 
 fn parse_signal(text: &str) -> Result<String, Reason> {

@@ -16,4 +16,4 @@ pub use mount_flag::mount_flag;
 pub use mount_object::mount;
 pub use mounts::check_driver;
 pub use value_error::ValueError;
-pub use values::{bytes, exposed, extra_host, grace_period, key_value, parse_links, ports, split_protocol, ulimit};
+pub use values::{bytes, exposed, extra_host, grace_period, key_value, parse_links, ports, ulimit};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{EndpointMode, Network, PortSpec, Protocol, PublishMode, ServiceKind};
+use model::{EndpointMode, Network, PortSpec, PublishMode, ServiceKind};
 
 use super::fields::{non_zero, optional};
 use super::task_spec;
@@ -79,12 +79,7 @@ fn port(given: &EndpointPortConfig) -> Result<PortSpec, ValueError> {
         name: non_zero(given.name.clone()),
         published: given.published_port.and_then(non_zero),
         target: non_zero(given.target_port).ok_or("invalid TargetPort: expected 1 to 65535")?,
-        protocol: match given.protocol.to_ascii_lowercase().as_str() {
-            "" | "tcp" => Protocol::Tcp,
-            "udp" => Protocol::Udp,
-            "sctp" => Protocol::Sctp,
-            other => return Err(format!("invalid Protocol {other:?}: expected tcp, udp or sctp").into()),
-        },
+        protocol: model::port::parse_protocol(&given.protocol)?,
         mode: match given.publish_mode.to_ascii_lowercase().as_str() {
             "" | "ingress" => PublishMode::Ingress,
             "host" => PublishMode::Host,

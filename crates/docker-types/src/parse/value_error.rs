@@ -17,6 +17,12 @@ impl From<&str> for ValueError {
     }
 }
 
+impl From<model::port::ParseError> for ValueError {
+    fn from(error: model::port::ParseError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// Returns a closure for `map_err` that prefixes a reason with the name of the request's field.
 pub(crate) fn invalid<E: std::fmt::Display>(field: &str) -> impl Fn(E) -> ValueError {
     move |reason| ValueError(format!("invalid {field}: {reason}"))

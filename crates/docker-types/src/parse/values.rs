@@ -1,44 +1,22 @@
 //! Parsers for values that have the same syntax in flags and in API requests. Pure.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
-use model::{HostAddress, HostEntry, PortRange, PortSpec, Protocol, PublishMode, Ulimit};
+use model::{HostAddress, HostEntry, PortSpec, PublishMode, Ulimit, port};
 
 use super::ValueError;
 
 /// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
 /// selects any free port.
 pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
-    let (rest, protocol) = split_protocol(value)?;
-    let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
-    let (ip, published) = match host {
-        None => (None, ""),
-        Some(host) => host.rsplit_once(':').map_or((None, host), |(ip, published)| (Some(ip), published)),
-    };
-    let host_ip = match ip.map(|ip| ip.trim_start_matches('[').trim_end_matches(']')) {
-        None | Some("") => None,
-        Some(ip) => Some(ip.parse::<IpAddr>().map_err(|_| format!("{ip:?} is not an IP address"))?),
-    };
-    let targets = port_range(target)?;
-    let published = if matches!(published, "" | "0") { None } else { Some(port_range(published)?) };
-
-    // A single container port with a range of host ports means any free host port in that range.
-    let choose_from = published.clone().filter(|published| targets.len() == 1 && published.len() > 1);
-    let published = if choose_from.is_some() { None } else { published };
-    let choose_from = choose_from.map(|range| PortRange { first: *range.start(), last: *range.end() });
-    if published.as_ref().is_some_and(|published| published.len() != targets.len()) {
-        return Err("the ranges of published and container ports differ in length".into());
-    }
-
-    let specs = targets.enumerate().map(|(index, target)| PortSpec {
-        host_ip,
-        published: published.as_ref().and_then(|published| published.clone().nth(index)),
-        target,
-        protocol,
+    let specs = port::parse_mappings(value)?.into_iter().map(|mapping| PortSpec {
+        host_ip: mapping.host_ip.parse().ok(),
+        published: mapping.host.filter(|host| host.first == host.last && host.first > 0).map(|host| host.first),
+        target: mapping.target,
+        protocol: mapping.protocol,
         mode: PublishMode::Host,
-        choose_from,
+        choose_from: mapping.host.filter(|host| host.first < host.last),
         name: None,
         snat: false,
     });
@@ -47,35 +25,7 @@ pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
 
 /// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
 pub fn exposed(value: &str) -> Result<Vec<String>, ValueError> {
-    let (range, protocol) = split_protocol(value)?;
-    Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
-}
-
-/// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
-pub fn split_protocol(value: &str) -> Result<(&str, Protocol), ValueError> {
-    let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
-    match protocol.to_ascii_lowercase().as_str() {
-        "" | "tcp" => Ok((rest, Protocol::Tcp)),
-        "udp" => Ok((rest, Protocol::Udp)),
-        "sctp" => Ok((rest, Protocol::Sctp)),
-        _ => Err(format!("protocol {protocol:?} is not supported: use tcp, udp or sctp").into()),
-    }
-}
-
-fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
-    let port = |text: &str| match text.parse::<u16>() {
-        Ok(port @ 1..) => Ok(port),
-        _ => Err(format!("{text:?} is not a port: expected 1 to 65535")),
-    };
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let first = port(first)?;
-    let last = port(last)?;
-
-    if first > last {
-        Err(format!("invalid port range {text:?}: the start is greater than the end").into())
-    } else {
-        Ok(first..=last)
-    }
+    Ok(port::parse_exposed(value)?)
 }
 
 /// Splits `KEY[=VALUE]`. A bare key has an empty value.
@@ -137,6 +87,8 @@ pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, ValueEr
 
 #[cfg(test)]
 mod tests {
+    use model::{PortRange, Protocol};
+
     use super::*;
 
     #[test]
