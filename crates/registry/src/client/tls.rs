@@ -5,11 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
 
 use super::{Error, Result};
 
@@ -23,11 +22,11 @@ const FILE_MAX: u64 = 4 << 20;
 pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let failed = |reason: String| Error::Connect { host: host.to_owned(), reason };
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| failed(error.to_string()))?;
     let host_certs = HostCerts::read(host, dirs)?;
     let builder = if insecure && host_certs.ca_certs.is_empty() {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier(provider)))
+        sys::tls::skip_verification(builder)
     } else {
         builder.with_root_certificates(roots(host_certs.ca_certs))
     };
@@ -97,44 +96,5 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
         Ok(found) if found.is_empty() => Err(failed("the file contains no certificate".to_owned())),
         Ok(found) => Ok(found),
         Err(_) => Err(failed("the file is not a valid PEM certificate file".to_owned())),
-    }
-}
-
-/// A verifier that accepts any server certificate. Used for registries that are configured as insecure.
-#[derive(Debug)]
-struct InsecureVerifier(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for InsecureVerifier {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, signature, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
