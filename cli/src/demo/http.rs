@@ -6,13 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use http::header;
+use registry::WebClient;
+
 use super::resolve;
 
-/// The maximum size in bytes of a request head or a response.
+/// The maximum size in bytes of a request head.
 const SIZE_MAX: u64 = 64 * 1024;
 /// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 128;
-/// The timeout for one read or write.
+/// The timeout for one read or write of the server, and for one request of the client.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of an HTTP request that the demo programs use.
@@ -116,20 +120,17 @@ pub fn get(url: &str) -> Result<(u16, String)> {
         None => (authority, 80),
     };
     let address = SocketAddr::new(resolve::resolve(host)?, port);
-    let mut connection = TcpStream::connect_timeout(&address, IO_TIMEOUT)?;
-    connection.set_read_timeout(Some(IO_TIMEOUT))?;
-    connection.set_write_timeout(Some(IO_TIMEOUT))?;
-    write!(connection, "GET /{path} HTTP/1.1\r\nHost: {authority}\r\nConnection: close\r\n\r\n")?;
 
-    let mut response = Vec::new();
-    connection.take(SIZE_MAX).read_to_end(&mut response)?;
-    parse_response(&String::from_utf8_lossy(&response)).ok_or_else(|| invalid("malformed response"))
-}
+    let request = http::Request::get(format!("http://{address}/{path}"))
+        .header(header::HOST, authority)
+        .header(header::CONNECTION, "close")
+        .body(Bytes::new())
+        .map_err(|error| invalid(&error.to_string()))?;
 
-fn parse_response(text: &str) -> Option<(u16, String)> {
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let status = head.split(' ').nth(1)?.parse().ok()?;
-    Some((status, body.to_owned()))
+    let client = WebClient::plain().map_err(Error::other)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let response = runtime.block_on(client.send(request, IO_TIMEOUT)).map_err(Error::other)?;
+    Ok((response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned()))
 }
 
 #[cfg(test)]
@@ -149,8 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn parses_responses() {
-        assert_eq!(parse_response("HTTP/1.1 200 OK\r\nA: b\r\n\r\nhi"), Some((200, "hi".into())));
-        assert_eq!(parse_response("nonsense"), None);
+    fn client_reads_the_response_of_the_server() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/hi", listener.local_addr().unwrap());
+        let echo_path = |request: Request| Response::text(request.path);
+        let server = std::thread::spawn(move || handle_connection(listener.accept().unwrap().0, &echo_path));
+
+        assert_eq!(get(&url).unwrap(), (200, "/hi".into()));
+        server.join().unwrap().unwrap();
     }
 }

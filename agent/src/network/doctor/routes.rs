@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::Ipv4Addr;
 
+use bytes::Bytes;
 use futures::StreamExt;
+use http::{Request, header};
 use model::proxy::{ProxyBackend, ProxyConfig};
 use model::{ServiceEndpoint, ServiceId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use registry::WebClient;
+use tokio::net::TcpSocket;
 
 use super::{Finding, MAX_CONCURRENT_PROBES, MAX_PROBED_TASKS, NetworkController, PROBE_TIMEOUT};
 
@@ -48,17 +49,21 @@ async fn check_proxy(port: u16, error: String) -> Finding {
         return Finding::broken("proxy", "", error, advice);
     }
 
-    // The kernel accepts connections even for a proxy that hangs, so wait for a response.
-    let request = async {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-        stream.write_all(b"HEAD / HTTP/1.1\r\nHost: network-doctor.invalid\r\nConnection: close\r\n\r\n").await?;
-        stream.read_u8().await.map(drop)
-    };
-
-    match tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+    match request_proxy(port).await {
         Ok(()) => Finding::ok("proxy", "", format!("responds on port {port}")),
         Err(error) => Finding::broken("proxy", "", format!("does not respond on port {port}: {error}"), advice),
     }
+}
+
+/// Waits for any response, because the kernel accepts connections even for a proxy that hangs.
+async fn request_proxy(port: u16) -> io::Result<()> {
+    let request = Request::head(format!("http://127.0.0.1:{port}/"))
+        .header(header::HOST, "network-doctor.invalid")
+        .body(Bytes::new())
+        .map_err(io::Error::other)?;
+
+    let client = WebClient::plain().map_err(io::Error::other)?;
+    client.send(request, PROBE_TIMEOUT).await.map(drop).map_err(io::Error::other)
 }
 
 async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], port: u16, device: &str) -> Vec<Finding> {

@@ -1,18 +1,22 @@
 //! The HTTPS client with which the manager reaches an ACME server.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
 use manager::certificates::Transport;
 use registry::{Proxies, WebClient};
 
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
 struct AcmeTransport(WebClient);
 
 #[tonic::async_trait]
 impl Transport for AcmeTransport {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        self.0.send(request).await
+        let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        self.0.send(request, REQUEST_TIMEOUT).await.map_err(|error| format!("{host}: {error}"))
     }
 }
 

@@ -10,22 +10,16 @@ use http::header::{AUTHORIZATION, LOCATION, PROXY_AUTHORIZATION, RETRY_AFTER, US
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use url::Url;
 
 use super::dns::{DnsResolver, is_private};
 use super::endpoint::{authority, display_url, redirect};
 use super::peer_selection::MinimumRate;
-use super::proxy::{Connector, Proxies, TunnelDialer};
+use super::proxy::{Connector, PooledClient, Proxies, TunnelDialer};
 use super::throughput::RateMeter;
 use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
 use crate::body::{Body, empty, full};
-
-type Https = Client<HttpsConnector<Connector>, Body>;
 
 /// Timeout for connecting to a registry.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +38,7 @@ pub struct HttpClient {
     settings: Arc<Settings>,
     resolver: DnsResolver,
     /// Clients keyed by host, whether the host may be insecure, and whether only public addresses are allowed.
-    clients: Mutex<HashMap<(String, bool, bool), Https>>,
+    clients: Mutex<HashMap<(String, bool, bool), PooledClient>>,
     /// The transport to a cluster node, or `None` if this client talks to registries.
     node: Option<NodeTransport>,
     meter: Option<RateMeter>,
@@ -239,7 +233,7 @@ impl HttpClient {
         found.map_or(true, |mut addresses| !addresses.any(|address| is_private(address.ip())))
     }
 
-    fn client(&self, call: &HttpRequest) -> Result<Https> {
+    fn client(&self, call: &HttpRequest) -> Result<PooledClient> {
         let host = authority(&call.url);
         let insecure = call.insecure;
         let key = (host.clone(), insecure, call.public_only);
@@ -249,9 +243,6 @@ impl HttpClient {
         }
 
         let public = call.public_only && !self.settings.proxies.applies_to(&call.url);
-        let mut tcp = HttpConnector::new_with_resolver(self.resolver.with_public_only(public));
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
         let (config, proxies, timeout) = match &self.node {
             Some(NodeTransport::Direct(config)) => {
                 (rustls::ClientConfig::clone(config), Proxies::default(), NODE_CONNECT_TIMEOUT)
@@ -264,12 +255,10 @@ impl HttpClient {
             }
         };
 
-        tcp.set_connect_timeout(Some(timeout));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http().enable_http1();
+        let connector = Connector::new(self.resolver.with_public_only(public), proxies, timeout);
         let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
-        let connector = connector.wrap_connector(Connector { proxies, tcp, dialer });
-        let client = Client::builder(TokioExecutor::new()).build(connector);
-        clients.insert(key, Https::clone(&client));
+        let client = Connector { dialer, ..connector }.into_client(config);
+        clients.insert(key, client.clone());
         Ok(client)
     }
 

@@ -10,7 +10,7 @@
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
 //! | `documents`, [`artifact`] | I/O | single manifests; OCI artifacts |
-//! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTPS servers |
+//! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTP servers |
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
 //! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
 //! | [`resume`], `upload` | I/O | resuming interrupted downloads and uploads |
@@ -94,7 +94,7 @@ pub use pull::PullRequest;
 #[cfg(target_os = "linux")]
 pub use push::PushRequest;
 pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
-pub use web::WebClient;
+pub use web::{WebClient, WebError};
 
 use oci::Digest;
 use oci::manifest::{Manifest, Platform, platforms};

@@ -12,19 +12,23 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use http::{HeaderValue, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tower_service::Service;
 use url::Url;
 
 use super::dns::DnsResolver;
+use crate::body::Body;
 
 /// The rules that select a proxy for a URL.
 #[derive(Clone, Default)]
@@ -90,6 +94,27 @@ pub struct Connector {
     pub tcp: HttpConnector<DnsResolver>,
     /// If set, all connections use this dialer instead of TCP.
     pub dialer: Option<TunnelDialer>,
+}
+
+/// An HTTP/1.1 client that reuses its connections.
+pub type PooledClient = Client<HttpsConnector<Connector>, Body>;
+
+impl Connector {
+    /// Creates a connector whose TCP connection attempts fail after `timeout`.
+    pub fn new(resolver: DnsResolver, proxies: Proxies, timeout: Duration) -> Connector {
+        let mut tcp = HttpConnector::new_with_resolver(resolver);
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(timeout));
+        Connector { proxies, tcp, dialer: None }
+    }
+
+    /// Builds a client for `http` and `https` URLs. Ignores the ALPN protocols of `tls`.
+    pub fn into_client(self, mut tls: rustls::ClientConfig) -> PooledClient {
+        tls.alpn_protocols.clear();
+        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        Client::builder(TokioExecutor::new()).build(https.wrap_connector(self))
+    }
 }
 
 /// A connection to a server or to its proxy.

@@ -1,63 +1,126 @@
-//! An HTTPS client for small requests to servers other than registries. It shares their DNS and proxy support.
+//! An HTTP client for small requests to servers other than registries. It shares their DNS and proxy support.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::BodyExt;
 use hyper::body::Bytes;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
 
 use super::dns::DnsResolver;
 use super::http::{CONNECT_TIMEOUT, error_chain};
-use super::proxy::{Connector, Proxies};
+use super::proxy::{Connector, PooledClient, Proxies};
 use super::tls;
+use crate::body::full;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RESPONSE_MAX: usize = 256 << 10;
 
-/// A client that follows no redirects and refuses plain HTTP.
-pub struct WebClient(Client<HttpsConnector<Connector>, Full<Bytes>>);
+/// The reason why a request of a [`WebClient`] failed.
+#[derive(Debug, thiserror::Error)]
+pub enum WebError {
+    #[error("the URL must start with {0}://")]
+    Scheme(&'static str),
+    #[error("{0}")]
+    Connect(String),
+    /// The server accepted the connection, but sent no complete response.
+    #[error("{0}")]
+    Interrupted(String),
+    #[error("no response within {seconds} s")]
+    Timeout { seconds: u64 },
+    #[error("the response is larger than {RESPONSE_MAX} bytes")]
+    TooLarge,
+}
+
+/// A client for either HTTPS or plain HTTP. It follows no redirects.
+pub struct WebClient {
+    client: PooledClient,
+    scheme: &'static str,
+    allows_truncation: bool,
+}
 
 impl WebClient {
-    /// Creates a client that trusts the system's CAs, which it reads from disk, and those in `extra_cas` (PEM).
+    /// Creates an HTTPS client that trusts the system's CAs, which it reads from disk, and those in `extra_cas` (PEM).
     ///
     /// # Errors
     /// Fails if the TLS library rejects the configuration.
     pub fn new(extra_cas: &str, proxies: Proxies) -> Result<Self, rustls::Error> {
         let roots = tls::roots(CertificateDer::pem_slice_iter(extra_cas.as_bytes()).map_while(Result::ok).collect());
-        let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let config = config.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        let mut tcp = HttpConnector::new_with_resolver(DnsResolver::default());
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(config).https_only().enable_http1();
-        let connector = connector.wrap_connector(Connector { proxies, tcp, dialer: None });
-        Ok(Self(Client::builder(TokioExecutor::new()).build(connector)))
+        Ok(Self::with_tls(trusting(roots)?, proxies))
+    }
+
+    /// Creates an HTTPS client with the CAs and the client certificate of `config`.
+    pub fn with_tls(config: ClientConfig, proxies: Proxies) -> Self {
+        let client = Connector::new(DnsResolver::default(), proxies, CONNECT_TIMEOUT).into_client(config);
+        Self { client, scheme: "https", allows_truncation: false }
+    }
+
+    /// Creates a client for plain HTTP that uses no proxy.
+    ///
+    /// # Errors
+    /// Fails if the TLS library rejects the configuration.
+    pub fn plain() -> Result<Self, rustls::Error> {
+        Ok(Self { scheme: "http", ..Self::with_tls(trusting(RootCertStore::empty())?, Proxies::default()) })
+    }
+
+    /// Treats a broken connection as the end of the body. The caller must be able to detect an incomplete body.
+    #[must_use]
+    pub fn allow_truncation(self) -> Self {
+        Self { allows_truncation: true, ..self }
     }
 
     /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// Returns the host and the reason if the request fails, takes more than 30 s or returns more than 256 KiB.
-    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let host = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.exchange(request)).await;
-        let response = response.unwrap_or_else(|_| Err(format!("no response within {} s", REQUEST_TIMEOUT.as_secs())));
-        response.map_err(|reason| format!("{host}: {reason}"))
+    /// Returns the reason if the request fails, takes longer than `timeout` or returns more than 256 KiB.
+    pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, WebError> {
+        if request.uri().scheme_str() != Some(self.scheme) {
+            return Err(WebError::Scheme(self.scheme));
+        }
+
+        let response = tokio::time::timeout(timeout, self.exchange(request)).await;
+        response.map_err(|_| WebError::Timeout { seconds: timeout.as_secs() })?
     }
 
-    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
-        let response = self.0.request(request.map(Full::new)).await;
-        let (parts, body) = response.map_err(|error| error_chain(error.source().unwrap_or(&error)))?.into_parts();
-        let body = Limited::new(body, RESPONSE_MAX).collect().await.map_err(|error| error_chain(&*error))?;
-        Ok(Response::from_parts(parts, body.to_bytes()))
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, WebError> {
+        let response = self.client.request(request.map(full)).await.map_err(|error| {
+            let reason = error_chain(error.source().unwrap_or(&error));
+            if error.is_connect() { WebError::Connect(reason) } else { WebError::Interrupted(reason) }
+        })?;
+
+        let (parts, mut frames) = response.into_parts();
+        let mut body: Vec<u8> = Vec::new();
+        while let Some(frame) = frames.frame().await {
+            match frame {
+                Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Err(_) if self.allows_truncation => break,
+                Err(error) => return Err(WebError::Interrupted(error_chain(&error))),
+            }
+            if body.len() > RESPONSE_MAX {
+                return Err(WebError::TooLarge);
+            }
+        }
+        Ok(Response::from_parts(parts, body.into()))
+    }
+}
+
+fn trusting(roots: RootCertStore) -> Result<ClientConfig, rustls::Error> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn https_client_refuses_plain_http() {
+        let client = WebClient::with_tls(trusting(RootCertStore::empty()).unwrap(), Proxies::default());
+        let request = Request::get("http://127.0.0.1:1/").body(Bytes::new()).unwrap();
+
+        assert!(matches!(client.send(request, CONNECT_TIMEOUT).await, Err(WebError::Scheme("https"))));
     }
 }
