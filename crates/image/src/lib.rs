@@ -33,6 +33,7 @@ pub mod archive;
 pub mod builtin;
 pub mod catalog;
 pub mod content;
+mod create;
 mod error;
 pub mod fs_archive;
 #[cfg(test)]

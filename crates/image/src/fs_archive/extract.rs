@@ -5,13 +5,14 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, XattrFlags};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::root::stat_at;
 use super::{IdMap, Root};
 use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited, TarReader};
+use crate::create::{self, open_dir, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::lookup::resolve_at;
 use crate::snapshot::{c_string, components, remove_at};
@@ -317,15 +318,12 @@ impl<'a> Extraction<'a> {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(error) => return Err(write_error(entry, error)),
         }
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let dir = rustix::fs::openat(parent, name, flags, Mode::empty()).map_err(|error| write_error(entry, error))?;
+        let dir = open_dir(parent, name).map_err(|error| write_error(entry, error))?;
         self.apply_metadata(&dir, entry)
     }
 
     fn file(&mut self, parent: &OwnedFd, name: &CStr, entry: &Entry, content: &mut impl Read) -> Result<()> {
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let created = rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR);
-        let mut file = File::from(created.map_err(|error| write_error(entry, error))?);
+        let mut file = create::file(parent, name).map_err(|error| write_error(entry, error))?;
         self.write_content(&mut file, entry, content)?;
         self.apply_metadata(&file, entry)?;
         rustix::fs::futimens(&file, &times(entry.mtime)).map_err(|error| write_error(entry, error))
@@ -376,14 +374,7 @@ impl<'a> Extraction<'a> {
     fn special(&mut self, parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<()> {
         let failed = |error: Errno| write_error(entry, error);
         let mode = Mode::from_raw_mode(self.mode(entry));
-        let node = |kind, device| rustix::fs::mknodat(parent, name, kind, mode, device);
-        match &entry.kind {
-            Kind::Symlink(target) => rustix::fs::symlinkat(target.as_slice(), parent, name),
-            Kind::Fifo => node(FileType::Fifo, 0),
-            Kind::CharDevice(major, minor) => node(FileType::CharacterDevice, rustix::fs::makedev(*major, *minor)),
-            _ => Err(Errno::INVAL),
-        }
-        .map_err(failed)?;
+        create::special(parent, name, &entry.kind, mode).map_err(failed)?;
 
         if let Some((uid, gid)) = self.owner(entry)? {
             rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW).map_err(failed)?;
@@ -394,11 +385,8 @@ impl<'a> Extraction<'a> {
     /// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and capabilities.
     fn apply_metadata(&mut self, fd: impl AsFd, entry: &Entry) -> Result<()> {
         let failed = |error: Errno| write_error(entry, error);
-        if let Some((uid, gid)) = self.owner(entry)? {
-            rustix::fs::fchown(&fd, Some(uid), Some(gid)).map_err(failed)?;
-        }
+        set_owner_and_mode(&fd, self.owner(entry)?, self.mode(entry)).map_err(failed)?;
 
-        rustix::fs::fchmod(&fd, Mode::from_raw_mode(self.mode(entry))).map_err(failed)?;
         for (name, value) in &entry.xattrs {
             if !self.allows_xattr(name) {
                 continue;
@@ -439,11 +427,6 @@ impl<'a> Extraction<'a> {
         let overlay = attribute.starts_with(b"trusted.overlay.") || attribute.starts_with(b"user.overlay.");
         !overlay && (matches!(self.options.owner, Owner::Preserve(_)) || attribute.starts_with(b"user."))
     }
-}
-
-pub(super) fn times((seconds, nanos): (i64, u32)) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: nanos.into() };
-    Timestamps { last_access: time, last_modification: time }
 }
 
 pub(super) fn write_error(entry: &Entry, error: impl Into<io::Error>) -> Error {

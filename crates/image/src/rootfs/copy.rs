@@ -14,6 +14,8 @@ use rustix::io::Errno;
 
 use super::MergedRoot;
 use super::merged::{Leaf, MergedDir, MergedEntry};
+use crate::archive::Kind;
+use crate::create::{self, open_dir, proc_path, set_owner_and_mode};
 use crate::error::{Error, Result};
 
 /// Maximum directory depth that is copied.
@@ -42,13 +44,7 @@ impl MergedRoot {
             Err(error) => return Err(error),
         };
 
-        let target = rustix::fs::openat(
-            CWD,
-            dst,
-            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-            Mode::empty(),
-        )
-        .map_err(|error| Error::io("open", dst.display(), error))?;
+        let target = open_dir(CWD, dst).map_err(|error| Error::io("open", dst.display(), error))?;
 
         let root = target.try_clone().map_err(|error| Error::io("open", dst.display(), error))?;
         TreeCopier { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
@@ -94,8 +90,7 @@ impl TreeCopier {
                 MergedEntry::Dir(dir) => {
                     let name = CString::new(name).map_err(|_| failed(Errno::INVAL))?;
                     rustix::fs::mkdirat(target, &name, Mode::RWXU).map_err(failed)?;
-                    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-                    let created = rustix::fs::openat(target, &name, flags, Mode::empty()).map_err(failed)?;
+                    let created = open_dir(target, &name).map_err(failed)?;
                     self.directory(&dir, &created, &child_path, at)?;
                 }
                 MergedEntry::Leaf(leaf) => {
@@ -157,10 +152,8 @@ fn copy_file(leaf: &Leaf, target: &OwnedFd) -> io::Result<()> {
         Mode::empty(),
     )?;
 
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let created = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
     let mut source = File::from(source);
-    let mut created = File::from(created);
+    let mut created = create::file(target, &leaf.name)?;
 
     // Between two files, `io::copy` uses `copy_file_range`, which shares or copies blocks inside the kernel.
     io::copy(&mut source, &mut created)?;
@@ -173,13 +166,13 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
     let kind = FileType::from_raw_mode(stat.st_mode);
     if kind == FileType::Symlink {
         let link = rustix::fs::readlinkat(leaf.dir.as_ref(), name, Vec::new())?;
-        rustix::fs::symlinkat(&link, target, name)?;
+        create::special(target, name, &Kind::Symlink(link.into_bytes()), Mode::empty())?;
     } else {
         rustix::fs::mknodat(target, name, kind, Mode::empty(), stat.st_rdev)?;
     }
 
     let (uid, gid) = owner(stat);
-    rustix::fs::chownat(target, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
+    rustix::fs::chownat(target, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
     if kind != FileType::Symlink {
         set_node_mode(target, name, stat.st_mode)?;
     }
@@ -198,9 +191,7 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
 /// Copies the owner, mode, xattrs and timestamps of `source` to `target`. The owner is set first, because chown clears
 /// setuid bits and capabilities.
 pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
-    let (uid, gid) = owner(stat);
-    rustix::fs::fchown(&target, uid, gid)?;
-    rustix::fs::fchmod(&target, Mode::from_raw_mode(stat.st_mode & 0o7777))?;
+    set_owner_and_mode(&target, Some(owner(stat)), stat.st_mode & 0o7777)?;
     for key in xattr_names(|buffer| rustix::fs::flistxattr(&source, buffer))? {
         let value = read_xattr(|buffer| rustix::fs::fgetxattr(&source, key.as_slice(), buffer))?;
         match rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty()) {
@@ -236,14 +227,8 @@ fn read_xattr(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8
     Err(Errno::RANGE)
 }
 
-fn proc_path(dir: &OwnedFd, name: &CStr) -> Vec<u8> {
-    let mut path = format!("/proc/self/fd/{}/", dir.as_raw_fd()).into_bytes();
-    path.extend_from_slice(name.to_bytes());
-    path
-}
-
-fn owner(stat: &Stat) -> (Option<Uid>, Option<Gid>) {
-    (Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))
+fn owner(stat: &Stat) -> (Uid, Gid) {
+    (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid))
 }
 
 fn times(stat: &Stat) -> Timestamps {

@@ -3,10 +3,10 @@
 use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::remove::remove_at;
@@ -14,6 +14,7 @@ use super::safe_path::{DirOpener, c_string, components, stat};
 use super::{Layer, UnpackStats};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader};
+use crate::create::{self, open_dir, proc_path, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
@@ -115,8 +116,7 @@ impl<'a> LayerWriter<'a> {
             }
             None => (0o755, 0, 0),
         };
-        rustix::fs::fchown(root, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
-            .and_then(|()| rustix::fs::fchmod(root, Mode::from_raw_mode(mode)))
+        set_owner_and_mode(root, Some((Uid::from_raw(uid), Gid::from_raw(gid))), mode)
             .map_err(|error| Error::io("set the owner of", "the layer's root", error))
     }
 
@@ -263,10 +263,7 @@ fn create_dir(parent: &OwnedFd, name: &CStr, entry: &Entry, existing: Existing) 
 }
 
 fn create_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&File) -> Result<()>) -> Result<()> {
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let fd =
-        rustix::fs::openat(parent, name, flags, Mode::RUSR | Mode::WUSR).map_err(|error| unpack_error(entry, error))?;
-    let file = File::from(fd);
+    let file = create::file(parent, name).map_err(|error| unpack_error(entry, error))?;
     fill(&file)?;
     apply_metadata(&file, entry)
         .and_then(|()| rustix::fs::futimens(&file, &times(entry.mtime)))
@@ -276,36 +273,23 @@ fn create_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&
 /// Creates a symlink, FIFO or device. Sets the metadata by path, because it cannot be set through a descriptor for
 /// these file types. This is safe because no other process writes to the directory.
 fn create_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
-    let node = |kind, device| rustix::fs::mknodat(parent, name, kind, Mode::empty(), device);
-    match &entry.kind {
-        Kind::Symlink(target) => rustix::fs::symlinkat(target.as_slice(), parent, name)?,
-        Kind::Fifo => node(FileType::Fifo, 0)?,
-        Kind::CharDevice(major, minor) => node(FileType::CharacterDevice, rustix::fs::makedev(*major, *minor))?,
-        Kind::BlockDevice(major, minor) => node(FileType::BlockDevice, rustix::fs::makedev(*major, *minor))?,
-        Kind::Directory | Kind::File(_) | Kind::HardLink(_) => return Err(Errno::INVAL),
-    }
+    create::special(parent, name, &entry.kind, Mode::empty())?;
 
     let (uid, gid) = owner(entry);
-    rustix::fs::chownat(parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?;
+    rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
     if !matches!(entry.kind, Kind::Symlink(_)) {
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())?;
     }
 
-    if !entry.xattrs.is_empty() {
-        let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
-        path.extend_from_slice(name.to_bytes());
-        for (key, value) in &entry.xattrs {
-            rustix::fs::lsetxattr(path.as_slice(), key.as_slice(), value, XattrFlags::empty())?;
-        }
+    for (key, value) in &entry.xattrs {
+        rustix::fs::lsetxattr(proc_path(parent, name), key.as_slice(), value, XattrFlags::empty())?;
     }
     rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW)
 }
 
 /// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
 fn apply_metadata(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
-    let (uid, gid) = owner(entry);
-    rustix::fs::fchown(&fd, uid, gid)?;
-    rustix::fs::fchmod(&fd, Mode::from_raw_mode(entry.mode))?;
+    set_owner_and_mode(&fd, Some(owner(entry)), entry.mode)?;
     for (key, value) in &entry.xattrs {
         rustix::fs::fsetxattr(&fd, key.as_slice(), value, XattrFlags::empty())?;
     }
@@ -324,26 +308,12 @@ fn check_xattrs(entry: &Entry) -> Result<()> {
     }
 }
 
-fn owner(entry: &Entry) -> (Option<Uid>, Option<Gid>) {
-    (Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)))
+fn owner(entry: &Entry) -> (Uid, Gid) {
+    (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid))
 }
 
 fn set_opaque(dir: &OwnedFd) -> Result<(), Errno> {
     rustix::fs::fsetxattr(dir, OPAQUE_XATTR, b"y", XattrFlags::empty())
-}
-
-fn open_dir(parent: &OwnedFd, name: &CStr) -> Result<OwnedFd, Errno> {
-    rustix::fs::openat(
-        parent,
-        name,
-        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-        Mode::empty(),
-    )
-}
-
-fn times((seconds, nanos): (i64, u32)) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: nanos.into() };
-    Timestamps { last_access: time, last_modification: time }
 }
 
 fn unpack_error(entry: &Entry, error: impl Into<io::Error>) -> Error {

@@ -7,8 +7,9 @@ use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Uid, X
 use rustix::io::Errno;
 
 use crate::archive::{Entry, Kind};
+use crate::create::{special, times};
 use crate::error::{Error, Result};
-use crate::fs_archive::extract::{times, write_error};
+use crate::fs_archive::extract::write_error;
 use crate::fs_archive::node::Node;
 use crate::fs_archive::{IdMap, Root};
 use crate::lookup::resolve_at;
@@ -49,21 +50,18 @@ pub(super) fn set_mtime(node: &Node, mtime: (i64, u32)) -> Result<(), Errno> {
 
 /// Creates an empty file of the given kind. The target of a hard link is looked up under `root`.
 pub(super) fn create(root: &Node, parent: &Node, name: &CStr, kind: &Kind) -> Result<Node, Errno> {
-    let make = |kind, major, minor| {
-        rustix::fs::mknodat(&parent.fd, name, kind, Mode::RUSR | Mode::WUSR, rustix::fs::makedev(major, minor))
-    };
+    let mode = Mode::RUSR | Mode::WUSR;
     match kind {
         Kind::Directory => rustix::fs::mkdirat(&parent.fd, name, Mode::RWXU),
-        Kind::Symlink(target) => rustix::fs::symlinkat(target.as_slice(), &parent.fd, name),
         Kind::HardLink(target) => {
             let first = open_beneath(root, target)?;
             // This follows only the link in `/proc`, even if the file is a symlink.
             rustix::fs::linkat(CWD, first.proc_path(), &parent.fd, name, AtFlags::SYMLINK_FOLLOW)
         }
-        Kind::File(_) => make(FileType::RegularFile, 0, 0),
-        Kind::Fifo => make(FileType::Fifo, 0, 0),
-        Kind::CharDevice(major, minor) => make(FileType::CharacterDevice, *major, *minor),
-        Kind::BlockDevice(major, minor) => make(FileType::BlockDevice, *major, *minor),
+        Kind::File(_) => rustix::fs::mknodat(&parent.fd, name, FileType::RegularFile, mode, 0),
+        Kind::Symlink(_) | Kind::Fifo | Kind::CharDevice(..) | Kind::BlockDevice(..) => {
+            special(&parent.fd, name, kind, mode)
+        }
     }?;
     parent.child(name)?.ok_or(Errno::NOENT)
 }
