@@ -55,6 +55,7 @@ pub enum ClientAuth {
 
 /// Returns the client configuration for a node that knows only the digest of the cluster's CA. It presents no
 /// certificate and is only used to connect to a manager.
+#[expect(clippy::disallowed_methods, reason = "the CA is known only by its digest")]
 pub fn pinned_client(digest: [u8; 32]) -> Result<ClientConfig, Error> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));

@@ -19,6 +19,7 @@ pub fn file(parent: &OwnedFd, name: &CStr) -> Result<File, Errno> {
 }
 
 /// Creates a symlink, or a FIFO or device with the given mode. Fails with `EINVAL` for other kinds.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
 pub fn special(parent: &OwnedFd, name: &CStr, kind: &Kind, mode: Mode) -> Result<(), Errno> {
     let node = |kind, device| rustix::fs::mknodat(parent, name, kind, mode, device);
     match kind {

@@ -158,6 +158,7 @@ fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
     last_used.is_some_and(|time| time.elapsed() < max_idle)
 }
 
+#[expect(clippy::disallowed_methods, reason = "the proxy pools its own connections to backends")]
 async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
     let (sender, connection) = http1::Builder::new()
         .max_header_size(HEADER_MAX as usize)

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, SignatureScheme, WantsVerifier};
 
 /// Makes a client accept any server certificate. The connection is encrypted, but the server is not authenticated.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
 pub fn skip_verification(
     builder: ConfigBuilder<ClientConfig, WantsVerifier>,
 ) -> ConfigBuilder<ClientConfig, WantsClientCert> {

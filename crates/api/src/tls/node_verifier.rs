@@ -31,6 +31,7 @@ impl Identity {
         self.client_expecting(ExpectedPeer::Manager)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a node is identified by its certificate, not its address")]
     fn client_expecting(&self, expected: ExpectedPeer) -> Result<ClientConfig, Error> {
         let provider = Arc::new(ring::default_provider());
         let verifier =

@@ -110,6 +110,7 @@ impl Connector {
     }
 
     /// Builds a client for `http` and `https` URLs. Ignores the ALPN protocols of `tls`.
+    #[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
     pub fn into_client(self, mut tls: rustls::ClientConfig) -> PooledClient {
         tls.alpn_protocols.clear();
         let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();

@@ -93,6 +93,7 @@ impl Client {
         self.with("host", host).with("origin", &format!("http://{host}"))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the tests control the connection")]
     async fn send(&self, method: &str, path: &str, body: Body) -> Response<Bytes> {
         let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
         let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(stream).await.unwrap();
