@@ -14,7 +14,7 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 
-use model::shim::{ExitRecord, Reply, Request, State, Stats, TerminalSize};
+use model::shim::{ExitRecord, Reply, Request, State, TerminalSize};
 
 pub use crate::error::shim_client::{Result, ShimClientError};
 pub use api_socket::api_socket;
@@ -78,17 +78,6 @@ pub async fn state(bundle: &Path) -> Result<State> {
     match round_trip(bundle, "state", REQUEST_TIMEOUT, Request::State).await? {
         (Reply::State(state), _) => Ok(state),
         (other, reader) => Err(reader.unexpected("state", &other)),
-    }
-}
-
-/// Returns the container's resource usage.
-///
-/// # Errors
-/// Returns [`ShimClientError::NotRunning`] if the shim has exited.
-pub async fn stats(bundle: &Path) -> Result<Stats> {
-    match round_trip(bundle, "stats", REQUEST_TIMEOUT, Request::Stats).await? {
-        (Reply::Stats(stats), _) => Ok(*stats),
-        (other, reader) => Err(reader.unexpected("stats", &other)),
     }
 }
 

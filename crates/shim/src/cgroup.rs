@@ -1,14 +1,13 @@
 //! Operations on the container's cgroups, on v1, hybrid and v2 hosts.
 //!
-//! libcontainer creates the cgroups and sets the limits. This module implements freezing, signalling, statistics
-//! ([`stats`]), removal ([`removal`]) and the v2 device filter ([`devices`]). libcontainer is not used for these
-//! operations: its removal is not recursive on v1, its statistics fail entirely if one file is missing, and its device
-//! filter needs a C library. [`delegation`] prepares the cgroups that systemd manages inside a container.
+//! libcontainer creates the cgroups and sets the limits. This module implements freezing, signalling, removal
+//! ([`removal`]) and the v2 device filter ([`devices`]). libcontainer is not used for these operations: its removal is
+//! not recursive on v1, and its device filter needs a C library. [`delegation`] prepares the cgroups that systemd
+//! manages inside a container.
 
 mod delegation;
 mod devices;
 mod removal;
-mod stats;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -182,6 +181,17 @@ impl Cgroup {
         pids.remove(&rustix::process::getpid().as_raw_nonzero().get());
         pids.remove(&0);
         pids
+    }
+
+    /// Returns how many processes in the cgroup the OOM killer has killed.
+    #[must_use]
+    pub fn oom_kills(&self) -> Option<u64> {
+        let file = match self.mode {
+            CgroupMode::Unified => "memory.events",
+            CgroupMode::Hybrid => "memory.oom_control",
+        };
+        let text = fs::read_to_string(self.directory("memory")?.join(file)).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok())
     }
 
     /// Sends `signal` to every process in the cgroup.

@@ -109,7 +109,6 @@ fn requests_match_golden_files() {
         ("pause", Request::Pause),
         ("resume", Request::Resume),
         ("state", Request::State),
-        ("stats", Request::Stats),
         ("wait", Request::Wait),
     ] {
         golden(name, &request);
@@ -129,7 +128,5 @@ fn replies_match_golden_files() {
 
     let state = State { status: Status::Paused, pid: 7, started_at: Some(10), execs: vec![8], log_lines_lost: 1 };
     golden("reply_state", &Reply::State(state));
-    let stats = Stats { read_at: 1, memory_usage: Some(2), pids: Some(3), ..Stats::default() };
-    golden("reply_stats", &Reply::Stats(Box::new(stats)));
     golden("reply_exit", &Reply::Exit(record()));
 }

@@ -198,10 +198,10 @@ fn resource_limits_apply_and_privileges_are_dropped() {
     sandbox.config["process"]["noNewPrivileges"] = json!(true);
 
     let pid = sandbox.start();
-    let Reply::Stats(stats) = sandbox.connect().request(&Request::Stats) else { panic!() };
-    assert_eq!((stats.memory_limit, stats.pids_limit, stats.pids), (Some(64 << 20), Some(50), Some(1)));
-    assert!(stats.cpu_total.is_some());
-    assert!(stats.memory_usage.is_some());
+    let memory_limit = sandbox.cgroup_value("memory.max").or_else(|| sandbox.cgroup_value("memory.limit_in_bytes"));
+    assert_eq!(memory_limit, Some(64 << 20));
+    assert_eq!(sandbox.cgroup_value("pids.max"), Some(50));
+    assert_eq!(sandbox.cgroup_value("pids.current"), Some(1));
 
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned();

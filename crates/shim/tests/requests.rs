@@ -199,8 +199,7 @@ fn kill_request_with_all_flag_signals_every_process() {
     sandbox.start();
     std::thread::sleep(Duration::from_millis(300));
     let mut client = sandbox.connect();
-    let Reply::Stats(stats) = client.request(&Request::Stats) else { panic!() };
-    assert_eq!(stats.pids, Some(3));
+    assert_eq!(sandbox.cgroup_value("pids.current"), Some(3));
     assert_eq!(client.request(&Request::Kill { signal: 15, all: true }), Reply::Ok);
     sandbox.wait();
     assert_eq!(sandbox.exit_record().exit_code, 7);

@@ -55,8 +55,6 @@ pub enum Request {
     Resume,
     /// Queries the container's state. Reply: [`Reply::State`].
     State,
-    /// Queries the container's resource usage. Reply: [`Reply::Stats`].
-    Stats,
     /// Waits for the container to exit. Reply: [`Reply::Exit`], once the exit record exists.
     Wait,
     /// Fetches the container's [`ApiSocket`](super::ApiSocket). Reply: [`Reply::Ok`], whose first byte carries the
@@ -149,8 +147,6 @@ pub enum Reply {
     },
     /// The reply to [`Request::State`].
     State(State),
-    /// The reply to [`Request::Stats`].
-    Stats(Box<Stats>),
     /// The container exited.
     Exit(ExitRecord),
 }
@@ -183,50 +179,4 @@ pub enum Status {
     Paused,
     /// The container has exited, and the exit record is being written.
     Stopped,
-}
-
-/// The resource usage of a container. A field is `None` if the kernel does not report it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stats {
-    /// The sample time in nanoseconds since the Unix epoch.
-    pub read_at: u64,
-    /// Memory usage in bytes, including the page cache.
-    #[serde(default)]
-    pub memory_usage: Option<u64>,
-    /// Inactive page cache in bytes. Docker's `MEM USAGE` is `memory_usage` minus this value.
-    #[serde(default)]
-    pub memory_inactive_file: Option<u64>,
-    /// The memory limit in bytes. Also `None` if unlimited.
-    #[serde(default)]
-    pub memory_limit: Option<u64>,
-    /// The number of processes that the OOM killer has killed.
-    #[serde(default)]
-    pub oom_kills: Option<u64>,
-    /// Total CPU time in nanoseconds.
-    #[serde(default)]
-    pub cpu_total: Option<u64>,
-    /// CPU time in user mode, in nanoseconds.
-    #[serde(default)]
-    pub cpu_user: Option<u64>,
-    /// CPU time in kernel mode, in nanoseconds.
-    #[serde(default)]
-    pub cpu_system: Option<u64>,
-    /// The number of periods in which the container was throttled.
-    #[serde(default)]
-    pub cpu_throttled_periods: Option<u64>,
-    /// The total time for which the container was throttled, in nanoseconds.
-    #[serde(default)]
-    pub cpu_throttled_time: Option<u64>,
-    /// The number of processes and threads.
-    #[serde(default)]
-    pub pids: Option<u64>,
-    /// The limit on processes and threads. Also `None` if unlimited.
-    #[serde(default)]
-    pub pids_limit: Option<u64>,
-    /// Bytes read from block devices.
-    #[serde(default)]
-    pub block_read: Option<u64>,
-    /// Bytes written to block devices.
-    #[serde(default)]
-    pub block_write: Option<u64>,
 }

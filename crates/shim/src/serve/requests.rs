@@ -128,7 +128,6 @@ impl Supervisor {
             Request::Pause => self.set_paused("pause", true)?,
             Request::Resume => self.set_paused("resume", false)?,
             Request::State => return Ok(Some(Reply::State(self.state()))),
-            Request::Stats => return Ok(Some(Reply::Stats(Box::new(self.cgroup.stats(crate::time::now()))))),
         }
         Ok(Some(Reply::Ok))
     }

@@ -199,6 +199,11 @@ impl Sandbox {
         Client { stream, buffer: Vec::new() }
     }
 
+    /// Reads a number from the container's cgroup, in whichever hierarchy has `file`.
+    pub fn cgroup_value(&self, file: &str) -> Option<u64> {
+        self.container_cgroups().iter().find_map(|dir| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok())
+    }
+
     /// Returns the existing cgroup directories of this sandbox.
     pub fn cgroups(&self) -> Vec<PathBuf> {
         let roots = fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
