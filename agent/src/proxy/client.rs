@@ -1,16 +1,12 @@
 //! The client of the proxy's control protocol.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
 use model::proxy::control::{DESCRIPTORS_MAX, Reply, Request, VERSION};
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
+use sys::descriptors;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
@@ -36,7 +32,7 @@ pub fn sanitize(text: &str) -> String {
 
 async fn exchange(path: &Path, json: &[u8], sockets: &[BorrowedFd<'_>]) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
     let mut stream = UnixStream::connect(path).await?;
-    stream.async_io(Interest::WRITABLE, || send_header(&stream, sockets)).await?;
+    stream.async_io(Interest::WRITABLE, || Ok(descriptors::send(&stream, &[VERSION], sockets)?)).await?;
     stream.write_all(json).await?;
     stream.shutdown().await?;
     let sockets = stream.async_io(Interest::READABLE, || receive_header(&stream)).await?;
@@ -45,28 +41,17 @@ async fn exchange(path: &Path, json: &[u8], sockets: &[BorrowedFd<'_>]) -> io::R
     Ok((reply, sockets))
 }
 
-fn send_header(stream: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<usize> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
-    let mut ancillary = SendAncillaryBuffer::new(&mut space);
-    ancillary.push(SendAncillaryMessage::ScmRights(sockets));
-    Ok(sendmsg(stream, &[IoSlice::new(&[VERSION])], &mut ancillary, SendFlags::NOSIGNAL)?)
-}
-
 fn receive_header(stream: &UnixStream) -> io::Result<Vec<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut version = [0];
-    if recvmsg(stream, &mut [IoSliceMut::new(&mut version)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
+    let header = descriptors::receive(stream, &mut version, DESCRIPTORS_MAX)?;
+    if header.bytes == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     if version != [VERSION] {
         return Err(io::Error::other(format!("unsupported protocol version {}", version[0])));
     }
 
-    match ancillary.drain().next() {
-        Some(RecvAncillaryMessage::ScmRights(sockets)) => Ok(sockets.collect()),
-        _ => Ok(Vec::new()),
-    }
+    Ok(header.descriptors)
 }
 
 #[cfg(test)]

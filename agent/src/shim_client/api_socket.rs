@@ -1,12 +1,11 @@
 //! Fetches a container's API socket from its shim.
 
-use std::io::{self, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use model::shim::Request;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use sys::descriptors;
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
@@ -31,15 +30,10 @@ pub async fn api_socket(bundle: &Path) -> Result<Option<UnixListener>> {
 
 /// Reads the first byte of the reply, which carries the descriptor unless the reply is an error.
 fn receive_descriptor(stream: &UnixStream) -> io::Result<Option<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    let received = recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+    let received = descriptors::receive(stream, &mut [0], 1)?;
     // The kernel drops the descriptor if this process has too many open files.
-    if received.bytes == 0 || received.flags.contains(rustix::net::ReturnFlags::CTRUNC) {
+    if received.bytes == 0 || received.is_truncated {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok(ancillary.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
-        _ => None,
-    }))
+    Ok(received.descriptors.into_iter().next())
 }

@@ -1,16 +1,14 @@
 //! Pseudo-terminals: receives the master that a container process opened in the container's `/dev/pts`, and resizes it.
 
 use std::fs::File;
-use std::io::IoSliceMut;
-use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use model::shim::TerminalSize;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::termios::{Winsize, tcsetwinsize};
+use sys::descriptors;
 
 use crate::error::{Result, ShimError};
 
@@ -58,16 +56,9 @@ impl ConsoleListener {
 pub fn receive_master(socket: impl AsFd, timeout: Duration) -> Result<OwnedFd> {
     wait_readable(socket.as_fd(), timeout)?;
     let mut name = [0; 64];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(socket, &mut [IoSliceMut::new(&mut name)], &mut control, RecvFlags::CMSG_CLOEXEC)
-        .map_err(ShimError::system("receive the terminal"))?;
+    let received = descriptors::receive(socket, &mut name, 1).map_err(ShimError::system("receive the terminal"))?;
 
-    let received = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut fds) => fds.next(),
-        _ => None,
-    });
-    received.ok_or_else(|| {
+    received.descriptors.into_iter().next().ok_or_else(|| {
         ShimError::system("receive the terminal")(std::io::Error::from(std::io::ErrorKind::UnexpectedEof))
     })
 }

@@ -1,6 +1,8 @@
-//! File system, git and TLS helpers that several crates share. They work on any Unix.
+//! File system, socket, git and TLS helpers that several crates share. All but `descriptors` work on any Unix.
 #![forbid(unsafe_code)]
 
+#[cfg(target_os = "linux")]
+pub mod descriptors;
 pub mod fs;
 pub mod git;
 pub mod redact;

@@ -22,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("agent", &["model", "api", "net", "registry", "image", "oci", "template", "sys"]),
     ("builder", &["model", "api", "agent", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),
     ("net", &["model", "sys"]),
-    ("proxy", &["model"]),
+    ("proxy", &["model", "sys"]),
     ("registry", &["model", "image", "oci", "sys"]),
     ("image", &["model", "oci", "sys"]),
     ("oci", &[]),

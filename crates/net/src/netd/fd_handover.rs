@@ -1,9 +1,8 @@
 //! Passes file descriptors from one netd to the next (unix(7), `SCM_RIGHTS`).
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::io;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
-use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
@@ -20,12 +19,7 @@ fn failed(step: &'static str) -> impl Fn(io::Error) -> Error {
 /// Sends descriptors in order.
 pub(super) async fn send(stream: &UnixStream, descriptors: &[BorrowedFd<'_>]) -> Result<(), Error> {
     for chunk in descriptors.chunks(FDS_PER_MESSAGE) {
-        let raw: Vec<RawFd> = chunk.iter().map(AsRawFd::as_raw_fd).collect();
-        let send = || {
-            let rights = [ControlMessage::ScmRights(&raw)];
-            sendmsg::<()>(stream.as_raw_fd(), &[IoSlice::new(&[0])], &rights, MsgFlags::empty(), None)
-                .map_err(io::Error::from)
-        };
+        let send = || sys::descriptors::send(stream, &[0], chunk).map_err(io::Error::from);
         stream.async_io(Interest::WRITABLE, send).await.map_err(failed("send file descriptors to the new netd"))?;
     }
     Ok(())
@@ -53,16 +47,9 @@ pub(super) async fn receive(stream: &UnixStream, handover: &Handover) -> Result<
 }
 
 fn receive_some(stream: &UnixStream) -> io::Result<Vec<OwnedFd>> {
-    let mut byte = [0];
-    let mut parts = [IoSliceMut::new(&mut byte)];
-    let mut space = nix::cmsg_space!([RawFd; FDS_PER_MESSAGE]);
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut parts, Some(&mut space), MsgFlags::MSG_CMSG_CLOEXEC)?;
-    let mut received = Vec::new();
-    for control in message.cmsgs()? {
-        if let ControlMessageOwned::ScmRights(raw) = control {
-            // SAFETY: the kernel has just created these descriptors for this process, so they have no other owner.
-            received.extend(raw.into_iter().map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }));
-        }
+    let received = sys::descriptors::receive(stream, &mut [0], FDS_PER_MESSAGE)?;
+    if received.is_truncated {
+        return Err(rustix::io::Errno::NOBUFS.into());
     }
-    Ok(received)
+    Ok(received.descriptors)
 }

@@ -1,7 +1,6 @@
 //! Serves the agent's requests in order. Only root can reach the socket.
 
-use std::io::{self, IoSlice, IoSliceMut, Read, Write};
-use std::mem::MaybeUninit;
+use std::io::{self, Read, Write};
 use std::net::TcpListener;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -9,10 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::proxy::control::{DESCRIPTORS_MAX, Reply, Request, VERSION};
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
+use sys::descriptors;
 
 use crate::options::Scheme;
 use crate::server::Proxy;
@@ -88,33 +84,23 @@ impl Control {
 }
 
 fn receive(mut stream: &UnixStream) -> io::Result<(Request, Vec<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut version = [0];
     let mut json = Vec::new();
-    let header = recvmsg(stream, &mut [IoSliceMut::new(&mut version)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
+    let header = descriptors::receive(stream, &mut version, DESCRIPTORS_MAX)?;
     stream.read_to_end(&mut json)?;
     if version != [VERSION] {
         return Err(io::Error::other(format!("the proxy supports protocol version {VERSION}, not {}", version[0])));
     }
-    if header.flags.contains(rustix::net::ReturnFlags::CTRUNC) {
+    if header.is_truncated {
         return Err(rustix::io::Errno::MFILE.into());
     }
 
-    let sockets = match ancillary.drain().next() {
-        Some(RecvAncillaryMessage::ScmRights(sockets)) => sockets.collect(),
-        _ => Vec::new(),
-    };
-
     // The parser's message could quote a secret.
-    Ok((serde_json::from_slice(&json).map_err(|_| io::Error::other("invalid request"))?, sockets))
+    Ok((serde_json::from_slice(&json).map_err(|_| io::Error::other("invalid request"))?, header.descriptors))
 }
 
 fn send(mut stream: &UnixStream, reply: &Reply, listeners: &[TcpListener]) -> io::Result<()> {
     let sockets: Vec<_> = listeners.iter().map(AsFd::as_fd).collect();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
-    let mut ancillary = SendAncillaryBuffer::new(&mut space);
-    ancillary.push(SendAncillaryMessage::ScmRights(&sockets));
-    sendmsg(stream, &[IoSlice::new(&[VERSION])], &mut ancillary, SendFlags::NOSIGNAL)?;
+    descriptors::send(stream, &[VERSION], &sockets)?;
     stream.write_all(&serde_json::to_vec(reply)?)
 }

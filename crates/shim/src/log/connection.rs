@@ -2,8 +2,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::{self, ErrorKind, IoSlice, Write};
-use std::mem::MaybeUninit;
+use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
@@ -15,9 +14,10 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::Errno;
 use rustix::net::{
-    AddressFamily, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags,
-    SocketType, connect, recv, send, sendmsg, socket_with, sockopt,
+    AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, recv, send, socket_with,
+    sockopt,
 };
+use sys::descriptors;
 
 use super::message::Packet;
 use super::tls::Tls;
@@ -231,19 +231,8 @@ impl Connection {
         let mut file = File::from(file);
         file.write_all(message)?;
         fcntl_add_seals(&file, SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE | SealFlags::SEAL)?;
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut ancillary = SendAncillaryBuffer::new(&mut space);
-        let files = [file.as_fd()];
 
-        if !ancillary.push(SendAncillaryMessage::ScmRights(&files)) {
-            return Err(io::Error::new(
-                ErrorKind::InvalidInput,
-                "control message buffer is too small for a file descriptor",
-            ));
-        }
-
-        let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-        match sendmsg(&self.socket, &[IoSlice::new(&[])], &mut ancillary, flags) {
+        match descriptors::send(&self.socket, &[], &[file.as_fd()]) {
             Ok(_) => Ok(SendStatus::Complete),
             Err(Errno::AGAIN | Errno::INTR) => Ok(SendStatus::Pending),
             Err(error) => Err(error.into()),

@@ -1,7 +1,6 @@
 //! Client connections. Buffers are bounded in both directions, so a client that stops reading affects only itself.
 
-use std::io::{IoSlice, IoSliceMut, Write};
-use std::mem::MaybeUninit;
+use std::io::{IoSlice, Write};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
@@ -10,10 +9,7 @@ use model::shim::frame::{self, HEADER_LEN, Kind, MAX_PAYLOAD, SOCKET_BUFFER};
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read, retry_on_intr};
 use rustix::net::sockopt::set_socket_send_buffer_size;
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
+use sys::descriptors;
 
 use super::Supervisor;
 use super::backlog::{self, Backlog};
@@ -107,12 +103,7 @@ impl Client {
         }
 
         let framed = encode_reply(reply);
-        let descriptors = [descriptor];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut ancillary = SendAncillaryBuffer::new(&mut space);
-        ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
-
-        match sendmsg(&self.stream, &[IoSlice::new(&framed)], &mut ancillary, SendFlags::NOSIGNAL) {
+        match descriptors::send(&self.stream, &framed, &[descriptor]) {
             Ok(sent) => self.output.extend(&framed[sent..]),
             Err(_) => self.close(),
         }
@@ -191,11 +182,9 @@ impl Client {
 
     fn read_hello(&mut self) -> Result<usize, Errno> {
         let mut bytes = [0; 4096];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-        let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-        let received =
-            recvmsg(&self.stream, &mut [IoSliceMut::new(&mut bytes)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
-        if let Some(RecvAncillaryMessage::ScmRights(mut pipes)) = ancillary.drain().next() {
+        let received = descriptors::receive(&self.stream, &mut bytes, 2)?;
+        if !received.descriptors.is_empty() {
+            let mut pipes = received.descriptors.into_iter();
             self.pipes = pipes.next().zip(pipes.next());
         }
         self.input.extend_from_slice(&bytes[..received.bytes]);
