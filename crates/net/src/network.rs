@@ -244,19 +244,8 @@ impl Network {
         *self.observed.lock() = None;
     }
 
-    /// Updates only the nftables tables, without checking interfaces, for example after an endpoint changed. Batch
-    /// several changes into one call, because the cost of a transaction hardly depends on its size.
-    pub fn update_rules(&self, plan: &NodePlan) -> Result<Report, Error> {
-        plan.validate()?;
-        let mut report = Report::default();
-        self.ensure_reinjection(plan, &mut report);
-        let plan = &*self.effective_plan(plan);
-        self.load_rules(plan, &mut report)?;
-        Ok(report)
-    }
-
     /// Connects one container to one network. The rules that allow its traffic come from
-    /// [`update_rules`](Self::update_rules) or [`apply`](Self::apply), which should be called first.
+    /// [`apply`](Self::apply), which should be called first.
     pub fn attach(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
         network.validate()?;
         attachment.validate()?;

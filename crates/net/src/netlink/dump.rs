@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use model::IpSubnet;
 
-use super::message::{NLM_F_DUMP, attribute, read_text, read_u32};
+use super::message::{NLM_F_DUMP, attribute, read_ip, read_text, read_u32};
 use super::rtnetlink::{
     ADDRESS_HEADER_LEN, FRA_FWMARK, FRA_PRIORITY, GETADDR, GETLINK, GETROUTE, GETRULE, IFF_UP, IFLA_IFALIAS,
     IFLA_IFNAME, IFLA_MASTER, KERNEL_PROTOCOL, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL,
@@ -341,7 +341,7 @@ pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(InterfaceAddress)
                 // For IPv6, `IFA_LOCAL` is present only if the address has a peer address.
                 let value = attribute(attributes, IFA_LOCAL).or_else(|| attribute(attributes, IFA_ADDRESS));
                 if let (Some(index), Some(address), Some(&prefix)) =
-                    (read_u32(payload, 4), value.and_then(ip), payload.get(1))
+                    (read_u32(payload, 4), value.and_then(read_ip), payload.get(1))
                 {
                     each(InterfaceAddress { index, address, prefix, label, metric });
                 }
@@ -357,11 +357,6 @@ pub(super) fn routes(socket: &Netlink, mut each: impl FnMut(&[u8])) -> Result<()
         socket.query("routes", GETROUTE, NLM_F_DUMP, &header, |_| {}, &mut each)?;
     }
     Ok(())
-}
-
-fn ip(value: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
 /// A route in the main table that Orca did not create.
@@ -387,14 +382,14 @@ impl ForeignRoute {
             return None;
         }
 
-        let destination = attribute(attributes, 1).and_then(ip).unwrap_or(family_of(header)?.unspecified());
+        let destination = attribute(attributes, 1).and_then(read_ip).unwrap_or(family_of(header)?.unspecified());
         if matches!(destination, IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast()) {
             return None;
         }
 
         Some(Self {
             destination: IpSubnet::new(destination, header[1])?,
-            via: attribute(attributes, 5).or_else(|| attribute(hops?.get(8..)?, 5)).and_then(ip),
+            via: attribute(attributes, 5).or_else(|| attribute(hops?.get(8..)?, 5)).and_then(read_ip),
             device,
         })
     }
@@ -424,7 +419,7 @@ impl OwnRoute {
         }
         let family = family_of(header)?;
         let number = |kind| attribute(attributes, kind).and_then(|value| read_u32(value, 0));
-        let address = |kind| attribute(attributes, kind).and_then(ip);
+        let address = |kind| attribute(attributes, kind).and_then(read_ip);
         let destination = address(1).and_then(|address| IpSubnet::new(address, header[1]));
         Some(Self { family, destination, source: address(7), device: number(4)?, table: number(15)? })
     }

@@ -1,5 +1,7 @@
 //! Reading and writing netlink messages and attributes (netlink(7), RFC 3549).
 
+use std::net::IpAddr;
+
 /// Size of `struct nlmsghdr` in bytes.
 pub(crate) const HEADER_LEN: usize = 16;
 /// This message is a request.
@@ -167,6 +169,20 @@ pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
 
 pub(crate) fn read_u16(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_ne_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
+}
+
+/// Returns the bytes of an address in network byte order.
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// Decodes an IPv4 or IPv6 address in network byte order.
+pub(super) fn read_ip(value: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(value).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(value).map(IpAddr::from)).ok()
 }
 
 pub(crate) fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {

@@ -18,7 +18,7 @@ use super::socket::Netlink;
 use super::{sysctl, sysctl_if_present};
 use crate::Error;
 
-fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Error {
+pub(super) fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Error {
     Error::Netns { step, path: path.into(), source: source.into() }
 }
 

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use model::IpSubnet;
 
-use super::message::{Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
-use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, SCOPE_LINK, TABLE_MAIN, family_number, octets};
+use super::message::{Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, octets};
+use super::rtnetlink::{LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, SCOPE_LINK, TABLE_MAIN, family_number};
 use super::socket::Netlink;
 use crate::Error;
 use crate::plan::Family;

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use model::{IpSubnet, IpvlanFlag, IpvlanMode, MacvlanMode};
 
 use super::message::{
-    Attributes, Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, attribute, read_text, read_u32,
+    Attributes, Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, attribute, octets, read_text, read_u32,
 };
 use super::socket::Netlink;
 use crate::Error;
@@ -55,14 +55,6 @@ pub(super) const fn family_number(family: Family) -> u8 {
     match family {
         Family::V4 => INET,
         Family::V6 => INET6,
-    }
-}
-
-/// Returns the bytes of an address in network byte order.
-pub(super) fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
     }
 }
 

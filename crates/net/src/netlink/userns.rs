@@ -10,7 +10,7 @@ use std::path::Path;
 use model::shim::{IdMap, IdRange};
 use nix::mount::{MsFlags, mount};
 
-use super::netns;
+use super::netns::{self, failed};
 use crate::Error;
 
 /// The user namespace that owns a new network namespace.
@@ -20,10 +20,6 @@ pub enum Owner<'a> {
     New(&'a IdMap),
     /// The existing user namespace mounted at this path.
     Existing(&'a Path),
-}
-
-fn failed(step: &'static str, path: &Path, source: impl Into<io::Error>) -> Error {
-    Error::Netns { step, path: path.into(), source: source.into() }
 }
 
 /// Creates a network namespace like [`netns::create`], owned by the user namespace `owner`. Mounts the network

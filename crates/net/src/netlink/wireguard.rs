@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::{IpSubnet, MeshKey};
 
-use super::message::{Attributes, Batch, NLM_F_ACK, NLM_F_DUMP, attribute, attributes, read_u16, read_u32};
+use super::message::{Attributes, Batch, NLM_F_ACK, NLM_F_DUMP, attribute, attributes, read_ip, read_u16, read_u32};
 use super::rtnetlink;
 use super::socket::Netlink;
 use crate::Error;
@@ -122,9 +122,7 @@ fn write_prefix(a: &mut Attributes, prefix: IpSubnet) {
 
 /// Decodes one entry of a peer's allowed IPs.
 fn read_prefix((_, prefix): (u16, &[u8])) -> Option<IpSubnet> {
-    let address = attribute(prefix, 2)?;
-    let v4 = <[u8; 4]>::try_from(address).map(IpAddr::from);
-    let address = v4.or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from)).ok()?;
+    let address = read_ip(attribute(prefix, 2)?)?;
     IpSubnet::new(address, *attribute(prefix, 3)?.first()?)
 }
 

@@ -7,7 +7,7 @@ use model::{IpSubnet, Protocol};
 use super::dump::ObjectNames;
 use super::expression::rule_expressions;
 use super::{NEWTABLE, SUBSYSTEM, TABLE_NAME, family_name, nfgenmsg, nfproto};
-use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE};
+use crate::netlink::message::{Attributes, Batch, NLM_F_APPEND, NLM_F_CREATE, octets};
 use crate::plan::Family;
 use crate::ruleset::{Chain, Datum, Element, Hook, Ruleset, Set, SetDelta, Type};
 
@@ -310,14 +310,6 @@ fn add_prefix(a: &mut Attributes, subnet: IpSubnet) {
             a.be32(3, ELEMENT_INTERVAL_END);
             a.nest(1, |a| a.bytes(1, &end));
         });
-    }
-}
-
-/// Returns the bytes of an address in network byte order.
-pub(super) fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
     }
 }
 

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::Protocol;
 
-use super::encode::{IFNAME_LEN, octets, protocol_number};
-use crate::netlink::message::Attributes;
+use super::encode::{IFNAME_LEN, protocol_number};
+use crate::netlink::message::{Attributes, octets};
 use crate::plan::Family;
 use crate::ruleset::{Action, Field, Match, Rule, SLOT_SEED, TableFamily};
 

@@ -8,7 +8,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::net::{AddressFamily, SocketType, socket};
 
 use super::host_firewall::{FORWARD, UFW_REJECT_CHAINS, contains_bytes};
-use crate::netlink::message::read_text;
+use crate::netlink::message::{read_text, read_u32};
 
 /// `IPT_SO_GET_INFO` and `IPT_SO_GET_ENTRIES`. IPv6 uses the same numbers.
 const GET_INFO: libc::c_int = 64;
@@ -132,10 +132,6 @@ impl LegacyTable {
 /// Returns whether the host has an iptables-legacy `filter` table.
 pub(crate) fn has_legacy_tables() -> bool {
     LegacyTable::all().next().is_some()
-}
-
-fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
 /// Queries the `filter` table with `getsockopt` and returns a response of `length` bytes. `size` is the size of the

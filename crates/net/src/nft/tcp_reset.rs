@@ -9,8 +9,9 @@ use std::net::{SocketAddr, UdpSocket};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
-use super::encode::{octets, protocol_number};
+use super::encode::protocol_number;
 use crate::mesh::packet::checksum;
+use crate::netlink::message::octets;
 
 /// Sends a SYN-ACK to the client of each `(client, server)` pair, with the server's address as the source. If the
 /// SYN-ACK is lost, the client's next packet triggers the reset instead.
