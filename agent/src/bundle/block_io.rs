@@ -9,14 +9,11 @@ use oci_spec::runtime::{
 };
 
 use super::HostInfo;
-use crate::{Error, Result};
+use super::validate::invalid_spec;
+use crate::Result;
 
 /// The major and minor numbers of block devices, keyed by path.
 pub type DeviceNumbers = BTreeMap<String, (i64, i64)>;
-
-fn invalid_spec(key: Setting, value: impl ToString, reason: &str) -> Error {
-    Error::Spec { key, value: value.to_string(), reason: reason.into() }
-}
 
 /// Returns the path of every device that has a block I/O limit.
 pub fn devices(block_io: &BlockIo) -> impl Iterator<Item = &str> {

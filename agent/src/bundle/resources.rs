@@ -8,15 +8,12 @@ use oci_spec::runtime::{
     PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
 };
 
+use super::validate::invalid_spec;
 use super::{DeviceNumbers, HostInfo, block_io};
 use crate::{Error, Result};
 
 /// Docker's default CPU quota period, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
-
-fn invalid_spec(key: Setting, value: impl ToString, reason: &str) -> Error {
-    Error::Spec { key, value: value.to_string(), reason: reason.into() }
-}
 
 /// Validates the spec's cgroup limits and converts them to their OCI form.
 pub fn resources(

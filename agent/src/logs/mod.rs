@@ -21,7 +21,8 @@ use std::time::Duration;
 use model::Timestamp;
 use tokio::sync::mpsc;
 
-use crate::{Error, Result};
+use crate::Result;
+use crate::offload::blocking;
 pub use batch::{LogBatcher, Text, TextChunk};
 pub use line::Line;
 pub use reader::{Progress, Reader};
@@ -103,12 +104,12 @@ async fn pump<C: LogBatcher>(
     ended: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     let opened = path.to_path_buf();
-    let mut reader = blocking(move || Reader::open(&opened, query)).await?;
+    let mut reader = blocking("reading a log", move || Reader::open(&opened, query)).await?;
     tokio::pin!(ended);
     let mut is_last_round = false;
     loop {
         let progress;
-        (reader, collect, progress) = blocking(move || read_batch(reader, collect)).await?;
+        (reader, collect, progress) = blocking("reading a log", move || read_batch(reader, collect)).await?;
         if let Some(batch) = collect.take()
             && sender.send(Ok(batch)).await.is_err()
         {
@@ -143,8 +144,4 @@ fn read_batch<C: LogBatcher>(mut reader: Reader, mut collect: C) -> Result<(Read
 /// Returns whether `until` has passed, so that no future record can match.
 fn is_past(until: Option<Timestamp>) -> bool {
     until.is_some_and(|until| crate::clock::wall() > until)
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread("reading a log"))?
 }

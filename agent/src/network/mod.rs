@@ -20,7 +20,7 @@ mod local;
 mod mesh;
 mod names;
 pub mod plan;
-mod ports;
+pub(crate) mod ports;
 mod recent_backends;
 mod rejected;
 mod remote_names;

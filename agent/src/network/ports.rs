@@ -108,10 +108,16 @@ fn check_duplicates(ports: &[PortSpec]) -> Result<()> {
 fn can_bind(port: &PortSpec) -> bool {
     let address =
         SocketAddr::new(port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port.published.unwrap_or(0));
-    match port.protocol {
-        Protocol::Tcp => TcpListener::bind(address).is_ok(),
-        Protocol::Udp => UdpSocket::bind(address).is_ok(),
-        Protocol::Sctp => net::netd::can_bind(port.protocol, address).is_ok(),
+    try_bind(address, port.protocol).is_ok()
+}
+
+/// Tests whether a port is free by binding and immediately releasing it. For TCP, listening also detects sockets that
+/// allow port sharing.
+pub(crate) fn try_bind(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
+    match protocol {
+        Protocol::Tcp => TcpListener::bind(address).map(drop),
+        Protocol::Udp => UdpSocket::bind(address).map(drop),
+        Protocol::Sctp => net::netd::can_bind(protocol, address),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The `Preflight` RPC: a read-only check for problems that would prevent services from running on this node.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tonic::Status;
 use super::findings::{self, error_finding};
 use super::{NodeService, blocking};
 use crate::network::plan::ports_conflict;
+use crate::network::ports::try_bind;
 use crate::proxy::{ProxySupervisor, listeners};
 
 /// The ports that one service or container publishes on this node.
@@ -274,16 +275,6 @@ fn bind_with_retry(bind: impl Fn() -> std::io::Result<()>) -> std::io::Result<()
     }
 }
 
-/// Tests whether a port is free by binding and immediately releasing it. For TCP, listening also detects sockets that
-/// allow port sharing.
-fn try_bind(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
-    match protocol {
-        Protocol::Tcp => TcpListener::bind(address).map(drop),
-        Protocol::Udp => UdpSocket::bind(address).map(drop),
-        Protocol::Sctp => net::netd::can_bind(protocol, address),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use model::{ContainerSpec, Mount, Propagation, PublishMode};
@@ -351,7 +342,7 @@ mod tests {
 
     #[test]
     fn port_conflict_error_names_the_owner_and_ignores_the_services_own_ports() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let number = listener.local_addr().unwrap().port();
         let published = [PublishedPorts { holder: "db".into(), ports: vec![port(number)] }];
         let all: Vec<&PublishedPorts> = published.iter().collect();
