@@ -3,227 +3,71 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{RevisionSpecs, WireEnum, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
+use super::encoding::{Encoding, Enum, List, Map, Message, OmitDefault, Optional, Subnets, Text, Time, messages};
+use super::{RevisionSpecs, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
 use crate::{Error, types};
 
-impl From<model::NetworkAssignment> for types::NetworkAssignment {
-    fn from(network: model::NetworkAssignment) -> Self {
-        let model::NetworkAssignment {
-            id,
-            name,
-            subnets,
-            blocks,
-            internal,
-            attachable,
-            fixed,
-            driver,
-            options,
-            gateways,
-            reserved,
-            remote_prefixes,
-            claims,
-        } = network;
+messages! {
+    NetworkAssignment as "network" {
+        id: Text,
+        name,
+        subnets: List<Text>,
+        blocks: List<Text>,
+        internal,
+        attachable,
+        fixed: List<Text>,
+        driver,
+        options,
+        gateways: List<Text>,
+        reserved: List<Text>,
+        remote_prefixes: Map<Text, Subnets>,
+        claims: List<Message>,
+    }
 
-        let list = |subnets| types::SubnetList { subnets: strings::<model::IpSubnet>(subnets) };
-        Self {
-            id: id.to_string(),
-            name,
-            subnets: strings(subnets),
-            blocks: strings(blocks),
-            internal,
-            attachable,
-            fixed: strings(fixed),
-            driver,
-            options,
-            gateways: strings(gateways),
-            reserved: strings(reserved),
-            remote_prefixes: remote_prefixes
-                .into_iter()
-                .map(|(node, subnets)| (node.to_string(), list(subnets)))
-                .collect(),
-            claims: to_wire_list(claims),
-        }
+    ServiceEndpoint as "endpoint" {
+        service: Text,
+        name,
+        labels,
+        serving_labels: Optional<RevisionLabels>,
+        stack: Optional<Message>,
+        mode: Enum,
+        networks: List<Message>,
+        ports: List<Message>,
+        routes: List<Message>,
+        backends: List<Message>,
+        canary: Optional<Message>,
+        may_be_idle,
+        revised_at: Time,
+        orphaned_addresses: List<Text>,
+        balancing: OmitDefault,
+        version,
+    }
+
+    EndpointNetwork as "endpoint" { network: Text, vips: List<Text>, aliases, internal, bypasses_host }
+
+    Backend as "backend" {
+        task: Text,
+        name,
+        hostname,
+        node: Text,
+        attachments: List<Message>,
+        is_serving,
+        is_canary,
+        is_unready,
     }
 }
 
-impl TryFrom<types::NetworkAssignment> for model::NetworkAssignment {
-    type Error = Error;
+/// The spec version of a revision, with its labels.
+struct RevisionLabels;
 
-    fn try_from(network: types::NetworkAssignment) -> Result<Self, Error> {
-        let types::NetworkAssignment {
-            id,
-            name,
-            subnets,
-            blocks,
-            internal,
-            attachable,
-            fixed,
-            driver,
-            options,
-            gateways,
-            reserved,
-            remote_prefixes,
-            claims,
-        } = network;
-
-        let parse_blocks = |(node, list): (String, types::SubnetList)| {
-            Ok((parse_field("network.remote_prefixes", node)?, parse_list("network.remote_prefixes", list.subnets)?))
-        };
-        Ok(Self {
-            id: parse_field("network.id", id)?,
-            name,
-            subnets: parse_list("network.subnets", subnets)?,
-            blocks: parse_list("network.blocks", blocks)?,
-            internal,
-            attachable,
-            fixed: parse_list("network.fixed", fixed)?,
-            driver,
-            options,
-            gateways: parse_list("network.gateways", gateways)?,
-            reserved: parse_list("network.reserved", reserved)?,
-            remote_prefixes: remote_prefixes.into_iter().map(parse_blocks).collect::<Result<_, Error>>()?,
-            claims: from_wire_list(claims)?,
-        })
+impl Encoding<(u64, BTreeMap<String, String>), types::RevisionLabels> for RevisionLabels {
+    fn encode(value: (u64, BTreeMap<String, String>)) -> types::RevisionLabels {
+        let (spec_version, labels) = value;
+        types::RevisionLabels { spec_version, labels }
     }
-}
 
-impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
-    fn from(endpoint: model::ServiceEndpoint) -> Self {
-        let model::ServiceEndpoint {
-            service,
-            name,
-            labels,
-            serving_labels,
-            stack,
-            mode,
-            networks,
-            ports,
-            routes,
-            backends,
-            canary,
-            may_be_idle,
-            revised_at,
-            orphaned_addresses,
-            balancing,
-            version,
-        } = endpoint;
-
-        Self {
-            service: service.to_string(),
-            name,
-            labels,
-            serving_labels: serving_labels.map(|(spec_version, labels)| types::RevisionLabels { spec_version, labels }),
-            stack: stack.map(Into::into),
-            mode: mode.number(),
-            networks: to_wire_list(networks),
-            ports: to_wire_list(ports),
-            routes: to_wire_list(routes),
-            backends: to_wire_list(backends),
-            canary: canary.map(Into::into),
-            may_be_idle,
-            revised_at: revised_at.0,
-            orphaned_addresses: strings(orphaned_addresses),
-            balancing: super::service::encode_balancing(balancing),
-            version,
-        }
-    }
-}
-
-impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
-    type Error = Error;
-
-    fn try_from(endpoint: types::ServiceEndpoint) -> Result<Self, Error> {
-        let types::ServiceEndpoint {
-            service,
-            name,
-            labels,
-            serving_labels,
-            stack,
-            mode,
-            networks,
-            ports,
-            routes,
-            backends,
-            canary,
-            may_be_idle,
-            revised_at,
-            orphaned_addresses,
-            balancing,
-            version,
-        } = endpoint;
-
-        Ok(Self {
-            service: parse_field("endpoint.service", service)?,
-            name,
-            labels,
-            serving_labels: serving_labels.map(|serving| (serving.spec_version, serving.labels)),
-            stack: stack.map(TryInto::try_into).transpose()?,
-            mode: WireEnum::from_number("endpoint.mode", mode)?,
-            networks: from_wire_list(networks)?,
-            ports: from_wire_list(ports)?,
-            routes: from_wire_list(routes)?,
-            backends: from_wire_list(backends)?,
-            canary: canary.map(TryInto::try_into).transpose()?,
-            may_be_idle,
-            revised_at: model::Timestamp(revised_at),
-            orphaned_addresses: parse_list("endpoint.orphaned_addresses", orphaned_addresses)?,
-            balancing: balancing.unwrap_or_default().into(),
-            version,
-        })
-    }
-}
-
-impl From<model::EndpointNetwork> for types::EndpointNetwork {
-    fn from(endpoint_network: model::EndpointNetwork) -> Self {
-        let model::EndpointNetwork { network, vips, aliases, internal, bypasses_host } = endpoint_network;
-        Self { network: network.to_string(), vips: strings(vips), aliases, internal, bypasses_host }
-    }
-}
-
-impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
-    type Error = Error;
-
-    fn try_from(endpoint_network: types::EndpointNetwork) -> Result<Self, Error> {
-        let types::EndpointNetwork { network, vips, aliases, internal, bypasses_host } = endpoint_network;
-        let network = parse_field("endpoint.network", network)?;
-        let vips = parse_list("endpoint.vips", vips)?;
-        Ok(Self { network, vips, aliases, internal, bypasses_host })
-    }
-}
-
-impl From<model::Backend> for types::Backend {
-    fn from(backend: model::Backend) -> Self {
-        let model::Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready } = backend;
-        Self {
-            task: task.to_string(),
-            name,
-            hostname,
-            node: node.to_string(),
-            attachments: to_wire_list(attachments),
-            is_serving,
-            is_canary,
-            is_unready,
-        }
-    }
-}
-
-impl TryFrom<types::Backend> for model::Backend {
-    type Error = Error;
-
-    fn try_from(backend: types::Backend) -> Result<Self, Error> {
-        let types::Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready } = backend;
-        let task = parse_field("backend.task", task)?;
-        let node = parse_field("backend.node", node)?;
-        Ok(Self {
-            task,
-            name,
-            hostname,
-            node,
-            attachments: from_wire_list(attachments)?,
-            is_serving,
-            is_canary,
-            is_unready,
-        })
+    fn decode(_: &'static str, wire: types::RevisionLabels) -> Result<(u64, BTreeMap<String, String>), Error> {
+        Ok((wire.spec_version, wire.labels))
     }
 }
 

@@ -1,117 +1,44 @@
 //! Conversions for canary releases.
 
-use std::time::Duration;
-
+use model::CanaryEvidence;
 use model::proxy::{CanaryStats, RequestCounts, TrafficSplit};
-use model::{CanaryConfig, CanaryEvidence, CanaryStatus, Timestamp};
 
-use super::{WireEnum, nanos, or_default, parse_field};
+use super::encoding::{Encoding, Enum, Nanos, Optional, OrDefault, Time, messages};
+use super::{or_default, parse_field};
 use crate::{Error, types};
 
-fn percent(weight: u32) -> Result<u8, Error> {
-    u8::try_from(weight).ok().filter(|weight| *weight <= 100).ok_or_else(|| Error::invalid("canary.weight", weight))
+messages! {
+    CanaryConfig as "canary" {
+        replicas,
+        weight: Percent,
+        duration: Optional<Nanos>,
+        max_error_rate,
+        max_latency_increase,
+        min_requests,
+        start_timeout: Nanos,
+        promote: Enum,
+    }
+
+    CanaryStatus as "canary" { release, phase: Enum, observed_since: Time, evidence: OrDefault, reason }
+
+    CanaryEvidence as "evidence" { stable: OrDefault, canary: OrDefault }
+}
+
+/// A number from 0 to 100.
+struct Percent;
+
+impl Encoding<u8, u32> for Percent {
+    fn encode(value: u8) -> u32 {
+        value.into()
+    }
+
+    fn decode(field: &'static str, wire: u32) -> Result<u8, Error> {
+        u8::try_from(wire).ok().filter(|percent| *percent <= 100).ok_or_else(|| Error::invalid(field, wire))
+    }
 }
 
 fn array<const N: usize>(field: &'static str, counts: &[u64]) -> Result<[u64; N], Error> {
     counts.try_into().map_err(|_| Error::invalid(field, format!("{} counts", counts.len())))
-}
-
-impl From<CanaryConfig> for types::CanaryConfig {
-    fn from(config: CanaryConfig) -> Self {
-        let CanaryConfig {
-            replicas,
-            weight,
-            duration,
-            max_error_rate,
-            max_latency_increase,
-            min_requests,
-            start_timeout,
-            promote,
-        } = config;
-
-        Self {
-            replicas,
-            weight: weight.into(),
-            duration: duration.map(nanos),
-            max_error_rate,
-            max_latency_increase,
-            min_requests,
-            start_timeout: nanos(start_timeout),
-            promote: promote.number(),
-        }
-    }
-}
-
-impl TryFrom<types::CanaryConfig> for CanaryConfig {
-    type Error = Error;
-
-    fn try_from(config: types::CanaryConfig) -> Result<Self, Error> {
-        let types::CanaryConfig {
-            replicas,
-            weight,
-            duration,
-            max_error_rate,
-            max_latency_increase,
-            min_requests,
-            start_timeout,
-            promote,
-        } = config;
-
-        Ok(Self {
-            replicas,
-            weight: percent(weight)?,
-            duration: duration.map(Duration::from_nanos),
-            max_error_rate,
-            max_latency_increase,
-            min_requests,
-            start_timeout: Duration::from_nanos(start_timeout),
-            promote: WireEnum::from_number("canary.promote", promote)?,
-        })
-    }
-}
-
-impl From<CanaryStatus> for types::CanaryStatus {
-    fn from(status: CanaryStatus) -> Self {
-        let CanaryStatus { release, phase, observed_since, evidence, reason } = status;
-        Self {
-            release,
-            phase: phase.number(),
-            observed_since: observed_since.0,
-            evidence: Some(evidence.into()),
-            reason,
-        }
-    }
-}
-
-impl TryFrom<types::CanaryStatus> for CanaryStatus {
-    type Error = Error;
-
-    fn try_from(status: types::CanaryStatus) -> Result<Self, Error> {
-        let types::CanaryStatus { release, phase, observed_since, evidence, reason } = status;
-        Ok(Self {
-            release,
-            phase: WireEnum::from_number("canary.phase", phase)?,
-            observed_since: Timestamp(observed_since),
-            evidence: or_default(evidence)?,
-            reason,
-        })
-    }
-}
-
-impl From<CanaryEvidence> for types::CanaryEvidence {
-    fn from(evidence: CanaryEvidence) -> Self {
-        let CanaryEvidence { stable, canary } = evidence;
-        Self { stable: Some(stable.into()), canary: Some(canary.into()) }
-    }
-}
-
-impl TryFrom<types::CanaryEvidence> for CanaryEvidence {
-    type Error = Error;
-
-    fn try_from(evidence: types::CanaryEvidence) -> Result<Self, Error> {
-        let types::CanaryEvidence { stable, canary } = evidence;
-        Ok(Self { stable: or_default(stable)?, canary: or_default(canary)? })
-    }
 }
 
 impl From<RequestCounts> for types::RequestCounts {
@@ -146,7 +73,7 @@ impl TryFrom<types::TrafficSplit> for TrafficSplit {
 
     fn try_from(split: types::TrafficSplit) -> Result<Self, Error> {
         let types::TrafficSplit { release, weight } = split;
-        Ok(Self { release, weight: percent(weight)? })
+        Ok(Self { release, weight: Percent::decode("canary.weight", weight)? })
     }
 }
 

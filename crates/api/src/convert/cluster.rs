@@ -1,85 +1,153 @@
-//! Conversions for the cluster, its nodes, its CA and its firewall rules.
+//! Conversions for the cluster, its nodes, its users, its CA and its firewall rules.
 
 use std::fmt;
 use std::time::Duration;
 
 use model::SecretData;
 
+use super::encoding::{
+    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Same, Text, Time, messages,
+};
 use super::secret::Redacted;
-use super::volume::{ids_from_wire, ids_to_wire};
-use super::{WireEnum, from_wire_list, nanos, or_default, parse_field, parse_optional, port, to_wire_list};
+use super::{WireEnum, parse_field, parse_optional, port, to_wire_list};
 use crate::{Error, control, types};
 
-impl From<model::Cluster> for types::Cluster {
-    fn from(cluster: model::Cluster) -> Self {
-        let model::Cluster {
-            id,
-            meta,
-            address_pools,
-            spec,
-            identity,
-            removed,
-            data_path_port,
-            level,
-            firewall,
-            outstanding_leases,
-            certificates_expire_by,
-        } = cluster;
+messages! {
+    Cluster as "cluster" {
+        id: Text,
+        meta: OrDefault,
+        address_pools: List<Message>,
+        spec: OmitDefault,
+        identity: Optional<Message>,
+        removed: Map<Text, Time>,
+        data_path_port: DataPathPort,
+        level,
+        firewall: Rules,
+        outstanding_leases: Map<Time, Nanos>,
+        certificates_expire_by: Time,
+    }
 
-        Self {
-            id: id.to_string(),
-            meta: Some(meta.into()),
-            address_pools: to_wire_list(address_pools),
-            // Omit a default spec, so that a standalone node's state encodes as it did in releases without clustering.
-            spec: (spec != model::ClusterSpec::default()).then(|| spec.into()),
-            identity: identity.map(Into::into),
-            removed: removed.into_iter().map(|(node, until)| (node.to_string(), until.0)).collect(),
-            data_path_port: encode_data_path_port(data_path_port),
-            level,
-            firewall: to_wire_list(firewall.rules().iter().copied()),
-            outstanding_leases: outstanding_leases.into_iter().map(|(until, lease)| (until.0, nanos(lease))).collect(),
-            certificates_expire_by: certificates_expire_by.0,
-        }
+    ClusterSpec as "cluster_spec" {
+        task_history,
+        heartbeat: Nanos,
+        certificate_expiry: Nanos,
+        rebalance,
+        proxy_ports: OmitDefault,
+        recorded: OmitDefault,
+    }
+
+    RecordedSettings as "recorded" {
+        snapshot_interval,
+        keep_old_snapshots,
+        log_entries_for_slow_followers,
+        force_rotate,
+    }
+
+    Node as "node" {
+        id: Text,
+        meta: OrDefault,
+        description: OrDefault,
+        state: Enum,
+        spec: OmitDefault,
+        key,
+        manager: Optional<Message>,
+        address,
+        agent_key,
+        stale_since,
+    }
+
+    NodeSpec as "node_spec" { role: Enum, availability: Enum, labels }
+
+    NodeDescription as "node_description" {
+        hostname,
+        architecture,
+        os,
+        engine_version,
+        nano_cpus,
+        memory,
+        mesh: Optional<Message>,
+        conditions: OmitDefault,
+        unreachable_peers: List<Text>,
+        rejected_clone,
+        boot_id,
+        labels,
+        generic,
+        authority,
+        volumes: List<Same>,
+        volume_ids: Map<Same, Text>,
+        proxy as proxy_error: ProxyError,
+        port_conflicts: Map<Text, Same>,
+        move_reports: List<Message>,
+        subnets: Map<NodeSubnet, Same>,
+        attached: List<Message>,
+        claims: List<Message>,
+        images: List<Same>,
+    }
+
+    NodeConditions as "conditions" {
+        disk_pressure,
+        memory_pressure,
+        mesh_unreachable,
+        raft_stalled,
+        disk_failed,
+        peer_unreachable,
+        cloned,
+    }
+
+    RaftMember as "raft_member" { raft, address }
+
+    ApiUser as "ApiUser" { name, role: Text, stacks: List<Same>, certificate, created_at: Time, expires_at: Time }
+}
+
+/// The data path port. The default port is sent as 0.
+struct DataPathPort;
+
+impl Encoding<u16, u32> for DataPathPort {
+    fn encode(value: u16) -> u32 {
+        if value == model::MESH_PORT { 0 } else { value.into() }
+    }
+
+    fn decode(_: &'static str, wire: u32) -> Result<u16, Error> {
+        if wire == 0 { Ok(model::MESH_PORT) } else { port("data_path_port", wire) }
     }
 }
 
-impl TryFrom<types::Cluster> for model::Cluster {
-    type Error = Error;
+/// A firewall as the list of its rules.
+struct Rules;
 
-    fn try_from(cluster: types::Cluster) -> Result<Self, Error> {
-        let types::Cluster {
-            id,
-            meta,
-            address_pools,
-            spec,
-            identity,
-            removed,
-            data_path_port,
-            level,
-            firewall,
-            outstanding_leases,
-            certificates_expire_by,
-        } = cluster;
+impl Encoding<model::Firewall, Vec<types::FirewallRule>> for Rules {
+    fn encode(value: model::Firewall) -> Vec<types::FirewallRule> {
+        to_wire_list(value.rules().iter().copied())
+    }
 
-        let removed = removed
-            .into_iter()
-            .map(|(node, until)| Ok((parse_field("cluster.removed", node)?, model::Timestamp(until))));
-        let outstanding_leases =
-            outstanding_leases.into_iter().map(|(until, lease)| (model::Timestamp(until), Duration::from_nanos(lease)));
+    fn decode(_: &'static str, wire: Vec<types::FirewallRule>) -> Result<model::Firewall, Error> {
+        wire.into_iter().map(model::FirewallRule::try_from).collect()
+    }
+}
 
-        Ok(Self {
-            id: parse_field("cluster.id", id)?,
-            meta: or_default(meta)?,
-            address_pools: from_wire_list(address_pools)?,
-            spec: or_default(spec)?,
-            identity: identity.map(TryInto::try_into).transpose()?,
-            removed: removed.collect::<Result<_, Error>>()?,
-            data_path_port: decode_data_path_port(data_path_port)?,
-            level,
-            firewall: from_wire_list::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
-            outstanding_leases: outstanding_leases.collect(),
-            certificates_expire_by: model::Timestamp(certificates_expire_by),
-        })
+/// The status of a node's proxy, which consists of its error.
+struct ProxyError;
+
+impl Encoding<model::proxy::ProxyStatus, String> for ProxyError {
+    fn encode(value: model::proxy::ProxyStatus) -> String {
+        value.error
+    }
+
+    fn decode(_: &'static str, wire: String) -> Result<model::proxy::ProxyStatus, Error> {
+        Ok(model::proxy::ProxyStatus { error: wire })
+    }
+}
+
+/// A subnet that is in use on a node.
+struct NodeSubnet;
+
+impl Encoding<model::IpSubnet, String> for NodeSubnet {
+    fn encode(value: model::IpSubnet) -> String {
+        value.to_string()
+    }
+
+    fn decode(_: &'static str, wire: String) -> Result<model::IpSubnet, Error> {
+        parse_field("node.subnets", wire)
     }
 }
 
@@ -111,17 +179,6 @@ impl TryFrom<types::FirewallRule> for model::FirewallRule {
         };
         Ok(Self { clients, access: if allow { model::FirewallAction::Allow } else { model::FirewallAction::Deny } })
     }
-}
-
-/// Encodes the data path port. The default port is encoded as 0 (absent), as it was before the port became
-/// configurable.
-fn encode_data_path_port(port: u16) -> u32 {
-    if port == model::MESH_PORT { 0 } else { port.into() }
-}
-
-/// Decodes the data path port. 0 means the default port.
-fn decode_data_path_port(number: u32) -> Result<u16, Error> {
-    Ok(Some(port("data_path_port", number)?).filter(|port| *port != 0).unwrap_or(model::MESH_PORT))
 }
 
 impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
@@ -157,161 +214,6 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
         let images = images.map(|images| parse_field("mesh.images", images)).transpose()?;
         let mtu = Some(mtu).filter(|mtu| *mtu != 0);
         Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu, stale_since })
-    }
-}
-
-impl From<model::NodeDescription> for types::NodeDescription {
-    fn from(description: model::NodeDescription) -> Self {
-        let model::NodeDescription {
-            hostname,
-            architecture,
-            os,
-            engine_version,
-            nano_cpus,
-            memory,
-            conditions,
-            unreachable_peers,
-            rejected_clone,
-            boot_id,
-            mesh,
-            labels,
-            generic,
-            authority,
-            volumes,
-            volume_ids,
-            port_conflicts,
-            proxy,
-            move_reports,
-            subnets,
-            attached,
-            images,
-            claims,
-        } = description;
-
-        Self {
-            hostname,
-            architecture,
-            os,
-            engine_version,
-            nano_cpus,
-            memory,
-            conditions: (!conditions.is_empty()).then(|| conditions.into()),
-            unreachable_peers: unreachable_peers.iter().map(ToString::to_string).collect(),
-            rejected_clone,
-            boot_id,
-            mesh: mesh.map(Into::into),
-            labels,
-            generic,
-            authority,
-            volumes: volumes.into_iter().collect(),
-            volume_ids: ids_to_wire(volume_ids),
-            proxy_error: proxy.error,
-            port_conflicts: port_conflicts.into_iter().map(|(id, reason)| (id.to_string(), reason)).collect(),
-            move_reports: to_wire_list(move_reports),
-            subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
-            attached: to_wire_list(attached),
-            claims: to_wire_list(claims),
-            images: images.into_iter().collect(),
-        }
-    }
-}
-
-impl TryFrom<types::NodeDescription> for model::NodeDescription {
-    type Error = Error;
-
-    fn try_from(description: types::NodeDescription) -> Result<Self, Error> {
-        let types::NodeDescription {
-            hostname,
-            architecture,
-            os,
-            engine_version,
-            nano_cpus,
-            memory,
-            conditions,
-            unreachable_peers,
-            rejected_clone,
-            boot_id,
-            mesh,
-            labels,
-            generic,
-            authority,
-            volumes,
-            volume_ids,
-            port_conflicts,
-            proxy_error,
-            move_reports,
-            subnets,
-            attached,
-            images,
-            claims,
-        } = description;
-
-        let mesh = mesh.map(TryInto::try_into).transpose()?;
-        let subnets = subnets.into_iter().map(|(subnet, holder)| Ok((parse_field("node.subnets", subnet)?, holder)));
-        Ok(Self {
-            hostname,
-            architecture,
-            os,
-            engine_version,
-            nano_cpus,
-            memory,
-            conditions: or_default(conditions)?,
-            unreachable_peers: unreachable_peers
-                .into_iter()
-                .map(|id| parse_field("node_description.unreachable_peers", id))
-                .collect::<Result<_, Error>>()?,
-            rejected_clone,
-            boot_id,
-            mesh,
-            labels,
-            generic,
-            authority,
-            volumes: volumes.into_iter().collect(),
-            volume_ids: ids_from_wire("node_description.volume_ids", volume_ids)?,
-            proxy: model::proxy::ProxyStatus { error: proxy_error },
-            port_conflicts: port_conflicts
-                .into_iter()
-                .map(|(id, reason)| Ok((parse_field("node_description.port_conflicts", id)?, reason)))
-                .collect::<Result<_, Error>>()?,
-            move_reports: from_wire_list(move_reports)?,
-            subnets: subnets.collect::<Result<_, Error>>()?,
-            attached: from_wire_list(attached)?,
-            claims: from_wire_list(claims)?,
-            images: images.into_iter().collect(),
-        })
-    }
-}
-
-impl From<model::ClusterSpec> for types::ClusterSpec {
-    fn from(spec: model::ClusterSpec) -> Self {
-        let model::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded } = spec;
-        let recorded = (recorded != model::RecordedSettings::default()).then(|| recorded.into());
-        Self {
-            task_history,
-            heartbeat: nanos(heartbeat),
-            certificate_expiry: nanos(certificate_expiry),
-            rebalance,
-            proxy_ports: (proxy_ports != Default::default()).then(|| proxy_ports.into()),
-            recorded,
-        }
-    }
-}
-
-impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
-    type Error = Error;
-
-    fn try_from(spec: types::ClusterSpec) -> Result<Self, Error> {
-        let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded } = spec;
-        let heartbeat = Duration::from_nanos(heartbeat);
-        let certificate_expiry = Duration::from_nanos(certificate_expiry);
-        Ok(Self {
-            task_history,
-            heartbeat,
-            certificate_expiry,
-            rebalance,
-            proxy_ports: or_default(proxy_ports)?,
-            recorded: or_default(recorded)?,
-        })
     }
 }
 
@@ -406,58 +308,5 @@ impl fmt::Debug for types::RootRotation {
         let Self { ca, ca_key, cross, signer } = self;
         let mut debug = f.debug_struct("RootRotation");
         debug.field("ca", ca).field("ca_key", &Redacted(ca_key)).field("cross", cross).field("signer", signer).finish()
-    }
-}
-
-impl From<model::Node> for types::Node {
-    fn from(node: model::Node) -> Self {
-        let model::Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since } = node;
-        Self {
-            id: id.to_string(),
-            meta: Some(meta.into()),
-            description: Some(description.into()),
-            state: state.number(),
-            spec: (spec != model::NodeSpec::default()).then(|| spec.into()),
-            key,
-            manager: manager.map(Into::into),
-            address,
-            agent_key,
-            stale_since,
-        }
-    }
-}
-
-impl TryFrom<types::Node> for model::Node {
-    type Error = Error;
-
-    fn try_from(node: types::Node) -> Result<Self, Error> {
-        let types::Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since } = node;
-        Ok(Self {
-            id: parse_field("node.id", id)?,
-            meta: or_default(meta)?,
-            description: or_default(description)?,
-            state: WireEnum::from_number("node.state", state)?,
-            spec: or_default(spec)?,
-            key,
-            manager: manager.map(TryInto::try_into).transpose()?,
-            address,
-            agent_key,
-            stale_since,
-        })
-    }
-}
-
-impl From<model::NodeSpec> for types::NodeSpec {
-    fn from(model::NodeSpec { role, availability, labels }: model::NodeSpec) -> Self {
-        Self { role: role.number(), availability: availability.number(), labels }
-    }
-}
-
-impl TryFrom<types::NodeSpec> for model::NodeSpec {
-    type Error = Error;
-
-    fn try_from(types::NodeSpec { role, availability, labels }: types::NodeSpec) -> Result<Self, Error> {
-        let role = WireEnum::from_number("node_spec.role", role)?;
-        Ok(Self { role, availability: WireEnum::from_number("node_spec.availability", availability)?, labels })
     }
 }

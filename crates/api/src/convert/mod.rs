@@ -5,22 +5,20 @@
 //! message, the field and its value. An absent submessage gets its default only if an empty one would mean the same. An
 //! unknown enum number is an error.
 //!
-//! - `container`, `security`, `mount`, `resources`, `limits`: container specs
+//! - `container`, `security`, `mount`, `resources`: container specs
 //! - `network`, `service`, `route`, `secret`: user-specified specs
 //! - `object`, `task`, `volume`, `assignment`: store objects and agent assignments
-//! - `cluster`, `user`: nodes, users and cluster settings
+//! - `cluster`: nodes, users and cluster settings
 //! - `audit`: the audit log and stack releases
 //! - `canary`: the settings, status and request counts of canary releases
-//! - `macros`: messages whose fields are identical on both sides
+//! - `encoding`: the macro for messages whose fields correspond one to one. The others are converted by hand.
 
 mod assignment;
 mod audit;
 mod canary;
-mod certificate;
 mod cluster;
 mod container;
-mod limits;
-mod macros;
+mod encoding;
 mod mount;
 mod network;
 mod object;
@@ -32,10 +30,8 @@ mod security;
 mod service;
 mod table;
 mod task;
-mod user;
 mod volume;
 
-use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -52,19 +48,6 @@ where
 
 fn to_wire_list<M, W: From<M>>(items: impl IntoIterator<Item = M>) -> Vec<W> {
     items.into_iter().map(W::from).collect()
-}
-
-fn map_values<K, W, M>(map: BTreeMap<K, W>) -> Result<BTreeMap<K, M>, Error>
-where
-    K: Ord,
-    M: TryFrom<W, Error = Error>,
-{
-    map.into_iter().map(|(key, value)| Ok((key, value.try_into()?))).collect()
-}
-
-/// Wraps a list in a message, for fields where an absent list differs from an empty one.
-fn string_list(values: Vec<String>) -> crate::types::StringList {
-    crate::types::StringList { values }
 }
 
 /// Converts a required submessage. Returns [`Error::Missing`] if it is absent.

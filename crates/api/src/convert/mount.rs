@@ -1,36 +1,17 @@
 //! Conversions for mounts, volumes, and secret and config files.
 
-use super::{WireEnum, or_default, parse_optional, required};
+use super::encoding::{Encoding, Optional, Required, Text, messages};
+use super::{WireEnum, or_default};
 use crate::{Error, types};
 
-impl From<model::SecretFile> for types::SecretFile {
-    fn from(model::SecretFile { secret, id, file, template }: model::SecretFile) -> Self {
-        Self { secret, id: id.map(|id| id.to_string()), file: Some(file.into()), template }
-    }
-}
+messages! {
+    SecretFile as "secret_file" { secret, id: Optional<Text>, file: Required, template }
 
-impl TryFrom<types::SecretFile> for model::SecretFile {
-    type Error = Error;
+    ConfigFile as "config_file" { config, id: Optional<Text>, file: Required, template }
 
-    fn try_from(types::SecretFile { secret, id, file, template }: types::SecretFile) -> Result<Self, Error> {
-        let id = parse_optional("secret_file.id", id)?;
-        Ok(Self { secret, id, file: required(file, "secret_file.file")?, template })
-    }
-}
+    FileTarget as "file" { path, uid, gid, mode }
 
-impl From<model::ConfigFile> for types::ConfigFile {
-    fn from(model::ConfigFile { config, id, file, template }: model::ConfigFile) -> Self {
-        Self { config, id: id.map(|id| id.to_string()), file: Some(file.into()), template }
-    }
-}
-
-impl TryFrom<types::ConfigFile> for model::ConfigFile {
-    type Error = Error;
-
-    fn try_from(types::ConfigFile { config, id, file, template }: types::ConfigFile) -> Result<Self, Error> {
-        let id = parse_optional("config_file.id", id)?;
-        Ok(Self { config, id, file: required(file, "config_file.file")?, template })
-    }
+    VolumeSpec as "volume" { labels, driver_opts, external }
 }
 
 impl From<model::Mount> for types::Mount {

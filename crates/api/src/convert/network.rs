@@ -1,67 +1,65 @@
 //! Conversions for networks, attachments and ports.
 
-use super::{WireEnum, from_wire_list, parse_field, parse_list, parse_optional, port, strings, to_wire_list};
+use super::encoding::{Encoding, Enum, List, Map, Message, Narrow, OmitDefault, Optional, Same, Text, Time, messages};
+use super::{from_wire_list, parse_field, parse_optional, port, to_wire_list};
 use crate::{Error, types};
 
-impl From<model::NetworkSpec> for types::NetworkSpec {
-    fn from(spec: model::NetworkSpec) -> Self {
-        let model::NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam } = spec;
-        let ipam = (ipam != model::Ipam::default()).then(|| ipam.into());
-        Self { name, labels, stack, internal, attachable, subnets: strings(subnets), driver, options, ipam }
+messages! {
+    NetworkSpec as "network" {
+        name,
+        labels,
+        stack,
+        internal,
+        attachable,
+        subnets: List<Text>,
+        driver,
+        options,
+        ipam: OmitDefault,
+    }
+
+    Ipam as "ipam" { no_ipv4, ipv6, ranges: List<Text>, gateways: List<Text>, auxiliary: Map<Same, Text>, options }
+
+    StandaloneEndpoint as "attached" { network: Text, names, addresses: List<Text> }
+
+    LocalNetwork as "network" {
+        id: Text,
+        name,
+        created_at: Time,
+        labels,
+        driver,
+        options,
+        internal,
+        attachable,
+        pools: List<Message>,
+        ipam_options,
+    }
+
+    AddressRange as "pool" { subnet: Text, range: Optional<Text>, gateway: Text, auxiliary: Map<Same, Text> }
+
+    Attachment as "attachment" { addresses: List<Text>, network: Text }
+
+    PortSpec as "port" {
+        host_ip: Optional<Text>,
+        published: Optional<Narrow>,
+        target: Narrow,
+        protocol: Enum,
+        mode: Enum,
+        choose_from: Optional<Ports>,
+        name,
+        snat,
     }
 }
 
-impl TryFrom<types::NetworkSpec> for model::NetworkSpec {
-    type Error = Error;
+/// A range of ports.
+struct Ports;
 
-    fn try_from(spec: types::NetworkSpec) -> Result<Self, Error> {
-        let types::NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam } = spec;
-        let subnets = parse_list("network.subnets", subnets)?;
-        let ipam = ipam.map(TryInto::try_into).transpose()?;
-        Ok(Self { name, labels, stack, internal, attachable, subnets, driver, options, ipam: ipam.unwrap_or_default() })
+impl Encoding<model::PortRange, types::PortRange> for Ports {
+    fn encode(value: model::PortRange) -> types::PortRange {
+        types::PortRange { first: value.first.into(), last: value.last.into() }
     }
-}
 
-impl From<model::Ipam> for types::Ipam {
-    fn from(ipam: model::Ipam) -> Self {
-        let model::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options } = ipam;
-        let auxiliary = auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect();
-        Self { no_ipv4, ipv6, ranges: strings(ranges), gateways: strings(gateways), auxiliary, options }
-    }
-}
-
-impl TryFrom<types::Ipam> for model::Ipam {
-    type Error = Error;
-
-    fn try_from(ipam: types::Ipam) -> Result<Self, Error> {
-        let types::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options } = ipam;
-        let address = |(name, address)| Ok((name, parse_field("ipam.auxiliary", address)?));
-        Ok(Self {
-            no_ipv4,
-            ipv6,
-            ranges: parse_list("ipam.ranges", ranges)?,
-            gateways: parse_list("ipam.gateways", gateways)?,
-            auxiliary: auxiliary.into_iter().map(address).collect::<Result<_, Error>>()?,
-            options,
-        })
-    }
-}
-
-impl From<model::StandaloneEndpoint> for types::StandaloneEndpoint {
-    fn from(model::StandaloneEndpoint { network, names, addresses }: model::StandaloneEndpoint) -> Self {
-        Self { network: network.to_string(), names, addresses: strings(addresses) }
-    }
-}
-
-impl TryFrom<types::StandaloneEndpoint> for model::StandaloneEndpoint {
-    type Error = Error;
-
-    fn try_from(
-        types::StandaloneEndpoint { network, names, addresses }: types::StandaloneEndpoint,
-    ) -> Result<Self, Error> {
-        let network = parse_field("attached.network", network)?;
-        let addresses = parse_list("attached.addresses", addresses)?;
-        Ok(Self { network, names, addresses })
+    fn decode(field: &'static str, wire: types::PortRange) -> Result<model::PortRange, Error> {
+        Ok(model::PortRange { first: port(field, wire.first)?, last: port(field, wire.last)? })
     }
 }
 
@@ -204,151 +202,6 @@ impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
             link_local,
             gateway_priority,
             local,
-        })
-    }
-}
-
-impl From<model::LocalNetwork> for types::LocalNetwork {
-    fn from(network: model::LocalNetwork) -> Self {
-        let model::LocalNetwork {
-            id,
-            name,
-            created_at,
-            labels,
-            driver,
-            options,
-            internal,
-            attachable,
-            pools,
-            ipam_options,
-        } = network;
-
-        Self {
-            id: id.to_string(),
-            name,
-            created_at: created_at.0,
-            labels,
-            driver,
-            options,
-            internal,
-            attachable,
-            pools: to_wire_list(pools),
-            ipam_options,
-        }
-    }
-}
-
-impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
-    type Error = Error;
-
-    fn try_from(network: types::LocalNetwork) -> Result<Self, Error> {
-        let types::LocalNetwork {
-            id,
-            name,
-            created_at,
-            labels,
-            driver,
-            options,
-            internal,
-            attachable,
-            pools,
-            ipam_options,
-        } = network;
-
-        Ok(Self {
-            id: parse_field("network.id", id)?,
-            name,
-            created_at: model::Timestamp(created_at),
-            labels,
-            driver,
-            options,
-            internal,
-            attachable,
-            pools: from_wire_list(pools)?,
-            ipam_options,
-        })
-    }
-}
-
-impl From<model::AddressRange> for types::AddressRange {
-    fn from(pool: model::AddressRange) -> Self {
-        let model::AddressRange { subnet, range, gateway, auxiliary } = pool;
-        Self {
-            subnet: subnet.to_string(),
-            range: range.map(|range| range.to_string()),
-            gateway: gateway.to_string(),
-            auxiliary: auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect(),
-        }
-    }
-}
-
-impl TryFrom<types::AddressRange> for model::AddressRange {
-    type Error = Error;
-
-    fn try_from(pool: types::AddressRange) -> Result<Self, Error> {
-        let types::AddressRange { subnet, range, gateway, auxiliary } = pool;
-        let address = |(name, address)| Ok((name, parse_field("pool.auxiliary", address)?));
-        Ok(Self {
-            subnet: parse_field("pool.subnet", subnet)?,
-            range: parse_optional("pool.range", range)?,
-            gateway: parse_field("pool.gateway", gateway)?,
-            auxiliary: auxiliary.into_iter().map(address).collect::<Result<_, Error>>()?,
-        })
-    }
-}
-
-impl From<model::Attachment> for types::Attachment {
-    fn from(model::Attachment { network, addresses }: model::Attachment) -> Self {
-        Self { network: network.to_string(), addresses: strings(addresses) }
-    }
-}
-
-impl TryFrom<types::Attachment> for model::Attachment {
-    type Error = Error;
-
-    fn try_from(types::Attachment { network, addresses }: types::Attachment) -> Result<Self, Error> {
-        let addresses = parse_list("attachment.addresses", addresses)?;
-        Ok(Self { network: parse_field("attachment.network", network)?, addresses })
-    }
-}
-
-impl From<model::PortSpec> for types::PortSpec {
-    fn from(spec: model::PortSpec) -> Self {
-        let model::PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat } = spec;
-        Self {
-            host_ip: host_ip.map(|address| address.to_string()),
-            published: published.map(u32::from),
-            target: target.into(),
-            protocol: protocol.number(),
-            mode: mode.number(),
-            choose_from: choose_from
-                .map(|range| types::PortRange { first: range.first.into(), last: range.last.into() }),
-            name,
-            snat,
-        }
-    }
-}
-
-impl TryFrom<types::PortSpec> for model::PortSpec {
-    type Error = Error;
-
-    fn try_from(spec: types::PortSpec) -> Result<Self, Error> {
-        let types::PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat } = spec;
-        let range = |types::PortRange { first, last }| {
-            let first = port("port.choose_from", first)?;
-            let last = port("port.choose_from", last)?;
-            Ok::<_, Error>(model::PortRange { first, last })
-        };
-
-        Ok(Self {
-            host_ip: parse_optional("port.host_ip", host_ip)?,
-            published: published.map(|number| port("port.published", number)).transpose()?,
-            target: port("port.target", target)?,
-            protocol: WireEnum::from_number("port.protocol", protocol)?,
-            mode: WireEnum::from_number("port.mode", mode)?,
-            choose_from: choose_from.map(range).transpose()?,
-            name,
-            snat,
         })
     }
 }

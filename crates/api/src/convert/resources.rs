@@ -2,8 +2,53 @@
 
 use std::time::Duration;
 
-use super::{WireEnum, nanos, or_default, string_list};
+use super::encoding::{Encoding, Enum, List, Message, Nanos, Narrow, OmitDefault, Optional, OrDefault, messages};
+use super::nanos;
 use crate::{Error, types};
+
+messages! {
+    Resources as "resources" { limits: OrDefault, reservations: OrDefault }
+
+    Limits as "limits" {
+        nano_cpus,
+        cpu_shares,
+        cpuset,
+        memory,
+        memory_swap,
+        pids,
+        cpu_period,
+        cpu_quota,
+        cpu_rt_period,
+        cpu_rt_runtime,
+        cpuset_mems,
+        memory_swappiness,
+        oom_kill_disable,
+        block_io: OmitDefault,
+    }
+
+    BlockIo as "block_io" {
+        weight: Optional<Narrow>,
+        weight_devices: List<Message>,
+        read_bps: List<Message>,
+        write_bps: List<Message>,
+        read_iops: List<Message>,
+        write_iops: List<Message>,
+    }
+
+    DeviceRate as "device_rate" { path, rate }
+
+    Reservations as "reservations" { nano_cpus, memory, generic }
+
+    RestartPolicy as "restart" {
+        condition: Enum,
+        max_attempts,
+        delay: Optional<Nanos>,
+        window: Optional<Nanos>,
+        ends_unhealthy,
+    }
+
+    LogConfig as "log" { driver: Enum, options }
+}
 
 impl From<model::Healthcheck> for types::Healthcheck {
     fn from(check: model::Healthcheck) -> Self {
@@ -11,7 +56,7 @@ impl From<model::Healthcheck> for types::Healthcheck {
         let model::Healthcheck { test, interval, timeout, retries, start_period, start_interval } = check;
         let test = test.map(|test| match test {
             model::HealthTest::Disabled => Test::Disabled(true),
-            model::HealthTest::Exec(args) => Test::Exec(string_list(args)),
+            model::HealthTest::Exec(args) => Test::Exec(types::StringList { values: args }),
             model::HealthTest::Shell(text) => Test::Shell(text),
         });
 
@@ -48,54 +93,5 @@ impl TryFrom<types::Healthcheck> for model::Healthcheck {
             start_period: start_period.map(Duration::from_nanos),
             start_interval: start_interval.map(Duration::from_nanos),
         })
-    }
-}
-
-impl From<model::Resources> for types::Resources {
-    fn from(model::Resources { limits, reservations }: model::Resources) -> Self {
-        Self { limits: Some(limits.into()), reservations: Some(reservations.into()) }
-    }
-}
-
-impl TryFrom<types::Resources> for model::Resources {
-    type Error = Error;
-
-    fn try_from(types::Resources { limits, reservations }: types::Resources) -> Result<Self, Error> {
-        Ok(Self { limits: or_default(limits)?, reservations: or_default(reservations)? })
-    }
-}
-
-impl From<model::RestartPolicy> for types::RestartPolicy {
-    fn from(policy: model::RestartPolicy) -> Self {
-        let model::RestartPolicy { condition, max_attempts, delay, window, ends_unhealthy } = policy;
-        let delay = delay.map(nanos);
-        let window = window.map(nanos);
-        Self { condition: condition.number(), max_attempts, delay, window, ends_unhealthy }
-    }
-}
-
-impl TryFrom<types::RestartPolicy> for model::RestartPolicy {
-    type Error = Error;
-
-    fn try_from(policy: types::RestartPolicy) -> Result<Self, Error> {
-        let types::RestartPolicy { condition, max_attempts, delay, window, ends_unhealthy } = policy;
-        let delay = delay.map(Duration::from_nanos);
-        let window = window.map(Duration::from_nanos);
-        let condition = WireEnum::from_number("restart.condition", condition)?;
-        Ok(Self { condition, max_attempts, delay, window, ends_unhealthy })
-    }
-}
-
-impl From<model::LogConfig> for types::LogConfig {
-    fn from(model::LogConfig { driver, options }: model::LogConfig) -> Self {
-        Self { driver: driver.number(), options }
-    }
-}
-
-impl TryFrom<types::LogConfig> for model::LogConfig {
-    type Error = Error;
-
-    fn try_from(types::LogConfig { driver, options }: types::LogConfig) -> Result<Self, Error> {
-        Ok(Self { driver: WireEnum::from_number("log.driver", driver)?, options })
     }
 }

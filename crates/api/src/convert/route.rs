@@ -1,13 +1,18 @@
-//! Conversions for HTTP routes.
+//! Conversions for HTTP routes and their certificates.
 
 use std::time::Duration;
 
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
 use model::{RouteTls, SecretData};
 
+use super::encoding::{Encoding, Text, Time, messages};
 use super::{WireEnum, nanos, parse_list, port, strings};
 use crate::types::host_credentials::Challenge;
 use crate::{Error, types};
+
+messages! {
+    CertificateStatus as "certificate" { source: Text, issuer, expires_at: Time, error, next_attempt: Time }
+}
 
 impl From<model::RouteSpec> for types::RouteSpec {
     fn from(route: model::RouteSpec) -> Self {

@@ -2,8 +2,12 @@
 
 use std::fmt;
 
-use super::{or_default, parse_field, required};
+use super::encoding::{Encoding, OrDefault, Required, Text, messages};
 use crate::{Error, types};
+
+messages! {
+    Secret as "secret" { id: Text, meta: OrDefault, spec: Required, superseded }
+}
 
 impl From<model::SecretSpec> for types::SecretSpec {
     fn from(spec: model::SecretSpec) -> Self {
@@ -17,22 +21,6 @@ impl TryFrom<types::SecretSpec> for model::SecretSpec {
 
     fn try_from(types::SecretSpec { name, labels, stack, data, template }: types::SecretSpec) -> Result<Self, Error> {
         Ok(Self { name, labels, stack, data: model::SecretData::new(data), template })
-    }
-}
-
-impl From<model::Secret> for types::Secret {
-    fn from(model::Secret { id, meta, spec, superseded }: model::Secret) -> Self {
-        Self { id: id.to_string(), meta: Some(meta.into()), spec: Some(spec.into()), superseded }
-    }
-}
-
-impl TryFrom<types::Secret> for model::Secret {
-    type Error = Error;
-
-    fn try_from(types::Secret { id, meta, spec, superseded }: types::Secret) -> Result<Self, Error> {
-        let id = parse_field("secret.id", id)?;
-        let spec = required(spec, "secret.spec")?;
-        Ok(Self { id, meta: or_default(meta)?, spec, superseded })
     }
 }
 

@@ -3,15 +3,62 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{ServiceId, TaskSpec, TaskState, Timestamp};
+use model::{ServiceId, TaskSpec, TaskState};
 
-use super::volume::{claims_from_wire, claims_to_wire, ids_from_wire, ids_to_wire};
-use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, port, required, to_wire_list};
+use super::encoding::{Encoding, Enum, List, Map, Message, Narrow, Optional, Required, Same, Text, Time, messages};
+use super::volume::Claim;
+use super::{or_default, parse_field, parse_optional, required};
 use crate::{Error, types};
 
-fn state(field: &'static str, number: u32) -> Result<TaskState, Error> {
-    let state = u16::try_from(number).ok().and_then(TaskState::from_number);
-    state.ok_or_else(|| Error::invalid(field, number))
+messages! {
+    TaskSpec as "task_spec" {
+        container: Required,
+        network: Required,
+        has_own_endpoint,
+        ports: List<Message>,
+        required_ports: List<Narrow>,
+    }
+
+    TaskStatus as "task_status" {
+        state: State,
+        revision,
+        at: Time,
+        message,
+        error,
+        container: Optional<Message>,
+        volumes: Map<Same, Text>,
+        has_anonymous_volume,
+    }
+
+    ContainerStatus as "container_status" {
+        id: Text,
+        phase: Enum,
+        pid,
+        exit_code,
+        oom_killed,
+        health: Enum,
+        restart_count,
+        restarts_done,
+        started_at: Time,
+        finished_at: Time,
+        attachments: List<Message>,
+    }
+
+    RunRequest as "intent" { stopped, restarts }
+}
+
+/// A task state that is sent as its number.
+struct State;
+
+impl Encoding<TaskState, u32> for State {
+    fn encode(value: TaskState) -> u32 {
+        u32::from(value as u16)
+    }
+
+    fn decode(field: &'static str, wire: u32) -> Result<TaskState, Error> {
+        let state = u16::try_from(wire).ok().and_then(TaskState::from_number);
+        state.ok_or_else(|| Error::invalid(field, wire))
+    }
 }
 
 impl From<model::Task> for types::Task {
@@ -67,7 +114,7 @@ impl RevisionSpecs {
             spec: (!is_known).then(|| Arc::unwrap_or_clone(spec).into()),
             spec_version,
             node: node.map(|node| node.to_string()),
-            desired: u32::from(desired as u16),
+            desired: State::encode(desired),
             intent: Some(intent.into()),
             predecessor: predecessor.map(|task| task.to_string()),
             volumes_since,
@@ -75,7 +122,7 @@ impl RevisionSpecs {
             pinned_node: pinned_node.map(|node| node.to_string()),
             fencing_token,
             run,
-            volumes: claims_to_wire(volumes),
+            volumes: Map::<Same, Claim>::encode(volumes),
             status: Some(status.into()),
         }
     }
@@ -117,7 +164,7 @@ impl RevisionSpecs {
             spec: self.resolve((service, spec_version), spec)?,
             spec_version,
             node: parse_optional("task.node", node)?,
-            desired: state("task.desired", desired)?,
+            desired: State::decode("task.desired", desired)?,
             intent: or_default(intent)?,
             predecessor: parse_optional("task.predecessor", predecessor)?,
             volumes_since,
@@ -125,7 +172,7 @@ impl RevisionSpecs {
             pinned_node: parse_optional("task.pinned_node", pinned_node)?,
             fencing_token,
             run,
-            volumes: claims_from_wire(volumes)?,
+            volumes: Map::<Same, Claim>::decode("task.volumes", volumes)?,
             status: or_default(status)?,
         })
     }
@@ -141,138 +188,5 @@ impl RevisionSpecs {
             *known = given;
         }
         Ok(known.clone())
-    }
-}
-
-impl From<TaskSpec> for types::TaskSpec {
-    fn from(TaskSpec { container, network, has_own_endpoint, ports, required_ports }: TaskSpec) -> Self {
-        Self {
-            container: Some(container.into()),
-            network: Some(network.into()),
-            has_own_endpoint,
-            ports: to_wire_list(ports),
-            required_ports: to_wire_list(required_ports),
-        }
-    }
-}
-
-impl TryFrom<types::TaskSpec> for TaskSpec {
-    type Error = Error;
-
-    fn try_from(
-        types::TaskSpec { container, network, has_own_endpoint, ports, required_ports }: types::TaskSpec,
-    ) -> Result<Self, Error> {
-        let container = required(container, "task_spec.container")?;
-        let required_ports = required_ports.into_iter().map(|number| port("task_spec.required_ports", number));
-        Ok(Self {
-            container,
-            network: required(network, "task_spec.network")?,
-            has_own_endpoint,
-            ports: from_wire_list(ports)?,
-            required_ports: required_ports.collect::<Result<_, _>>()?,
-        })
-    }
-}
-
-impl From<model::TaskStatus> for types::TaskStatus {
-    fn from(status: model::TaskStatus) -> Self {
-        let model::TaskStatus { state, revision, at, message, error, container, volumes, has_anonymous_volume } =
-            status;
-        let container = container.map(Into::into);
-        Self {
-            state: u32::from(state as u16),
-            revision,
-            at: at.0,
-            message,
-            error,
-            container,
-            volumes: ids_to_wire(volumes),
-            has_anonymous_volume,
-        }
-    }
-}
-
-impl TryFrom<types::TaskStatus> for model::TaskStatus {
-    type Error = Error;
-
-    fn try_from(status: types::TaskStatus) -> Result<Self, Error> {
-        let types::TaskStatus { state: number, revision, at, message, error, container, volumes, has_anonymous_volume } =
-            status;
-        Ok(Self {
-            state: state("task_status.state", number)?,
-            revision,
-            at: Timestamp(at),
-            message,
-            error,
-            container: container.map(TryInto::try_into).transpose()?,
-            volumes: ids_from_wire("task_status.volumes", volumes)?,
-            has_anonymous_volume,
-        })
-    }
-}
-
-impl From<model::ContainerStatus> for types::ContainerStatus {
-    fn from(status: model::ContainerStatus) -> Self {
-        let model::ContainerStatus {
-            id,
-            phase,
-            pid,
-            exit_code,
-            oom_killed,
-            health,
-            restart_count,
-            restarts_done,
-            started_at,
-            finished_at,
-            attachments,
-        } = status;
-
-        Self {
-            id: id.to_string(),
-            phase: phase.number(),
-            pid,
-            exit_code,
-            oom_killed,
-            health: health.number(),
-            restart_count,
-            restarts_done,
-            started_at: started_at.0,
-            finished_at: finished_at.0,
-            attachments: to_wire_list(attachments),
-        }
-    }
-}
-
-impl TryFrom<types::ContainerStatus> for model::ContainerStatus {
-    type Error = Error;
-
-    fn try_from(status: types::ContainerStatus) -> Result<Self, Error> {
-        let types::ContainerStatus {
-            id,
-            phase,
-            pid,
-            exit_code,
-            oom_killed,
-            health,
-            restart_count,
-            restarts_done,
-            started_at,
-            finished_at,
-            attachments,
-        } = status;
-
-        Ok(Self {
-            id: parse_field("container_status.id", id)?,
-            phase: WireEnum::from_number("container_status.phase", phase)?,
-            pid,
-            exit_code,
-            oom_killed,
-            health: WireEnum::from_number("container_status.health", health)?,
-            restart_count,
-            restarts_done,
-            started_at: Timestamp(started_at),
-            finished_at: Timestamp(finished_at),
-            attachments: from_wire_list(attachments)?,
-        })
     }
 }

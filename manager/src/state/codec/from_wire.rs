@@ -250,7 +250,8 @@ impl Command {
             }
             Wire::AdvanceSchedule(wire::AdvanceSchedule { service, to, is_due, missed }) => {
                 let (service, revision) = object(required_field(service, "service")?)?;
-                let step = ScheduleStep { to: model::Timestamp(to), is_due, missed: missed.unwrap_or_default().into() };
+                let missed = missed.unwrap_or_default().try_into()?;
+                let step = ScheduleStep { to: model::Timestamp(to), is_due, missed };
                 Self::AdvanceSchedule { service, step, revision }
             }
             Wire::SetRunStatus(wire::SetRunStatus { service, run, status }) => {
