@@ -76,8 +76,7 @@ string_enum!(NodeRole, "worker or manager", Worker = "worker", Manager = "manage
 string_enum!(Availability, "active, pause or drain", Active = "active", Pause = "pause", Drain = "drain");
 
 /// The user-configurable settings of a node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeSpec {
     pub role: NodeRole,
     pub availability: Availability,
@@ -85,7 +84,7 @@ pub struct NodeSpec {
 }
 
 /// A manager's identity in the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
     /// The manager's Raft id.
     pub raft: u64,
@@ -94,8 +93,7 @@ pub struct RaftMember {
 }
 
 /// The user-configurable settings of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterSpec {
     /// The number of terminated tasks to retain per slot.
     pub task_history: u32,
@@ -110,7 +108,7 @@ pub struct ClusterSpec {
 }
 
 /// Swarm settings that Engine API clients set and read back, but that the managers do not act on. Zero means not set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RecordedSettings {
     pub snapshot_interval: u64,
     pub keep_old_snapshots: u64,
@@ -133,29 +131,26 @@ impl Default for ClusterSpec {
 }
 
 /// The cluster's root CA and join token secrets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootCa {
     /// The CA certificate (PEM).
     pub ca: String,
     /// The CA's private key (PEM). Empty for an external CA.
     pub ca_key: SecretData,
     /// The address of the external CA, a server that implements the CFSSL API. Empty for the built-in CA.
-    #[serde(default)]
     pub signer: String,
     /// The secret in the worker join token.
     pub worker_secret: SecretData,
     /// The secret in the manager join token.
     pub manager_secret: SecretData,
     /// The autolock key of the managers. Empty if autolock is disabled.
-    #[serde(default)]
     pub unlock_key: SecretData,
     /// The new CA, while a root rotation is in progress.
-    #[serde(default)]
     pub next: Option<RootRotation>,
 }
 
 /// A root CA rotation in progress. The new CA replaces the old one once every node has a certificate from the new CA.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootRotation {
     /// The new CA's certificate (PEM).
     pub ca: String,
@@ -165,7 +160,6 @@ pub struct RootRotation {
     /// certificates from the new one.
     pub cross: String,
     /// The address of the new CA, if it is external.
-    #[serde(default)]
     pub signer: String,
 }
 

@@ -1,11 +1,9 @@
 //! Routes and published ports that a release moves from one service of a stack to another (ADR 83).
 
-use serde::{Deserialize, Serialize};
-
 use crate::{PortSpec, RouteSpec, Service};
 
 /// Routes and ingress ports.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub routes: Vec<RouteSpec>,
     pub ports: Vec<PortSpec>,

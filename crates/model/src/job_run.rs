@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Service, Timestamp, Timetable};
 
 /// The state of a job's schedule. Changes to it do not change the service's version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobRuns {
     /// Incremented whenever this state or the service changes.
     pub revision: u64,
@@ -26,21 +26,21 @@ pub struct JobRuns {
 }
 
 /// A period that includes both of its ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Period {
     pub start: Timestamp,
     pub end: Timestamp,
 }
 
 /// A number of occurrences, and the scheduled time of the last one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OccurrenceCount {
     pub count: u64,
     pub last: Timestamp,
 }
 
 /// One run of a scheduled job. Its tasks have its number in [`Task::run`](crate::Task::run).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobRun {
     pub number: u64,
     /// The occurrence that the run is for. Not set if a user started the run.
@@ -53,7 +53,7 @@ pub struct JobRun {
 }
 
 /// The progress or the result of a run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunStatus {
     pub state: RunState,
     /// The exit code of the first task that failed, or 0 after a success.

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Metadata common to all objects in the store.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Meta {
     /// The state version at which the object last changed.
     pub version: u64,
@@ -22,42 +22,30 @@ pub struct Meta {
 }
 
 /// The cluster-wide settings and state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     pub id: ClusterId,
     pub meta: Meta,
     /// The pools from which subnets are allocated.
     pub address_pools: Vec<AddressPool>,
     /// The user-configurable settings.
-    #[serde(default)]
     pub spec: ClusterSpec,
     /// The root CA and join secrets. `None` for a standalone node that other nodes cannot join.
-    #[serde(default)]
     pub identity: Option<RootCa>,
     /// The nodes that were removed from the cluster, each with the time by which all its certificates will have
     /// expired. Entries for lost managers are kept forever.
-    #[serde(default)]
     pub removed: BTreeMap<NodeId, Timestamp>,
     /// The UDP port on which nodes listen for mesh traffic.
-    #[serde(default = "mesh_port")]
     pub data_path_port: u16,
     /// The feature level: the version of the Raft log format that all managers support. It never decreases.
-    #[serde(default)]
     pub level: u32,
     /// The firewall rules for published ports.
-    #[serde(default)]
     pub firewall: Firewall,
     /// The durations of leases that were granted before the heartbeat period was shortened. Each key is the time until
     /// which a node may still hold a lease of that duration.
-    #[serde(default)]
     pub outstanding_leases: BTreeMap<Timestamp, Duration>,
     /// The time by which all certificates that were issued before the validity period was shortened will have expired.
-    #[serde(default)]
     pub certificates_expire_by: Timestamp,
-}
-
-const fn mesh_port() -> u16 {
-    MESH_PORT
 }
 
 /// An address range that is divided into subnets of equal size.
@@ -69,7 +57,7 @@ pub struct AddressPool {
 }
 
 /// A service in the store: its spec and the state that Orca manages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
     pub id: ServiceId,
     pub meta: Meta,
@@ -81,7 +69,6 @@ pub struct Service {
     /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
     pub volumes_since: u64,
     /// The runs of a scheduled job.
-    #[serde(default, skip_serializing_if = "crate::JobRuns::is_unused")]
     pub runs: crate::JobRuns,
     /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
     /// the service itself.
@@ -89,31 +76,24 @@ pub struct Service {
     /// Whether the service has left its stack, and runs only until the stack's release has succeeded.
     pub retiring: bool,
     /// What the service has declared, but gets only once it works. Another service has that traffic until then.
-    #[serde(default, skip_serializing_if = "crate::Traffic::is_empty")]
     pub incoming: crate::Traffic,
     /// What the service no longer declares, but keeps until another service has taken it over.
-    #[serde(default, skip_serializing_if = "crate::Traffic::is_empty")]
     pub outgoing: crate::Traffic,
     /// Whether new tasks are only prepared, and wait for a user to start them.
-    #[serde(default)]
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
     pub endpoint: Endpoint,
     /// The spec before the last update that replaced the service's tasks.
-    #[serde(default)]
     pub previous: Option<Box<Revision>>,
     /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
     pub is_candidate: bool,
     /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
     pub started_version: u64,
     /// The status of the current or most recent rolling update.
-    #[serde(default)]
     pub update: Option<UpdateStatus>,
     /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
     /// improves the balance.
-    #[serde(default)]
     pub rebalances: bool,
-    #[serde(default)]
     pub slots: crate::SlotHistory,
 }
 
@@ -174,8 +154,7 @@ impl Service {
 }
 
 /// The VIPs and ports that the allocator assigned to a service.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Endpoint {
     /// One VIP per network and address family.
     pub vips: Vec<Vip>,
@@ -184,7 +163,7 @@ pub struct Endpoint {
 }
 
 /// A service's virtual IP (VIP) on a network.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vip {
     pub network: NetworkId,
     /// An address in the network's subnet.
@@ -192,7 +171,7 @@ pub struct Vip {
 }
 
 /// A cluster network in the store: its spec and its allocated addresses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Network {
     pub id: NetworkId,
     pub meta: Meta,
@@ -202,7 +181,6 @@ pub struct Network {
     /// The address blocks from which each node may allocate container addresses.
     pub leases: BTreeMap<NodeId, Vec<IpSubnet>>,
     /// Claims for single addresses outside the claiming node's blocks, in request order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
 
@@ -214,7 +192,7 @@ impl Network {
 }
 
 /// A cluster node in the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     pub id: NodeId,
     pub meta: Meta,
@@ -223,30 +201,23 @@ pub struct Node {
     /// The liveness of the node's agent.
     pub state: NodeState,
     /// The user-configurable settings.
-    #[serde(default)]
     pub spec: NodeSpec,
     /// The public key that identifies the node. Empty if the node has not joined or has left.
-    #[serde(default)]
     pub key: Vec<u8>,
     /// The node's Raft identity, if it is a manager.
-    #[serde(default)]
     pub manager: Option<RaftMember>,
     /// The address at which other nodes reach this node.
-    #[serde(default)]
     pub address: String,
     /// A second public key with only worker privileges, which the agent uses while the node's manager is locked. Empty
     /// if there is none.
-    #[serde(default)]
     pub agent_key: Vec<u8>,
     /// The state version at which the node went down, until it has applied current assignments again. Its proxy, load
     /// balancers and DNS records may use outdated addresses meanwhile (ADR 81).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_since: Option<u64>,
 }
 
 /// The properties that a node reports to the managers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeDescription {
     pub hostname: String,
     /// The CPU architecture: `x86_64` or `aarch64`.
@@ -260,16 +231,12 @@ pub struct NodeDescription {
     /// The total memory in bytes.
     pub memory: u64,
     /// The problems that the node observes. [`Node::conditions`] returns those that count against it.
-    #[serde(skip)]
     pub conditions: crate::NodeConditions,
     /// The nodes that cause the condition `PeerUnreachable`.
-    #[serde(skip)]
     pub unreachable_peers: BTreeSet<NodeId>,
     /// The hostname and address of the machine that causes the condition `Cloned`.
-    #[serde(skip)]
     pub rejected_clone: String,
     /// A random number that the machine keeps until it reboots. It distinguishes a node from a copy of its disk.
-    #[serde(skip)]
     pub boot_id: u64,
     /// The node's WireGuard endpoint, if it has one.
     pub mesh: Option<WireGuardEndpoint>,
@@ -283,15 +250,11 @@ pub struct NodeDescription {
     /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
     /// The IDs of those volumes that a service task has started on.
-    #[serde(skip)]
     pub volume_ids: BTreeMap<String, crate::VolumeId>,
     /// The services that cannot publish a port on the node, each with the reason.
-    #[serde(skip)]
     pub port_conflicts: BTreeMap<crate::ServiceId, String>,
-    #[serde(skip)]
     pub proxy: crate::proxy::ProxyStatus,
     /// The node's progress in the volume moves that it works on.
-    #[serde(skip)]
     pub move_reports: Vec<crate::MoveReport>,
     /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
     /// owner, such as `device eth0` or `network front`.
@@ -302,7 +265,6 @@ pub struct NodeDescription {
     /// are excluded.
     pub images: BTreeSet<String>,
     /// The node's own address claims, plus its responses to other nodes that claim an address in this node's blocks.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
 }
 
@@ -338,26 +300,24 @@ pub enum NodeState {
 }
 
 /// A secret in the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Secret {
     pub id: SecretId,
     pub meta: Meta,
     pub spec: SecretSpec,
     /// Whether a newer secret has taken over the name. A superseded secret is kept for the containers that were created
     /// with it.
-    #[serde(default)]
     pub superseded: bool,
 }
 
 /// A config in the store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     pub id: ConfigId,
     pub meta: Meta,
     pub spec: ConfigSpec,
     /// Whether a newer config has taken over the name. A superseded config is kept for the containers that were created
     /// with it.
-    #[serde(default)]
     pub superseded: bool,
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{AttachmentSpec, MountSource, Placement, RouteSpec, Service, ServiceSpec};
 
 /// An earlier definition of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision {
     pub spec: ServiceSpec,
     /// The `spec_version` of the revision's tasks. Those that remain need not be recreated on rollback.

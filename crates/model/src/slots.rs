@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 /// Slot numbering that does not follow from the replica count.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SlotHistory {
     /// The numbers below the highest slot that are not in use. A Compose service does not reuse them.
     pub skipped: BTreeSet<u32>,

@@ -79,7 +79,7 @@ string_enum!(
 string_enum!(UpdateOrder, "stop-first or start-first", StopFirst = "stop-first", StartFirst = "start-first");
 
 /// The status of a rolling update.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateStatus {
     pub state: UpdateState,
     pub started_at: Timestamp,
@@ -87,10 +87,8 @@ pub struct UpdateStatus {
     /// A human-readable explanation of the state.
     pub message: String,
     /// What a running update waits for, or the failure that caused a running or completed rollback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The canary release with which the update began. A rollback of the canary keeps it as evidence.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Box<crate::CanaryStatus>>,
 }
 

@@ -7,7 +7,7 @@ use crate::proxy::{LATENCY_BOUNDS_MICROS, RequestCounts};
 use crate::{Timestamp, UpdateState, UpdateStatus};
 
 /// The status of a canary release.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CanaryStatus {
     /// The state version at which the evaluation started. Request counts of another release are ignored.
     pub release: u64,
@@ -83,7 +83,7 @@ impl UpdateStatus {
 }
 
 /// The requests that each version answered during a canary release.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CanaryEvidence {
     pub stable: RequestCounts,
     pub canary: RequestCounts,
