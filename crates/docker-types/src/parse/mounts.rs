@@ -132,11 +132,6 @@ pub fn volumes_from(value: &str) -> Result<Mount, ValueError> {
     Ok(Mount { target: String::new(), read_only, source })
 }
 
-/// Parses a `--mount` value and converts it to the model.
-pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, ValueError> {
-    super::mount(super::mount_flag(value, working_directory)?)
-}
-
 /// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
 /// supported.
 pub fn check_driver(name: &str) -> Result<(), ValueError> {
@@ -151,6 +146,7 @@ pub fn check_driver(name: &str) -> Result<(), ValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parse::{mount, mount_flag};
 
     #[test]
     fn parses_volume_flag() {
@@ -169,7 +165,7 @@ mod tests {
     #[test]
     fn parses_mount_flag() {
         let here = Path::new("/work");
-        let parse = |text: &str| parse_mount(text, here);
+        let parse = |text: &str| mount_flag(text, here).and_then(mount);
         let bind = parse("type=bind,src=sub,dst=/b,ro,bind-recursive=readonly,bind-propagation=rshared").unwrap();
         assert!(bind.read_only);
         assert!(bind.target == "/b");

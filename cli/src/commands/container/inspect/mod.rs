@@ -45,10 +45,11 @@ pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
 #[cfg(test)]
 mod tests {
     use api::node::Container;
+    use docker_types::parse::{mount, mount_flag};
     use model::ContainerSpec;
 
     use super::*;
-    use crate::opts::mounts::{parse_mount, volume};
+    use crate::opts::mounts::volume;
 
     #[test]
     fn mount_flag_appears_under_mounts_and_volume_flag_under_binds() {
@@ -57,8 +58,8 @@ mod tests {
             volume("/host:/a:ro", root),
             volume("data:/b", root),
             volume("/own", root),
-            parse_mount("type=bind,source=/host,target=/c,bind-propagation=rslave", root),
-            parse_mount("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root),
+            mount_flag("type=bind,source=/host,target=/c,bind-propagation=rslave", root).and_then(mount),
+            mount_flag("source=data,target=/d,volume-subpath=x,volume-opt=type=tmpfs", root).and_then(mount),
         ];
 
         let spec = ContainerSpec { mounts: mounts.map(Result::unwrap).to_vec(), ..ContainerSpec::default() };
