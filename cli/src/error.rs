@@ -285,3 +285,21 @@ impl Error {
 
 /// The result of a command.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Combines the collected error messages into one error. Returns `Ok` if there are none.
+pub fn combine_errors(failed: Vec<String>) -> Result<()> {
+    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
+}
+
+/// Looks up each name. Returns the objects that were found, and the error messages for the other names.
+pub fn find_each<T>(names: &[String], find: impl Fn(&str) -> Result<T>) -> (Vec<T>, Vec<String>) {
+    let mut found = Vec::new();
+    let mut failed = Vec::new();
+    for name in names {
+        match find(name) {
+            Ok(object) => found.push(object),
+            Err(error) => failed.push(error.to_string()),
+        }
+    }
+    (found, failed)
+}

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 use crate::output::{dry_run, options};
 use crate::registry::{self, ProgressBars};
 
@@ -97,7 +97,7 @@ fn fail_if_any(loaded: &LoadedProject, failures: Vec<(RequiredImage, Error)>) ->
         }
     };
     let messages: Vec<String> = failures.into_iter().map(describe).collect();
-    if messages.is_empty() { Ok(()) } else { Err(Error::Multiple(messages.join("\n"))) }
+    combine_errors(messages)
 }
 
 /// Runs `orca compose pull`.

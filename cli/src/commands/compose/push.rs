@@ -6,7 +6,7 @@ use compose::project::LoadedProject;
 
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Result, combine_errors};
 use crate::output::dry_run;
 use crate::output::options::{self, Style};
 use crate::registry;
@@ -43,7 +43,7 @@ pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) ->
         failures.iter().for_each(|failure| options::warn(failure));
         return Ok(());
     }
-    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+    combine_errors(failures)
 }
 
 /// Pushes the images of services that have a `build` section, and only warns about failures.

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::store;
-use crate::error::{Error, Result};
+use crate::error::{Result, combine_errors};
 use crate::registry::remote::parse;
 
 /// Arguments of `orca manifest rm`.
@@ -22,5 +22,5 @@ pub fn remove(args: &RemoveArgs) -> Result<()> {
             missing.push(format!("No such manifest list: {}", name.familiar()));
         }
     }
-    if missing.is_empty() { Ok(()) } else { Err(Error::Multiple(missing.join("\n"))) }
+    combine_errors(missing)
 }

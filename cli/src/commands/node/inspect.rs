@@ -6,10 +6,10 @@ use docker_types::convert;
 use model::Node;
 use serde_json::{Value as Json, json};
 
-use super::{ClusterNodes, capitalize, combine_errors};
+use super::{ClusterNodes, capitalize};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::error::Result;
+use crate::error::{Result, combine_errors, find_each};
 use crate::output::{format, human};
 
 /// Arguments of `orca node inspect`.
@@ -31,14 +31,7 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let nodes = ClusterNodes::fetch(&mut client).await?;
-    let mut found = Vec::new();
-    let mut failed = Vec::new();
-    for name in &args.nodes {
-        match nodes.find(name) {
-            Ok(node) => found.push(node),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
+    let (found, failed) = find_each(&args.nodes, |name| nodes.find(name));
 
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|node| pretty(&nodes, node)).collect();

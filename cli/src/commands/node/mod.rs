@@ -15,7 +15,7 @@ use clap::Subcommand;
 use model::Node;
 
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 
 pub use ps::row as task_row;
 
@@ -126,11 +126,6 @@ impl ClusterNodes {
 fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + letters.as_str())
-}
-
-/// Combines the collected error messages into one error. Returns `Ok` if there are none.
-fn combine_errors(failed: Vec<String>) -> Result<()> {
-    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }
 
 /// Warns that a node which is down does not know that its volumes were given up.

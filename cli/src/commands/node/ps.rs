@@ -8,11 +8,11 @@ use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::{ClusterNodes, capitalize, combine_errors};
+use super::{ClusterNodes, capitalize};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
-use crate::error::Result;
+use crate::error::{Result, combine_errors, find_each};
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 
@@ -52,14 +52,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let names = if args.nodes.is_empty() { vec!["self".to_owned()] } else { args.nodes };
     let nodes = ClusterNodes::fetch_named(&mut client, &names).await?;
-    let mut wanted = Vec::new();
-    let mut failed = Vec::new();
-    for name in &names {
-        match nodes.find(name) {
-            Ok(node) => wanted.push(node),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
+    let (wanted, failed) = find_each(&names, |name| nodes.find(name));
 
     let request = ListTasksRequest { nodes: wanted.iter().map(|it| it.id.to_string()).collect(), ..Default::default() };
     let tasks = if wanted.is_empty() { Vec::new() } else { client.control.tasks(request).await?.tasks };

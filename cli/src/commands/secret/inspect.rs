@@ -2,9 +2,9 @@
 
 use serde_json::Value as Json;
 
-use super::{Kind, SecretOrConfig, combine_errors, list_all};
+use super::{Kind, SecretOrConfig, list_all};
 use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
+use crate::error::{Result, combine_errors, find_each};
 use crate::output::format;
 use crate::output::table::printable;
 
@@ -27,14 +27,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let all = list_all(&mut client, kind).await?;
-    let mut found = Vec::new();
-    let mut failed = Vec::new();
-    for name in &args.names {
-        match super::find(kind, &all, name) {
-            Ok(content) => found.push(content),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
+    let (found, failed) = find_each(&args.names, |name| super::find(kind, &all, name));
 
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();

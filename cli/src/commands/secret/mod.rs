@@ -14,7 +14,7 @@ use model::{Config, Meta, Secret};
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
+use crate::error::{Result, combine_errors};
 use crate::output::format::natural_key;
 
 /// Manage secrets
@@ -140,9 +140,4 @@ async fn list_all(client: &mut Client, kind: Kind) -> Result<Vec<SecretOrConfig>
 /// Finds a secret or config by name, ID or unique ID prefix.
 fn find<'a>(kind: Kind, all: &'a [SecretOrConfig], name: &str) -> Result<&'a SecretOrConfig> {
     Ok(docker_types::select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
-}
-
-/// Combines the collected failure messages into one error, or returns `Ok` if there are none.
-fn combine_errors(failed: Vec<String>) -> Result<()> {
-    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }

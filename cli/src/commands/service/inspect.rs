@@ -4,10 +4,10 @@ use client::services::{fetch, list_named};
 use docker_types::convert;
 use serde_json::{Value as Json, json};
 
-use super::{combine_errors, pretty};
+use super::pretty;
 use crate::client::services;
 use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
+use crate::error::{Result, combine_errors, find_each};
 use crate::output::format;
 
 /// Arguments of `orca service inspect`.
@@ -30,14 +30,7 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
-    let mut found = Vec::new();
-    let mut failed = Vec::new();
-    for name in &args.services {
-        match services::find(&services, name) {
-            Ok(service) => found.push(service),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
+    let (found, failed) = find_each(&args.services, |name| services::find(&services, name));
 
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();

@@ -11,11 +11,10 @@ use client::projects::{ProjectState, StateWatch};
 use client::services::list_named;
 use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
-use super::combine_errors;
 use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::logs::{LogsFlags, wait_until};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, combine_errors};
 use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::output::reporter;
 use crate::output::table::printable;

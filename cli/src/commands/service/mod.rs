@@ -25,7 +25,7 @@ mod wait_command;
 use clap::Subcommand;
 
 use crate::client::DaemonTarget;
-use crate::error::{Error, Result};
+use crate::error::{Result, combine_errors};
 
 pub use list::{ListFlags, print_services};
 pub use progress::{Operation, wait_for_stack};
@@ -99,9 +99,4 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Update(args) => update::update(host, *args).await,
         Command::Wait(args) => wait_command::wait(host, args).await,
     }
-}
-
-/// Combines the collected error messages into one error. Returns `Ok` if there are none.
-fn combine_errors(failed: Vec<String>) -> Result<()> {
-    if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }

@@ -10,13 +10,12 @@ use model::{Node, Service, SlotKey, Task, TaskState};
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::combine_errors;
 use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::node::task_row;
 use crate::docker_config::listing_format;
-use crate::error::Result;
+use crate::error::{Result, combine_errors, find_each};
 use crate::output::format::{self, Format, Listing};
 
 /// Flags shared by `orca service ps` and `orca stack ps`.
@@ -60,14 +59,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
-    let mut wanted = Vec::new();
-    let mut failed = Vec::new();
-    for name in &args.services {
-        match find(&services, name) {
-            Ok(service) => wanted.push(service.clone()),
-            Err(error) => failed.push(error.to_string()),
-        }
-    }
+    let (wanted, failed) = find_each(&args.services, |name| find(&services, name).cloned());
 
     if !wanted.is_empty() {
         print_tasks(&mut client, &wanted, &args.flags).await?;
