@@ -52,6 +52,11 @@ pub fn from_config(value: Option<String>) -> Result<Format> {
 }
 
 impl Format {
+    /// Applies `--quiet`, which replaces the default table with `template`. Any other format takes precedence.
+    pub fn with_quiet(&self, quiet: bool, template: &str) -> Self {
+        if quiet && *self == Self::Table { Self::Template(template.into()) } else { self.clone() }
+    }
+
     /// Returns whether the format is a template that contains `field`.
     pub fn mentions(&self, field: &str) -> bool {
         matches!(self, Self::Columns(text) | Self::Template(text) if text.contains(field))

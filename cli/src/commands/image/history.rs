@@ -53,11 +53,9 @@ pub async fn history(host: &DaemonTarget, args: HistoryArgs) -> Result<()> {
     let steps = client.images.history(request).await?.into_inner().steps;
     let now = clock::now();
     let rows: Vec<Value> = steps.iter().map(|step| Value::from(&args.describe(step, now))).collect();
-    if args.quiet && args.format == Format::Table {
-        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
     let dated = LISTING.columns.replace("Since", "At");
-    Listing { columns: if args.human { LISTING.columns } else { &dated }, ..LISTING }.print(&args.format, &rows)
+    Listing { columns: if args.human { LISTING.columns } else { &dated }, ..LISTING }
+        .print(&args.format.with_quiet(args.quiet, "{{.ID}}"), &rows)
 }
 
 impl HistoryArgs {

@@ -64,12 +64,9 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             Row::row(&row, labels)
         })
         .collect();
-    if args.quiet && format == Format::Table {
-        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
 
     let listing = if args.verbose { VERBOSE } else { LISTING };
-    listing.print(&format, &rows)
+    listing.print(&format.with_quiet(args.quiet, "{{.ID}}"), &rows)
 }
 
 const LISTING: Listing<'_> = Listing {

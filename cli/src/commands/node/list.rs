@@ -46,10 +46,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     shown.sort_by_cached_key(|node| (format::natural_key(&node.description.hostname), node.id));
 
     let rows: Vec<Value> = shown.iter().map(|node| Value::row(&row(&nodes, node), Default::default())).collect();
-    if args.quiet && format == Format::Table {
-        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
-
+    let format = format.with_quiet(args.quiet, "{{.ID}}");
     LISTING.print(&format, &rows)?;
     if format == Format::Table {
         let suspects = explain::nodes_sharing_an_address(&nodes.nodes);

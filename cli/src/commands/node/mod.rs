@@ -5,7 +5,7 @@ mod drain;
 pub mod inspect;
 mod list;
 mod promote;
-mod ps;
+pub mod ps;
 mod remove;
 mod role;
 mod update;
@@ -16,8 +16,6 @@ use model::Node;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result, combine_errors};
-
-pub use ps::row as task_row;
 
 /// Subcommands of `orca node`.
 #[derive(Debug, Subcommand)]

@@ -38,7 +38,8 @@ pub struct Args {
     nodes: Vec<String>,
 }
 
-const LISTING: Listing<'_> = Listing {
+/// The table of tasks, which `service ps` and `stack ps` also print.
+pub const LISTING: Listing<'_> = Listing {
     kind: "*formatter.taskContext",
     columns: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
     headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
@@ -70,15 +71,12 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 
     rows.sort_by(|a, b| a["Name"].as_str().map(format::natural_key).cmp(&b["Name"].as_str().map(format::natural_key)));
     let rows: Vec<Value> = rows.iter().map(|row| Value::row(row, Default::default())).collect();
-    if args.quiet && format == Format::Table {
-        LISTING.print(&Format::Template("{{.ID}}".into()), &rows)?;
-    } else {
-        LISTING.print(&format, &rows)?;
-    }
+    LISTING.print(&format.with_quiet(args.quiet, "{{.ID}}"), &rows)?;
     combine_errors(failed)
 }
 
-fn desired_state(task: &Task) -> &'static str {
+/// Returns the desired state of a task, as the filter `desired-state` names it.
+pub fn desired_state(task: &Task) -> &'static str {
     match task.desired {
         TaskState::Ready => "accepted",
         state if state <= TaskState::Running => "running",
@@ -91,21 +89,24 @@ pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if no_trunc { usize::MAX } else { 12 };
     let error = task.status.error.clone().or_else(|| last_crash(task)).unwrap_or_default();
-    let error =
-        if no_trunc || error.chars().count() <= 30 { error } else { error.chars().take(29).chain(['…']).collect() };
     let state = capitalize(&current_state(task, now));
     let since: Duration = now.since(task.status.at);
 
     json!({
         "CurrentState": format!("{state} {} ago", human::duration(since)),
         "DesiredState": capitalize(desired_state(task)),
-        "Error": if error.is_empty() { error } else { format!("\"{error}\"") },
+        "Error": if error.is_empty() { error } else { error_cell(&error, no_trunc) },
         "ID": task.id.to_string().chars().take(length).collect::<String>(),
         "Image": if no_trunc { image.as_str() } else { human::display_name(image) },
         "Name": task.name,
         "Node": node,
         "Ports": "",
     })
+}
+
+/// Formats the ERROR column: quoted, and truncated to 30 characters unless `no_trunc` is set.
+pub fn error_cell(error: &str, no_trunc: bool) -> String {
+    if no_trunc || error.chars().count() <= 30 { format!("\"{error}\"") } else { format!("\"{error:.29}…\"") }
 }
 
 /// Returns the state to show. A task stays in the running state while its node restarts the container or waits for its

@@ -62,10 +62,7 @@ pub async fn list(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
         Kind::Secret => SECRETS,
         Kind::Config => CONFIGS,
     };
-    if args.quiet && format == Format::Table {
-        return listing.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
-    listing.print(&format, &rows)
+    listing.print(&format.with_quiet(args.quiet, "{{.ID}}"), &rows)
 }
 
 fn row(kind: Kind, content: &SecretOrConfig, now: Timestamp) -> Json {

@@ -69,12 +69,9 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     };
 
     let rows: Vec<Value> = shown.iter().map(to_row).collect();
-    if flags.quiet && format == Format::Table {
-        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
 
     let columns = [LISTING.columns, if shows_runs { "\t{{.LastRun}}\t{{.NextRun}}" } else { "" }].concat();
-    Listing { columns: &columns, ..LISTING }.print(&format, &rows)
+    Listing { columns: &columns, ..LISTING }.print(&format.with_quiet(flags.quiet, "{{.ID}}"), &rows)
 }
 
 fn row(service: &Service, counts: TaskCounts, no_trunc: bool) -> Json {

@@ -6,17 +6,16 @@ use api::control::ListTasksRequest;
 use client::services::list_named;
 use docker_types::filters::Filters;
 use explain::short_name;
-use model::{Node, Service, SlotKey, Task, TaskState};
-use serde_json::{Value as Json, json};
+use model::{Node, Service, SlotKey, Task};
 use template::Value;
 
 use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::commands::node::task_row;
+use crate::commands::node::ps::{LISTING, desired_state, error_cell, row as task_row};
 use crate::docker_config::listing_format;
 use crate::error::{Result, combine_errors, find_each};
-use crate::output::format::{self, Format, Listing};
+use crate::output::format::{self, Format};
 
 /// Flags shared by `orca service ps` and `orca stack ps`.
 #[derive(Debug, Clone, clap::Args)]
@@ -47,12 +46,6 @@ pub struct Args {
     #[arg(required = true)]
     services: Vec<String>,
 }
-
-const LISTING: Listing<'_> = Listing {
-    kind: "*formatter.taskContext",
-    columns: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
-    headers: &[("DesiredState", "DESIRED STATE"), ("CurrentState", "CURRENT STATE")],
-};
 
 /// Lists the tasks of the given services.
 pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
@@ -115,7 +108,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
     let rows = shown.into_iter().map(|task| {
         let mut row = task_row(task, &node_name(task), flags.no_trunc || flags.quiet, now);
         if let Some(reason) = reply.waiting.get(&task.id.to_string()).filter(|_| task.status.error.is_none()) {
-            row["Error"] = error_cell(reason, flags.no_trunc);
+            row["Error"] = error_cell(reason, flags.no_trunc).into();
         }
         let earlier = seen.insert((task.service, task.slot_key()), ()).is_some();
         let quoted = !matches!(format, Format::Json | Format::Template(_));
@@ -124,22 +117,5 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
     });
 
     let rows: Vec<Value> = rows.collect();
-    if flags.quiet && format == Format::Table {
-        return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
-    }
-    LISTING.print(&format, &rows)
-}
-
-fn error_cell(reason: &str, no_trunc: bool) -> Json {
-    let cut = |text: &str| text.chars().take(29).chain(['…']).collect::<String>();
-    let text = if no_trunc || reason.chars().count() <= 30 { reason.to_owned() } else { cut(reason) };
-    json!(format!("\"{text}\""))
-}
-
-fn desired_state(task: &Task) -> &'static str {
-    match task.desired {
-        TaskState::Ready => "accepted",
-        state if state <= TaskState::Running => "running",
-        _ => "shutdown",
-    }
+    LISTING.print(&format.with_quiet(flags.quiet, "{{.ID}}"), &rows)
 }

@@ -148,7 +148,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
         });
         rows.extend(is_selected.then(|| Value::row(&row, labels)));
     }
-    LISTING.print(&if quiet && format == Format::Table { Format::Template("{{.Name}}".into()) } else { format }, &rows)
+    LISTING.print(&format.with_quiet(quiet, "{{.Name}}"), &rows)
 }
 
 /// Makes the cluster forget a copy of a volume. Its files stay on the node.

@@ -1,7 +1,5 @@
 //! `orca volume ls`.
 
-use std::collections::BTreeMap;
-
 use api::node::{ListVolumesRequest, Volume};
 use clap::Args;
 use client::volumes::{FILTERS, matches};
@@ -55,15 +53,8 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
 /// Prints volumes, sorted by name. With `quiet` and the default format, prints only the names.
 pub fn print(mut volumes: Vec<Volume>, format: &Format, quiet: bool) -> Result<()> {
     volumes.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
-    let rows: Vec<Value> = volumes.iter().map(|volume| Value::row(&row(volume), labels(volume))).collect();
-    match quiet && *format == Format::Table {
-        true => LISTING.print(&Format::Template("{{.Name}}".into()), &rows),
-        false => LISTING.print(format, &rows),
-    }
-}
-
-fn labels(volume: &Volume) -> BTreeMap<String, String> {
-    volume.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
+    let rows: Vec<Value> = volumes.iter().map(|volume| Value::row(&row(volume), volume.labels.clone())).collect();
+    LISTING.print(&format.with_quiet(quiet, "{{.Name}}"), &rows)
 }
 
 /// Returns the table row of a volume, with Docker's field names.
