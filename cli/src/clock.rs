@@ -14,10 +14,17 @@ pub fn docker_time(at: Timestamp) -> String {
     format!("{} +0000 UTC", seconds.replacen('T', " ", 1))
 }
 
-/// Parses a time given as RFC 3339, a date, Unix seconds, or a duration before `now` (such as `10m`). A time without a
-/// zone is in the local time zone.
-pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, time_spec::TimeSpecError> {
-    time_spec::parse(text, now, &TimeZone::system())
+/// Parses the value of a flag such as `--since` to Unix nanoseconds. It is RFC 3339, a date, Unix seconds, or a
+/// duration before `now` (such as `10m`). A time without a zone is in the local time zone.
+///
+/// # Errors
+/// Returns [`Error::Flag`] if the time is invalid.
+pub fn parse_flag(flag: &'static str, text: Option<&str>, now: Timestamp) -> Result<Option<i64>, Error> {
+    let Some(text) = text else { return Ok(None) };
+    match time_spec::parse(text, now, &TimeZone::system()) {
+        Ok(at) => Ok(Some(at.0)),
+        Err(error) => Err(Error::Flag { flag, value: text.into(), reason: error.to_string() }),
+    }
 }
 
 /// Rewrites each `until=TIME` filter of a prune command to Unix seconds. This makes a relative time mean the same

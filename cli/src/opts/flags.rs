@@ -99,13 +99,17 @@ pub fn env_file(text: &str) -> Result<Vec<String>, ValueError> {
 
 /// Reads and parses several `--env-file` files, and returns their entries in order.
 pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
+    read_entries("--env-file", paths)
+}
+
+fn read_entries(flag: &'static str, paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     let mut items = Vec::new();
     for path in paths {
         let read = std::fs::read_to_string(path);
         let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
         let lines = env_file(&text);
         items.extend(lines.map_err(|error| Error::Flag {
-            flag: "--env-file",
+            flag,
             value: path.display().to_string(),
             reason: error.to_string(),
         })?);
@@ -115,20 +119,10 @@ pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
 
 /// Merges the labels from `--label-file` files (one per line) and from `--label` flags. Flags take precedence.
 pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTreeMap<String, String>, Error> {
-    let mut all = BTreeMap::new();
-    for path in paths {
-        let read = std::fs::read_to_string(path);
-        let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
-        let lines = env_file(&text);
-        let lines = lines.map_err(|error| Error::Flag {
-            flag: "--label-file",
-            value: path.display().to_string(),
-            reason: error.to_string(),
-        })?;
-        // As in Docker, a line without a value is ignored.
-        all.extend(lines.iter().filter(|line| line.contains('=')).map(|line| docker_types::parse::key_value(line)));
-    }
-
+    let lines = read_entries("--label-file", paths)?;
+    // As in Docker, a line without a value is ignored.
+    let pairs = lines.iter().filter(|line| line.contains('=')).map(|line| docker_types::parse::key_value(line));
+    let mut all = BTreeMap::from_iter(pairs);
     all.extend(labels(items));
     Ok(all)
 }

@@ -48,13 +48,6 @@ impl LogsFlags {
     /// Builds the logs request for a container from these flags.
     pub fn request(&self, container: String) -> Result<LogsRequest> {
         let now = clock::now();
-        let time = |flag, text: &Option<String>| match text {
-            None => Ok(None),
-            Some(text) => match clock::parse(text, now) {
-                Ok(at) => Ok(Some(at.0)),
-                Err(error) => Err(Error::Flag { flag, value: text.clone(), reason: error.to_string() }),
-            },
-        };
 
         // As in Docker, anything but a number of lines means all lines.
         let tail = self.tail.parse().ok();
@@ -62,9 +55,9 @@ impl LogsFlags {
             container,
             follow: self.follow,
             tail,
-            since: time("--since", &self.since)?,
+            since: clock::parse_flag("--since", self.since.as_deref(), now)?,
             // As in Docker, `--until 0` sets no limit.
-            until: time("--until", &self.until)?.filter(|until| *until != 0),
+            until: clock::parse_flag("--until", self.until.as_deref(), now)?.filter(|until| *until != 0),
             stdout: true,
             stderr: true,
             timestamps: self.timestamps,

@@ -10,7 +10,7 @@ use template::Value;
 use super::audit_sources::{NodeEvent, read_node, read_nodes};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca system audit`.
@@ -36,15 +36,10 @@ const LISTING: Listing<'_> = Listing {
 /// Lists the changes made by users and the denied requests that are still in the audit logs, oldest first.
 pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["by", "action", "kind", "name", "node"])?;
-    let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
-    let since = since.map_err(|error| Error::Flag {
-        flag: "--since",
-        value: args.since.clone().unwrap_or_default(),
-        reason: error.to_string(),
-    })?;
+    let since = clock::parse_flag("--since", args.since.as_deref(), clock::now())?;
 
     let mut client = Client::connect(host).await?;
-    let events = all_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
+    let events = all_events(&mut client, Timestamp(since.unwrap_or(0))).await?;
     let matches = |(node, event): &&NodeEvent| {
         !event.actor.is_empty()
             && filters.any("by", |by| event.actor == by || event.actor.split('@').next() == Some(by))

@@ -115,13 +115,6 @@ async fn next_event(items: &mut mpsc::Receiver<StreamItem>) -> Option<Event> {
 /// Builds an events request from the `--since`, `--until` and `--filter` values.
 pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> Result<EventsRequest> {
     let now = clock::now();
-    let time = |flag: &'static str, text: Option<&str>| {
-        let parsed = text.map(|text| {
-            clock::parse(text, now).map_err(|error| Error::Flag { flag, value: text.into(), reason: error.to_string() })
-        });
-        Ok::<_, Error>(parsed.transpose()?.map(|at| at.0))
-    };
-
     let mut map: HashMap<String, StringList> = HashMap::new();
     for filter in filters {
         let (key, value) = model::filter::parse_pair(filter).map_err(|error| Error::Flag {
@@ -133,7 +126,9 @@ pub fn request(since: Option<&str>, until: Option<&str>, filters: &[String]) -> 
     }
 
     let filters = map.into_iter().collect();
-    Ok(EventsRequest { since: time("--since", since)?, until: time("--until", until)?, filters })
+    let since = clock::parse_flag("--since", since, now)?;
+    let until = clock::parse_flag("--until", until, now)?;
+    Ok(EventsRequest { since, until, filters })
 }
 
 fn format_event(event: &Event, format: &Format) -> Result<SafeText> {
