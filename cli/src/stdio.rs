@@ -22,7 +22,7 @@ use tonic::Streaming;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 use crate::opts::detach_keys::{self, DetachKeys};
-use crate::output::terminal::{self, RawMode};
+use crate::output::terminal::{self, InputMode};
 
 /// A message from the CLI to the container.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ async fn copy_streams<T: From<Input> + Send + 'static>(
     options: AttachOptions,
 ) -> Result<AttachEnd> {
     let _raw =
-        if options.tty && options.stdin && terminal::stdin_is_terminal() { Some(RawMode::enter()?) } else { None };
+        if options.tty && options.stdin && terminal::stdin_is_terminal() { Some(InputMode::raw()?) } else { None };
     retain_freed_buffers();
     let (detach, mut detached) = mpsc::channel::<()>(1);
     let mut feeders = Vec::new();

@@ -1,7 +1,6 @@
 //! Terminal handling for the CLI: TTY detection, size, raw mode and prompts.
 
 use std::io::IsTerminal;
-use std::os::fd::{AsFd, BorrowedFd};
 
 use rustix::termios::{self, OptionalActions, Termios};
 
@@ -77,58 +76,36 @@ pub fn confirm_pruning(kind: &str, what: &str, filters: &[String]) -> Result<()>
     if confirm(&question)? { Ok(()) } else { Err(Error::Declined(format!("{kind} prune has been cancelled"))) }
 }
 
-/// A guard that keeps the terminal in raw mode. Dropping it restores the previous settings.
+/// A guard that keeps the terminal in a changed mode. Dropping it restores the previous settings.
 #[derive(Debug)]
-pub struct RawMode {
+pub struct InputMode {
     original: Termios,
 }
 
-impl RawMode {
+impl InputMode {
     /// Puts standard input into raw mode (cfmakeraw(3)).
-    pub fn enter() -> Result<Self> {
-        let error =
-            |error: rustix::io::Errno| Error::Terminal { action: "set the terminal's mode", source: error.into() };
-        let stdin = std::io::stdin();
-        let original = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
-        let mut raw = original.clone();
-        raw.make_raw();
-        set(stdin.as_fd(), &raw).map_err(error)?;
-        Ok(Self { original })
+    pub fn raw() -> Result<Self> {
+        Self::enter("set the terminal's mode", Termios::make_raw)
     }
-}
 
-impl Drop for RawMode {
-    fn drop(&mut self) {
-        let _ = set(std::io::stdin().as_fd(), &self.original);
-    }
-}
-
-/// A guard that keeps terminal echo disabled. Dropping it restores the previous settings.
-#[derive(Debug)]
-pub struct HiddenInput {
-    original: Termios,
-}
-
-impl HiddenInput {
     /// Disables echo on standard input (termios(3)).
-    pub fn enter() -> Result<Self> {
-        let error =
-            |error: rustix::io::Errno| Error::Terminal { action: "disable terminal echo", source: error.into() };
-        let stdin = std::io::stdin();
-        let original = termios::tcgetattr(stdin.as_fd()).map_err(error)?;
-        let mut hidden = original.clone();
-        hidden.local_modes.remove(termios::LocalModes::ECHO);
-        set(stdin.as_fd(), &hidden).map_err(error)?;
+    pub fn hidden() -> Result<Self> {
+        Self::enter("disable terminal echo", |mode| mode.local_modes.remove(termios::LocalModes::ECHO))
+    }
+
+    fn enter(action: &'static str, change: fn(&mut Termios)) -> Result<Self> {
+        let error = |error: rustix::io::Errno| Error::Terminal { action, source: error.into() };
+        let original = termios::tcgetattr(std::io::stdin()).map_err(error)?;
+
+        let mut changed = original.clone();
+        change(&mut changed);
+        termios::tcsetattr(std::io::stdin(), OptionalActions::Drain, &changed).map_err(error)?;
         Ok(Self { original })
     }
 }
 
-impl Drop for HiddenInput {
+impl Drop for InputMode {
     fn drop(&mut self) {
-        let _ = set(std::io::stdin().as_fd(), &self.original);
+        let _ = termios::tcsetattr(std::io::stdin(), OptionalActions::Drain, &self.original);
     }
-}
-
-fn set(fd: BorrowedFd<'_>, termios: &Termios) -> rustix::io::Result<()> {
-    termios::tcsetattr(fd, OptionalActions::Drain, termios)
 }

@@ -104,7 +104,7 @@ fn prompt(question: &str, secret: bool) -> Result<String> {
     }
 
     SafeText::new(question).eprint();
-    let hidden = if secret { Some(terminal::HiddenInput::enter()?) } else { None };
+    let hidden = if secret { Some(terminal::InputMode::hidden()?) } else { None };
     let mut input = String::new();
     let read = std::io::stdin().lock().read_line(&mut input).map_err(failed);
     drop(hidden);

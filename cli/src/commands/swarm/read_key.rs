@@ -42,7 +42,7 @@ fn read_line(input: &mut impl BufRead) -> Result<String> {
 
 fn prompt(question: &str) -> Result<String> {
     SafeText::new(question).eprint();
-    let hidden = terminal::HiddenInput::enter()?;
+    let hidden = terminal::InputMode::hidden()?;
     let key = read_line(&mut std::io::stdin().lock());
     drop(hidden);
     eprintln!();
