@@ -2,7 +2,6 @@
 
 use api::control::{LocateContainerRequest, LocateContainerResponse};
 use api::node::InspectContainerRequest;
-use api::swarm::GetSwarmRequest;
 use tonic::Code;
 
 use super::Client;
@@ -22,7 +21,7 @@ pub async fn find(client: &Client, name: &str) -> Result<(Client, String)> {
     match local.control.locate_container(LocateContainerRequest { name: name.into() }).await {
         Ok(reply) => {
             let LocateContainerResponse { node, container, .. } = reply.into_inner();
-            let here = local.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+            let here = local.local_node().await?;
             Ok((if node == here { local } else { client.for_node(&node)? }, container))
         }
         Err(status) if status.code() == Code::NotFound => Err(missing.into()),

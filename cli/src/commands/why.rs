@@ -6,11 +6,10 @@ use api::control::ListTasksRequest;
 use client::routes::RouteTable;
 use explain::why::{Explainer, routes};
 use explain::{ClusterState, pulls};
-use model::{Service, ServiceId, Task, Timestamp};
+use model::{Service, ServiceId, Task};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
-use crate::commands::system;
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -61,10 +60,8 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 async fn fetch_state(client: &mut Client, services: &[Service]) -> Result<ClusterState> {
     let mut state = ClusterState::default();
     services.iter().for_each(|service| state.put_service(service.clone()));
-    for node in client.control.cluster_with_all_nodes().await?.nodes {
-        state.put_node(node.try_into()?);
-    }
-    system::audit_events(client, Timestamp(0)).await?.into_iter().for_each(|event| state.push_event(event));
+    client.control.nodes().await?.into_iter().for_each(|node| state.put_node(node));
+    client.control.audit_events(0, 0).await?.into_iter().for_each(|event| state.push_event(event));
     Ok(state)
 }
 

@@ -23,8 +23,7 @@ pub struct ClusterVolumes {
 impl ClusterVolumes {
     /// Combines the managers' records with the volumes that the nodes last reported.
     pub async fn fetch(client: &mut Connection) -> Result<Self, tonic::Status> {
-        let nodes = client.control.cluster_with_all_nodes().await?.nodes;
-        let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+        let nodes = client.control.nodes().await?;
         Self::fetch_for(client, nodes).await
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use api::node::{Container, LogsRequest};
-use api::swarm::GetSwarmRequest;
 use clap::Args;
 use client::projects::{ProjectState, StateWatch, containers};
 use compose::exits::{Exit, ExitTracker};
@@ -67,7 +66,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     }
 
     let mut watch = open_watch(&mut client, &name, request.follow).await;
-    let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let local_node = client.local_node().await?;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
     let runs = containers.iter().filter_map(last_run).collect();
     let labels = Vec::new();

@@ -50,9 +50,8 @@ struct ClusterView {
 
 impl ClusterView {
     async fn fetch(client: &mut Client) -> Result<Self> {
-        let nodes = client.control.cluster_with_all_nodes().await?.nodes;
         Ok(Self {
-            nodes: nodes.into_iter().map(Node::try_from).collect::<Result<_, _>>()?,
+            nodes: client.control.nodes().await?,
             services: services::list_all(client, None).await?,
             serving: serving_tasks(client).await?,
         })

@@ -84,12 +84,12 @@ pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node
 impl ClusterNodes {
     async fn fetch(client: &mut Client) -> Result<Self> {
         let reply = client.control.cluster_with_all_nodes().await?;
-        Self::new(reply, client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node)
+        Self::new(reply, client.local_node().await?)
     }
 
     /// Fetches only the nodes that [`find`](Self::find) needs to resolve `names`.
     async fn fetch_named(client: &mut Client, names: &[String]) -> Result<Self> {
-        let self_id = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
+        let self_id = client.local_node().await?;
         let names = names.iter().map(|name| if name == "self" { &self_id } else { name }).cloned().collect();
         Self::new(client.control.cluster_with_nodes(names).await?, self_id)
     }

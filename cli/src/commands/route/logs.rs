@@ -7,7 +7,6 @@ use api::node::{AccessLogBatch, AccessLogsRequest};
 use api::swarm::GetSwarmRequest;
 use futures::StreamExt;
 use futures::future::join_all;
-use model::Node;
 use serde::{Deserialize, Serialize};
 use tonic::{Status, Streaming};
 
@@ -108,10 +107,9 @@ async fn nodes(mut client: Client) -> Result<Vec<(String, Client)>> {
 
     let local = swarm.node;
     let mut found = Vec::new();
-    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
+    let nodes = client.control.nodes().await?;
     let is_alone = nodes.len() == 1;
     for node in nodes {
-        let node = Node::try_from(node)?;
         let id = node.id.to_string();
         found.push((node.name(), if is_alone || id == local { client.clone() } else { client.for_node(&id)? }));
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::ListTasksRequest;
 use api::node::LogsRequest;
-use api::swarm::GetSwarmRequest;
 use api::tunnel::MAX_TUNNELS;
 use client::log_mux::StartedTask;
 use client::projects::{ProjectState, StateWatch};
@@ -141,7 +140,7 @@ struct LinePrefix {
 
 impl LogPrinter {
     async fn new(mut client: Client, args: PrefixFlags, request: LogsRequest, task: Option<TaskId>) -> Result<Self> {
-        let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+        let local_node = client.local_node().await?;
         let (nodes, prefixes, failed) = Default::default();
         Ok(Self { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed })
     }

@@ -20,8 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Compares the state digests of all managers. Fails if they differ or if a manager does not respond.
 pub async fn verify(host: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
-    let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<Node>, api::Error>>()?;
+    let nodes = client.control.nodes().await?;
     let managers: Vec<Node> = nodes.into_iter().filter(|node| node.manager.is_some()).collect();
     if managers.is_empty() {
         return Err(Error::Precondition(

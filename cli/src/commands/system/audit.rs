@@ -1,7 +1,5 @@
 //! `orca system audit`: shows who changed what in the cluster, and which requests were denied.
 
-use api::control::WatchAuditLogRequest;
-use api::types::AuditEvent;
 use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::json;
@@ -10,7 +8,7 @@ use template::Value;
 use super::audit_sources::{NodeEvent, read_node, read_nodes};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca system audit`.
@@ -55,7 +53,7 @@ pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
 
 /// Merges the cluster's events with those of its nodes. Without the managers, returns only this node's events.
 async fn all_events(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEvent>> {
-    let mut events = match audit_events(client, since).await {
+    let mut events = match client.control.audit_events(since.0, 0).await.map_err(Error::from) {
         Ok(cluster) => {
             let nodes = read_nodes(client, since).await.unwrap_or_else(|error| {
                 eprintln!("WARNING: the nodes' local changes and denials are missing: {error}");
@@ -70,21 +68,11 @@ async fn all_events(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEve
         }
     };
     if let Some(mut projects) = client.project_manager().await? {
-        events.extend(audit_events(&mut projects, since).await?.into_iter().map(|event| ("(local)".into(), event)));
+        let local = projects.control.audit_events(since.0, 0).await?;
+        events.extend(local.into_iter().map(|event| ("(local)".into(), event)));
     }
 
     events.sort_by_key(|(_, event)| event.at);
-    Ok(events)
-}
-
-/// Fetches the audit events since the given time from the managers.
-pub async fn audit_events(client: &mut Client, since: Timestamp) -> Result<Vec<AuditEvent>> {
-    let request = WatchAuditLogRequest { since: Some(since.0), after: 0, follow: false };
-    let mut stream = client.control.watch_audit_log(request).await?.into_inner();
-    let mut events = Vec::new();
-    while let Some(event) = stream.message().await? {
-        events.push(event);
-    }
     Ok(events)
 }
 

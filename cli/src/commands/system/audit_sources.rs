@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use api::swarm::GetSwarmRequest;
 use api::types::AuditEvent;
 use futures::StreamExt;
 use model::{Node, NodeState, Timestamp};
@@ -24,9 +23,8 @@ pub async fn read_node(mut client: Client, name: &str, since: Timestamp) -> Resu
 
 /// Reads the logs of all nodes through a manager. Prints a warning for each node that cannot be read.
 pub async fn read_nodes(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEvent>> {
-    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
-    let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
-    let here = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let nodes = client.control.nodes().await?;
+    let here = client.local_node().await?;
     let name_of = |id: &str| nodes.iter().find(|node| node.id.to_string() == id).map_or(id.to_owned(), Node::name);
     let mut events = read_node(client.clone(), &name_of(&here), since).await?;
     let others = nodes.iter().filter(|node| node.id.to_string() != here);

@@ -105,7 +105,7 @@ async fn discover_nodes(
     };
     reply.cluster.and_then(|cluster| cluster.identity)?;
 
-    let local_node = audit_request.swarm.get_swarm(GetSwarmRequest {}).await.ok()?.into_inner().node;
+    let local_node = audit_request.local_node().await.ok()?;
     let mut sources = Vec::new();
     for node in reply.nodes {
         let name = node.description.map(|description| description.hostname).unwrap_or_default();

@@ -16,7 +16,6 @@ use clap::Subcommand;
 use crate::client::{self, DaemonTarget};
 use crate::error::Result;
 
-pub use audit::audit_events;
 pub use info::{InfoArgs, info};
 pub use version::{VersionArgs, version};
 

@@ -77,6 +77,11 @@ impl Connection {
         Self { control: control_client(self.channel.clone(), policy.clone()), policy, ..self.clone() }
     }
 
+    /// Returns the ID of the connected node.
+    pub async fn local_node(&mut self) -> Result<String, tonic::Status> {
+        Ok(self.swarm.get_swarm(crate::swarm::GetSwarmRequest {}).await?.into_inner().node)
+    }
+
     /// Returns whether the connected node is a member of a swarm.
     pub async fn is_in_swarm(&self) -> Result<bool, tonic::Status> {
         let swarm = self.swarm.clone().get_swarm(crate::swarm::GetSwarmRequest {}).await?;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use model::{Network, Service, Task, TaskCounts};
+use model::{Network, Node, Service, Task, TaskCounts};
 use tonic::Status;
 
 use super::PolicyChannel;
 use crate::control::control_client::ControlClient;
 use crate::control::{
-    self, GetClusterRequest, GetClusterResponse, ListNetworksRequest, ListServicesRequest, ListTasksRequest, NodeFilter,
+    self, GetClusterRequest, GetClusterResponse, ListNetworksRequest, ListServicesRequest, ListTasksRequest,
+    NodeFilter, WatchAuditLogRequest,
 };
 use crate::{Error, types};
 
@@ -81,6 +82,23 @@ impl ControlClient<PolicyChannel> {
     pub async fn networks(&mut self) -> Result<Vec<Network>, Status> {
         let response = self.list_networks(ListNetworksRequest { stack: None, omit_leases: true }).await?.into_inner();
         Ok(response.networks.into_iter().map(Network::try_from).collect::<Result<_, Error>>()?)
+    }
+
+    /// Returns the audit events since the time `since`, in Unix nanoseconds, and after the state version `after`.
+    pub async fn audit_events(&mut self, since: i64, after: u64) -> Result<Vec<types::AuditEvent>, Status> {
+        let request = WatchAuditLogRequest { since: Some(since), after, follow: false };
+        let mut stream = self.watch_audit_log(request).await?.into_inner();
+        let mut events = Vec::new();
+        while let Some(event) = stream.message().await? {
+            events.push(event);
+        }
+        Ok(events)
+    }
+
+    /// Returns all nodes.
+    pub async fn nodes(&mut self) -> Result<Vec<Node>, Status> {
+        let nodes = self.cluster_with_all_nodes().await?.nodes;
+        Ok(nodes.into_iter().map(Node::try_from).collect::<Result<_, Error>>()?)
     }
 
     /// Returns the cluster without its nodes.

@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use api::client::retry::RETRY_TIMEOUT;
-use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
 use client::projects::ProjectState;
 use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
-use tonic::Status;
 
 use super::wait::{WaitError, WaitFlags};
 use crate::client::Client;
@@ -214,7 +212,7 @@ async fn nodes(client: &mut Client) -> Vec<Node> {
 async fn audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>> {
     let mut retry = reporter::session(client).retry_window(RETRY_TIMEOUT);
     loop {
-        match read_audit_events(client, since).await {
+        match client.control.audit_events(0, since).await {
             Ok(events) => {
                 retry.reset();
                 return Ok(events);
@@ -222,16 +220,6 @@ async fn audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>
             Err(status) => retry.wait_to_retry(status).await.map_err(client::Error::from)?,
         }
     }
-}
-
-async fn read_audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>, Status> {
-    let request = WatchAuditLogRequest { since: Some(0), after: since, follow: false };
-    let mut events = client.control.watch_audit_log(request).await?.into_inner();
-    let mut found = Vec::new();
-    while let Some(event) = events.message().await? {
-        found.push(event);
-    }
-    Ok(found)
 }
 
 /// Returns a description of `event` if it supersedes this command's change, and `None` otherwise.

@@ -2,7 +2,6 @@
 
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::node::LogsRequest;
-use api::swarm::GetSwarmRequest;
 use axum::response::Response;
 use bytes::Bytes;
 use client::log_mux::{Line, LogEvent, LogMux, LogSource, StartedTask};
@@ -38,7 +37,7 @@ struct Target {
 async fn respond(mut engine: Engine, target: Target, version: ApiVersion, query: &Query) -> Result<Response> {
     // These routes have no parameter `until`.
     let request = LogsRequest { until: None, ..logs::request(query)? };
-    let local_node = engine.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let local_node = engine.local_node().await?;
     let watch = StateWatch::services(&engine, vec![target.service.to_string()], RetryWindow::new(RETRY_TIMEOUT, drop));
     let watch = watch.await.map_err(ApiError::unavailable)?;
     let (mux, details, failure) = Default::default();
