@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::client::Connection;
 use api::node::{Container, InspectContainerRequest, InspectImageRequest, ListContainersRequest, ListImagesRequest};
+use docker_types::container::{ContainerInspect, container_inspect};
 use tonic::Status;
 
 use super::selection::Selection;
@@ -12,6 +13,16 @@ use super::selection::Selection;
 pub async fn inspect(client: &mut Connection, name: &str) -> Result<Container, Status> {
     let request = InspectContainerRequest { container: name.into(), size: false };
     Ok(client.node.inspect_container(request).await?.into_inner())
+}
+
+/// Builds Docker's inspect object. The image supplies defaults for the settings that the user left unset.
+///
+/// # Errors
+/// Fails if the container cannot be decoded.
+pub async fn describe(client: &mut Connection, container: &Container) -> Result<ContainerInspect, api::Error> {
+    // The image may have been removed by force.
+    let image = client.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
+    container_inspect(container, &image.map(tonic::Response::into_inner).unwrap_or_default())
 }
 
 /// Returns the selected containers, newest first. With `size`, measures their writable layers.

@@ -6,6 +6,6 @@ mod list;
 mod prune;
 mod selection;
 
-pub use list::{inspect, list, replace_moved_images};
+pub use list::{describe, inspect, list, replace_moved_images};
 pub use prune::{PruneFilter, Pruned, prune};
 pub use selection::{FILTER_KEYS, Selection};

@@ -1,8 +1,8 @@
 //! `orca container inspect`, which prints Docker's JSON format.
 
-use api::node::{InspectContainerRequest, InspectImageRequest};
+use api::node::InspectContainerRequest;
 use clap::Args;
-use docker_types::container::container_inspect;
+use client::containers::describe;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget, locate};
@@ -35,11 +35,7 @@ pub async fn find(client: &mut Client, name: &str, size: bool) -> Result<Json> {
     let (mut client, container) = locate::find(client, name).await?;
     let request = InspectContainerRequest { container, size };
     let container = client.node.inspect_container(request).await?.into_inner();
-    // Fetch the image config, which supplies defaults for the settings that the user left unset. Ignore errors, because
-    // the image may have been force-removed.
-    let image = InspectImageRequest { image: container.image_id.clone() };
-    let image = client.node.inspect_image(image).await.map(tonic::Response::into_inner).unwrap_or_default();
-    Ok(json!(container_inspect(&container, &image)?))
+    Ok(json!(describe(&mut client, &container).await?))
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Lists and inspects containers.
 
-use api::node::{InspectContainerRequest, InspectImageRequest, TopContainerRequest};
+use api::node::{InspectContainerRequest, TopContainerRequest};
 use client::clock;
 use client::containers::{self, FILTER_KEYS, Selection};
-use docker_types::container::{ContainerInspect, container_inspect, container_summaries};
+use docker_types::container::{ContainerInspect, container_summaries};
 use docker_types::types::{ContainerSummary, ContainerTopResponse};
 
 use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
@@ -33,9 +33,7 @@ pub async fn inspect(
         container = engine.node.inspect_container(request).await?.into_inner();
     }
 
-    // The image may have been removed by force.
-    let image = engine.node.inspect_image(InspectImageRequest { image: container.image_id.clone() }).await;
-    let mut inspect = container_inspect(&container, &image.map(tonic::Response::into_inner).unwrap_or_default())?;
+    let mut inspect = containers::describe(&mut engine, &container).await?;
     if version < ApiVersion(45) {
         add_implicit_aliases(&mut inspect);
     }
