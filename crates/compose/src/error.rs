@@ -31,6 +31,9 @@ pub enum Error {
     #[error("cannot share {what} with service {owner}: container missing")]
     MissingOwner { what: &'static str, owner: String },
     /// The Compose files are invalid. The message lists each error with its location.
+    #[error(transparent)]
+    InvalidFiles(#[from] compose_spec::Errors),
+    /// The project or its settings do not allow the operation.
     #[error("{0}")]
     Compose(String),
     /// A `COMPOSE_*` variable is not a boolean.

@@ -79,8 +79,7 @@ pub struct LoadedProject {
 
 /// Loads a project without interpolating variables, and reports its warnings.
 pub fn load_uninterpolated(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<UninterpolatedModel> {
-    let model = compose_spec::load_uninterpolated(options, &LocalFiles(frontend));
-    let model = model.map_err(|errors| Error::Compose(errors.to_string()))?;
+    let model = compose_spec::load_uninterpolated(options, &LocalFiles(frontend))?;
     warn_once(frontend, model.warnings.iter());
     Ok(model)
 }
@@ -91,8 +90,7 @@ impl LoadedProject {
     /// # Errors
     /// Fails if a file cannot be read or fetched, or is invalid.
     pub fn load(frontend: &'static dyn Frontend, options: &LoadOptions) -> Result<Self> {
-        let loaded = compose_spec::load(options, &LocalFiles(frontend));
-        let loaded = loaded.map_err(|errors| Error::Compose(errors.to_string()))?;
+        let loaded = compose_spec::load(options, &LocalFiles(frontend))?;
         warn_once(frontend, loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
 
@@ -167,8 +165,7 @@ impl LoadedProject {
     /// Returns the build definition of a service, or `None` if it has no `build` section.
     pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
         let Some(service) = self.project.any_service(service) else { return Ok(None) };
-        let build = compose_spec::build(&self.project, service, &LocalFiles(self.frontend));
-        let build = build.map_err(|errors| Error::Compose(errors.to_string()))?;
+        let build = compose_spec::build(&self.project, service, &LocalFiles(self.frontend))?;
         warn_once(self.frontend, build.iter().flat_map(|build| &build.warnings));
         Ok(build)
     }
@@ -179,8 +176,7 @@ impl LoadedProject {
             return Ok(Default::default());
         }
 
-        let unused =
-            compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
+        let unused = compose_spec::unused_resources(&self.project)?;
         match unused.networks.iter().find(|network| network.driver == "overlay") {
             None => Ok(unused),
             Some(network) => Err(Error::Unsupported {
@@ -217,8 +213,7 @@ impl LoadedProject {
         let mut options = self.translate_options(services, no_deps, scale);
         // Translate first, so that no provider runs for an invalid file.
         let stack = self.translate(&options)?;
-        let providers = compose_spec::providers(&self.project, &options);
-        let providers = providers.map_err(|errors| Error::Compose(errors.to_string()))?;
+        let providers = compose_spec::providers(&self.project, &options).map_err(Error::from)?;
 
         if dry_run {
             for provider in providers {
@@ -251,8 +246,7 @@ impl LoadedProject {
 
     /// Returns the services that have a `provider`.
     pub fn providers(&self) -> Result<Vec<compose_spec::Provider>> {
-        let providers = compose_spec::providers(&self.project, &TranslateOptions::default());
-        providers.map_err(|errors| Error::Compose(errors.to_string()))
+        Ok(compose_spec::providers(&self.project, &TranslateOptions::default())?)
     }
 
     /// Selects the provider services among `named`, or all of them if `named` is empty.
@@ -286,8 +280,7 @@ impl LoadedProject {
             ..options.clone()
         };
 
-        let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend));
-        let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
+        let translation = compose_spec::translate(&self.project, &options, &LocalFiles(self.frontend))?;
         warn_once(self.frontend, translation.warnings.iter());
         let mut stack = translation.stack;
         for service in &mut stack.services {

@@ -138,8 +138,7 @@ impl Bundle {
             let extends = own.extends.iter().map(|named| (named, name(named, "yaml")));
             let names: Vec<(&FileReference, String)> = env_files.chain(extends).collect();
             let display_path = source.path.display().to_string();
-            let text = rewrite_references(&display_path, &source.contents.text, &names)
-                .map_err(|errors| Error::Compose(errors.to_string()))?;
+            let text = rewrite_references(&display_path, &source.contents.text, &names)?;
             let base = source.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let mut part = compose_file(source.extended_as.as_deref().unwrap_or(&base), text);
             if source.extended_as.is_some() {
@@ -176,8 +175,7 @@ impl SourceFile {
         let missing = || std::io::Error::from(std::io::ErrorKind::NotFound);
         let failed = |source| Error::File { action: "read", path: path.clone(), source };
         let bytes = read(&path)?.ok_or_else(|| failed(missing()))?;
-        let contents = summarize(&path.display().to_string(), &bytes);
-        let contents = contents.map_err(|errors| Error::Compose(errors.to_string()))?;
+        let contents = summarize(&path.display().to_string(), &bytes)?;
 
         if let Some(include) = contents.includes.first() {
             return Err(Error::Unsupported {

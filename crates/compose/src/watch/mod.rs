@@ -20,7 +20,7 @@ use rules::{Context, Rule};
 
 /// Builds the watch rules of the project's services.
 pub fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
-    let triggers = loaded.project.watch_triggers().map_err(|errors| Error::Compose(errors.to_string()))?;
+    let triggers = loaded.project.watch_triggers()?;
     if triggers.is_empty() {
         return Err(Error::Compose(
             "none of the services is configured for watch: add a `develop.watch` section to at least one".into(),
