@@ -63,7 +63,7 @@ fn registry_code(error: &registry::Error) -> Code {
         E::ManifestUnknown { .. } | E::NoLocalImage(_) => Code::NotFound,
         E::PullDenied { .. } | E::PushDenied { .. } => Code::PermissionDenied,
         E::Login { .. } => Code::Unauthenticated,
-        E::InvalidSetting { .. } => Code::InvalidArgument,
+        E::Oci(_) | E::InvalidSetting { .. } => Code::InvalidArgument,
         // Avoid `Unavailable`, which would mean that the daemon itself is unavailable.
         _ => Code::Internal,
     }
@@ -117,6 +117,7 @@ mod tests {
             (Error::Signal { text: "x".into() }, Code::InvalidArgument),
             (Error::Thread("x"), Code::Internal),
             (Error::Image(image::Error::NoSuchImage("x".into())), Code::NotFound),
+            (Error::Registry(image::Error::document("manifest", "empty").into()), Code::InvalidArgument),
         ] {
             let status = Status::from(error);
             assert_eq!(status.code(), code, "{status}");

@@ -47,7 +47,7 @@ impl Registries {
     /// Downloads `url` into the empty file `to`.
     ///
     /// # Errors
-    /// Fails if the request fails, or with [`Error::Image`] if the file exceeds the archive size limit.
+    /// Fails if the request fails, or with [`Error::Oci`] if the file exceeds the archive size limit.
     pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
         let http = HttpClient::new(self.settings.clone());
         with_retries(|| async {

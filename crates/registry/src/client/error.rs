@@ -14,10 +14,10 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// An error from a registry operation. The messages are written for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// The local store failed. Its [`oci::Error`]s become [`Error::Oci`] instead.
     #[cfg(target_os = "linux")]
     #[error(transparent)]
-    Image(#[from] image::Error),
-    #[cfg(not(target_os = "linux"))]
+    Image(image::Error),
     #[error(transparent)]
     Oci(#[from] oci::Error),
     #[error("pull access denied for {name}, repository does not exist or may require 'orca login': {message}")]
@@ -82,9 +82,12 @@ pub enum Error {
 }
 
 #[cfg(target_os = "linux")]
-impl From<oci::Error> for Error {
-    fn from(error: oci::Error) -> Self {
-        Self::Image(error.into())
+impl From<image::Error> for Error {
+    fn from(error: image::Error) -> Self {
+        match error {
+            image::Error::Oci(error) => Self::Oci(error),
+            other => Self::Image(other),
+        }
     }
 }
 

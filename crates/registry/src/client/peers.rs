@@ -193,7 +193,7 @@ impl Registries {
         reporter: &Reporter,
     ) -> Result<()> {
         match self.pull_with_peers(upstream, store, unpacker, request.clone(), reporter).await {
-            Err(Error::Image(image::Error::Oci(oci::Error::DigestMismatch { .. }))) if !upstream.is_empty() => {
+            Err(Error::Oci(oci::Error::DigestMismatch { .. })) if !upstream.is_empty() => {
                 self.pull(store, unpacker, request.clone(), reporter).await
             }
             done => done,

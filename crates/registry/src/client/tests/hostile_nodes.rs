@@ -47,7 +47,7 @@ async fn download_by_digest_is_verified_and_creates_no_tag() {
     assert_eq!(pull(&[node(server.address, &wanted, None)], &wanted).await.unwrap(), Vec::<String>::new());
     let other = Image { manifest: b"{}".to_vec(), config: Vec::new(), layer: Vec::new() };
     let error = pull(&[node(server.address, &other, None)], &other).await.unwrap_err();
-    assert!(matches!(error, Error::Image(image::Error::Oci(oci::Error::DigestMismatch { .. }))), "{error}");
+    assert!(matches!(error, Error::Oci(oci::Error::DigestMismatch { .. })), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
