@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use model::IpSubnet;
 use oci::reference::{DEFAULT_DOMAIN, Reference};
 use url::{Host, Url};
 
@@ -67,7 +68,8 @@ impl InsecureRegistry {
                 *host == authority(url) || (!host.contains(':') && url.host_str() == Some(host.as_str()))
             }
             InsecureRegistry::Network(network, prefix) => {
-                address(url).is_some_and(|ip| in_subnet(ip, *network, *prefix))
+                let subnet = IpSubnet::new(*network, *prefix);
+                subnet.zip(address(url)).is_some_and(|(subnet, ip)| subnet.contains(ip))
             }
         }
     }
@@ -129,15 +131,6 @@ pub fn address(url: &Url) -> Option<IpAddr> {
         Host::Ipv6(ip) => Some(ip.into()),
         Host::Domain(_) => None,
     }
-}
-
-fn in_subnet(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
-    let bits = |ip: IpAddr| match ip {
-        IpAddr::V4(ip) => u128::from(u32::from(ip)) << 96,
-        IpAddr::V6(ip) => u128::from(ip),
-    };
-    let mask = if prefix == 0 { 0 } else { u128::MAX << (128 - u32::from(prefix)) };
-    ip.is_ipv4() == network.is_ipv4() && bits(ip) & mask == bits(network) & mask
 }
 
 /// Returns `host[:port]`, omitting the scheme's default port.
