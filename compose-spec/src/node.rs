@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use indexmap::IndexMap;
+use indexmap::map::{Iter, IterMut, ValuesMut};
 
 /// Index of a file in [`SourceFiles`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash)]
@@ -188,6 +189,31 @@ impl Node {
 
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
         self.as_map_mut()?.get_mut(key)
+    }
+
+    /// Returns the items of the list at `key`, or nothing if there is no such list.
+    pub fn items(&self, key: &str) -> &[Node] {
+        self.get(key).and_then(Node::as_list).unwrap_or_default()
+    }
+
+    /// Returns the mutable items of the list at `key`, or nothing if there is no such list.
+    pub fn items_mut(&mut self, key: &str) -> &mut [Node] {
+        self.get_mut(key).and_then(Node::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
+    }
+
+    /// Returns the entries of the mapping at `key`, or nothing if there is no such mapping.
+    pub fn entries(&self, key: &str) -> Iter<'_, String, Node> {
+        self.get(key).and_then(Node::as_map).map(Map::iter).unwrap_or_default()
+    }
+
+    /// Returns the mutable entries of the mapping at `key`, or nothing if there is no such mapping.
+    pub fn entries_mut(&mut self, key: &str) -> IterMut<'_, String, Node> {
+        self.get_mut(key).and_then(Node::as_map_mut).map(Map::iter_mut).unwrap_or_default()
+    }
+
+    /// Returns the mutable values of the mapping at `key`, or nothing if there is no such mapping.
+    pub fn values_mut(&mut self, key: &str) -> ValuesMut<'_, String, Node> {
+        self.get_mut(key).and_then(Node::as_map_mut).map(Map::values_mut).unwrap_or_default()
     }
 
     /// Returns the nested entry at the path `keys`.

@@ -6,7 +6,7 @@ use crate::node::{Map, Node, Span, Value};
 
 /// Adds default values to the model of one set of files. Runs before paths are resolved.
 pub fn apply_defaults(model: &mut Node) {
-    for service in section(model, "services") {
+    for service in model.values_mut("services") {
         let Some(service) = service.as_map_mut() else { continue };
         if let Some(build) = service.get_mut("build") {
             set_default(build, "context", Value::String(".".into()));
@@ -58,10 +58,6 @@ fn set_default(node: &mut Node, key: &str, value: Value) {
     }
 }
 
-fn section<'a>(model: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> {
-    model.get_mut(key).and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut)
-}
-
 fn list<'a>(map: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut Node> {
     map.get_mut(key).and_then(Node::as_list_mut).into_iter().flatten()
 }
@@ -71,7 +67,7 @@ fn list<'a>(map: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut Node> {
 pub fn default_absent_keys(model: &mut Node, project: &str) {
     add_default_network(model);
     set_default_names(model, project);
-    for build in section(model, "services").filter_map(|service| service.get_mut("build")) {
+    for build in model.values_mut("services").filter_map(|service| service.get_mut("build")) {
         if build.get("dockerfile_inline").is_none() {
             set_default(build, "dockerfile", Value::String("Dockerfile".into()));
         }
@@ -92,7 +88,7 @@ pub fn copy_scale_to_replicas<'a>(services: impl Iterator<Item = &'a mut Node>) 
 
 /// Normalizes a typed model: adds implied dependencies and hook images, and fills in variables from the environment.
 pub fn normalize(model: &mut Node, env: &Env) {
-    for service in section(model, "services") {
+    for service in model.values_mut("services") {
         if let Some(service) = service.as_map_mut() {
             self::service(service, env);
         }
@@ -102,7 +98,7 @@ pub fn normalize(model: &mut Node, env: &Env) {
 fn add_default_network(model: &mut Node) {
     let mut uses_default = false;
     let mut at = Span::default();
-    for service in section(model, "services") {
+    for service in model.values_mut("services") {
         let span = service.span;
         let Some(service) = service.as_map_mut() else { continue };
         if service.contains_key("provider") || service.contains_key("network_mode") {
@@ -173,7 +169,7 @@ fn service(service: &mut Map, env: &Env) {
 /// Fills in the values of variables written in list form, such as `environment: [NAME]`. As in compose-go, variables in
 /// mapping form are filled in later, from the top-level project's environment.
 pub fn resolve_listed_variables(model: &mut Node, env: &Env) {
-    for service in section(model, "services") {
+    for service in model.values_mut("services") {
         if let Some(environment) = service.get_mut("environment").filter(|node| node.as_list().is_some()) {
             fill_from_environment(environment, env);
         }

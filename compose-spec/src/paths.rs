@@ -4,7 +4,7 @@
 use std::path::Path as FilePath;
 
 use crate::files::{Files, join, path_string};
-use crate::node::{Map, Node, Value};
+use crate::node::{Node, Value};
 use crate::publish::is_remote;
 
 /// The context for resolving relative paths.
@@ -65,18 +65,17 @@ fn is_windows_absolute(path: &str) -> bool {
 
 /// Resolves every path of a canonical model.
 pub fn resolve(model: &mut Node, resolver: PathResolver) {
-    let Some(top) = model.as_map_mut() else { return };
-    for service in entries(top, "services") {
+    for service in model.values_mut("services") {
         self::service(service, resolver);
     }
 
     for section in ["configs", "secrets"] {
-        for resource in entries(top, section) {
+        for resource in model.values_mut(section) {
             resolver.resolve_node(resource.get_mut("file"));
         }
     }
 
-    for volume in entries(top, "volumes") {
+    for volume in model.values_mut("volumes") {
         let local = volume.get("driver").and_then(Node::as_str) == Some("local");
         if let Some(options) = volume.get_mut("driver_opts").filter(|_| local)
             && options.get("o").and_then(Node::as_str) == Some("bind")
@@ -86,33 +85,22 @@ pub fn resolve(model: &mut Node, resolver: PathResolver) {
     }
 }
 
-fn entries<'a>(top: &'a mut Map, section: &str) -> impl Iterator<Item = &'a mut Node> {
-    top.get_mut(section).and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut)
-}
-
-fn items<'a>(service: &'a mut Map, key: &str) -> impl Iterator<Item = &'a mut Node> {
-    service.get_mut(key).and_then(Node::as_list_mut).into_iter().flatten()
-}
-
 fn service(service: &mut Node, resolver: PathResolver) {
-    let Some(service) = service.as_map_mut() else { return };
     if let Some(build) = service.get_mut("build") {
         resolver.resolve_context(build.get_mut("context"));
-        for context in
-            build.get_mut("additional_contexts").and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut)
-        {
+        for context in build.values_mut("additional_contexts") {
             resolver.resolve_context(Some(context));
         }
-        for key in build.get_mut("ssh").and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut) {
+        for key in build.values_mut("ssh") {
             resolver.resolve_node(Some(key));
         }
     }
 
-    for item in items(service, "env_file") {
+    for item in service.items_mut("env_file") {
         resolver.resolve_non_empty(item.get_mut("path"));
     }
 
-    for item in items(service, "label_file") {
+    for item in service.items_mut("label_file") {
         resolver.resolve_non_empty(Some(item));
     }
 
@@ -121,7 +109,7 @@ fn service(service: &mut Node, resolver: PathResolver) {
     }
 
     if let Some(develop) = service.get_mut("develop") {
-        for watch in develop.get_mut("watch").and_then(Node::as_list_mut).into_iter().flatten() {
+        for watch in develop.items_mut("watch") {
             resolver.resolve_non_empty(watch.get_mut("path"));
             // File change events report real paths, so resolve symbolic links.
             if let Some(Node { value: Value::String(path), .. }) = watch.get_mut("path")
@@ -132,7 +120,7 @@ fn service(service: &mut Node, resolver: PathResolver) {
         }
     }
 
-    for volume in items(service, "volumes") {
+    for volume in service.items_mut("volumes") {
         if volume.get("type").and_then(Node::as_str) == Some("bind") {
             resolver.resolve_node(volume.get_mut("source"));
         }

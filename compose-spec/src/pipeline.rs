@@ -152,7 +152,7 @@ impl<'f> Loader<'f> {
     /// included file has a separate environment.
     fn record_env_contents(&mut self, model: &Node, env: &Env) {
         for section in ["secrets", "configs"] {
-            for (key, object) in model.get(section).and_then(Node::as_map).into_iter().flatten() {
+            for (key, object) in model.entries(section) {
                 let variable = object.get("environment").and_then(Node::as_str);
                 // The variable name is part of the key, because an including file may override it.
                 if let Some((variable, value)) = variable.and_then(|variable| Some((variable, env.get(variable)?))) {
@@ -199,7 +199,7 @@ impl<'f> Loader<'f> {
 
     /// Removes invalid container names before the schema rejects them. Swarm accepts any string, even an empty one.
     fn ignore_invalid_container_names(&mut self, model: &mut Node) {
-        for (key, service) in model.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten() {
+        for (key, service) in model.entries_mut("services") {
             let Some(name) = service.get("container_name").and_then(Node::as_str) else { continue };
             if let Err(error) = model::check_object_name("container", name.strip_prefix('/').unwrap_or(name))
                 && let Some(node) = service.remove_path(&["container_name"])

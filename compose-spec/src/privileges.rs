@@ -58,14 +58,6 @@ fn text<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.get(key).and_then(Node::as_str).filter(|text| !text.is_empty())
 }
 
-fn items<'a>(node: &'a Node, key: &str) -> &'a [Node] {
-    node.get(key).and_then(Node::as_list).unwrap_or_default()
-}
-
-fn entries<'a>(node: &'a Node, key: &str) -> impl Iterator<Item = (&'a String, &'a Node)> + use<'a> {
-    node.get(key).and_then(Node::as_map).into_iter().flatten()
-}
-
 /// Returns whether a flag has any value other than null or false, so that unexpected forms are also reported.
 fn is_enabled(node: &Node, key: &str) -> bool {
     node.get(key).is_some_and(|value| !value.is_null() && value.as_bool() != Some(false))
@@ -183,7 +175,7 @@ impl PrivilegeCollector<'_> {
 
     fn build(&mut self, build: &Node) {
         let context = text(build, "context").unwrap_or(".");
-        let others = entries(build, "additional_contexts").filter_map(|(_, context)| context.as_str());
+        let others = build.entries("additional_contexts").filter_map(|(_, context)| context.as_str());
         let others = others.filter(|other| !other.starts_with("service:") && !other.starts_with("docker-image://"));
         for context in std::iter::once(context).chain(others) {
             if context.starts_with('/') || context == "." {
@@ -209,7 +201,7 @@ impl PrivilegeCollector<'_> {
         }
 
         for key in ["ssh", "extra_hosts", "entitlements", "cache_from", "cache_to", "tags"] {
-            let values = items(build, key).iter().filter_map(Node::as_str);
+            let values = build.items(key).iter().filter_map(Node::as_str);
             // A cache source that is a plain image name is only pulled, so it needs no privilege.
             let values = values.filter(|value| key != "cache_from" || value.contains('='));
             values.for_each(|value| self.add(format!("build.{key}: {value}")));
@@ -227,7 +219,7 @@ impl PrivilegeCollector<'_> {
             self.add(format!("driver: {driver}"));
         }
 
-        for (key, value) in entries(resource, "driver_opts") {
+        for (key, value) in resource.entries("driver_opts") {
             // Mount options can contain a password.
             let value = if key == "o" { "(not shown)".to_owned() } else { value.scalar_text().unwrap_or_default() };
             self.add(format!("driver_opts.{key}: {value}"));
@@ -235,7 +227,7 @@ impl PrivilegeCollector<'_> {
 
         // The host routes the subnet to the project's containers, even if those addresses previously led to other
         // machines.
-        let ranges = resource.get("ipam").map(|ipam| items(ipam, "config")).unwrap_or_default();
+        let ranges = resource.get("ipam").map(|ipam| ipam.items("config")).unwrap_or_default();
         ranges
             .iter()
             .filter_map(|range| text(range, "subnet"))

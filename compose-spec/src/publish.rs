@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::{Error, Errors};
-use crate::node::{Map, Node, SourceFiles, Span};
+use crate::node::{Node, SourceFiles, Span};
 use crate::yaml;
 
 /// The local files that a Compose file references, and the parts of it that may be sensitive.
@@ -59,7 +59,7 @@ pub fn summarize(name: &str, text: &[u8]) -> Result<FileSummary, Errors> {
 
 impl FileSummary {
     fn document(&mut self, document: &Node) {
-        for entry in document.get("include").and_then(Node::as_list).unwrap_or_default() {
+        for entry in document.items("include") {
             let paths = match entry.as_str() {
                 Some(_) => strings(entry),
                 None => entry.get("path").map(strings).unwrap_or_default(),
@@ -67,7 +67,7 @@ impl FileSummary {
             self.includes.extend(paths.into_iter().map(|(path, _)| path).filter(|path| !is_remote(path)));
         }
 
-        for (name, service) in entries(document, "services") {
+        for (name, service) in document.entries("services") {
             for (path, at) in service.get("env_file").map(env_files).unwrap_or_default() {
                 self.env_files.push(FileReference { service: name.clone(), path, at });
             }
@@ -81,13 +81,9 @@ impl FileSummary {
             }
         }
 
-        let contents = entries(document, "configs").filter(|(_, config)| config.get("content").is_some());
+        let contents = document.entries("configs").filter(|(_, config)| config.get("content").is_some());
         self.inline_configs.extend(contents.map(|(name, _)| name.clone()));
     }
-}
-
-fn entries<'n>(document: &'n Node, section: &str) -> impl Iterator<Item = (&'n String, &'n Node)> {
-    document.get(section).and_then(Node::as_map).into_iter().flat_map(Map::iter)
 }
 
 /// Returns whether a variable whose name suggests a secret has a literal value, rather than one supplied by the user

@@ -14,7 +14,7 @@ use crate::node::{Map, Node};
 
 /// Calls [`Files::check_reference`] for each file that the uninterpolated `document` references.
 pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Result<(), Error> {
-    let included = document.get("include").and_then(Node::as_list).unwrap_or_default().iter();
+    let included = document.items("include").iter();
     let included = included.map(|entry| entry.get("path").unwrap_or(entry));
     let included = included.flat_map(|path| path.as_list().unwrap_or(std::slice::from_ref(path)));
     let services = document.get("services").and_then(Node::as_map).into_iter().flat_map(Map::values);

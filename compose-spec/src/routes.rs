@@ -15,7 +15,7 @@ pub fn name(route: &Node) -> Option<String> {
 
 /// Returns the keys of the top-level secrets that the routes of a service refer to.
 pub fn secrets(service: &Node) -> impl Iterator<Item = (&str, &Node)> {
-    let routes = service.get(ROUTES_ATTRIBUTE).and_then(Node::as_list).unwrap_or_default().iter();
+    let routes = service.items(ROUTES_ATTRIBUTE).iter();
     let references = routes
         .flat_map(|it| [it.get("basic_auth"), it.get_path(&["tls", "certificate"]), it.get_path(&["tls", "key"])]);
     references.flatten().filter_map(|node| Some((node.as_str()?, node)))

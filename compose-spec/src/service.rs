@@ -2,7 +2,7 @@
 
 use model::{Dependency, DependencyCondition};
 
-use crate::node::{Map, Node, Span};
+use crate::node::{Node, Span};
 
 /// A borrowed view of one service.
 #[derive(Debug, Clone, Copy)]
@@ -36,12 +36,7 @@ impl<'a> Service<'a> {
 
     /// Returns the entries of a mapping attribute.
     pub fn map(&self, key: &str) -> impl Iterator<Item = (&'a str, &'a Node)> + use<'a> {
-        self.node
-            .get(key)
-            .and_then(Node::as_map)
-            .into_iter()
-            .flat_map(Map::iter)
-            .map(|(key, node)| (key.as_str(), node))
+        self.node.entries(key).map(|(key, node)| (key.as_str(), node))
     }
 
     pub fn image(&self) -> Option<&'a str> {

@@ -26,8 +26,7 @@ impl UninterpolatedModel {
 
     /// Returns the sorted service names.
     pub fn service_names(&self) -> Vec<&str> {
-        let services = self.model.get("services").and_then(Node::as_map);
-        let mut names: Vec<&str> = services.into_iter().flat_map(|map| map.keys()).map(String::as_str).collect();
+        let mut names: Vec<&str> = self.model.entries("services").map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
         names
     }

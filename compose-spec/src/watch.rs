@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::error::{Error, Errors};
-use crate::node::{Map, Node};
+use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
 
@@ -102,7 +102,7 @@ impl Project {
 fn trigger(service: &Service<'_>, item: &Node) -> Result<Trigger, &'static str> {
     let text = |key: &str| item.get(key).and_then(Node::as_str).map(str::to_owned);
     let texts = |key: &str| {
-        let items = item.get(key).and_then(Node::as_list).unwrap_or_default();
+        let items = item.items(key);
         items.iter().filter_map(Node::as_str).map(str::to_owned).collect()
     };
     let action = text("action").as_deref().and_then(Action::parse).ok_or("action is required")?;
@@ -133,7 +133,7 @@ fn hook(node: &Node) -> Option<Hook> {
     let command: Vec<String> =
         node.get("command")?.as_list()?.iter().filter_map(Node::as_str).map(str::to_owned).collect();
     let text = |key: &str| node.get(key).and_then(Node::as_str).map(str::to_owned);
-    let variables = node.get("environment").and_then(Node::as_map).into_iter().flat_map(Map::iter);
+    let variables = node.entries("environment");
     (!command.is_empty()).then(|| Hook {
         command,
         user: text("user"),

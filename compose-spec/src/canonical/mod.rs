@@ -14,23 +14,18 @@ use crate::node::{Map, Node, Span, Value};
 /// Returns [`Error::Invalid`] for short syntax that does not parse.
 pub fn canonicalize(model: &mut Node, warnings: &mut Vec<Warning>, lenient: bool) -> Result<(), Error> {
     let root = KeyPath::ROOT;
-    let Some(top) = model.as_map_mut() else { return Ok(()) };
-    if let Some(services) = top.get_mut("services").and_then(Node::as_map_mut) {
-        let path = root.key("services");
-        for (name, service) in services {
-            if let Some(map) = service.as_map_mut() {
-                self::service(map, &path.key(name), lenient)?;
-            }
+    let path = root.key("services");
+    for (name, service) in model.entries_mut("services") {
+        if let Some(map) = service.as_map_mut() {
+            self::service(map, &path.key(name), lenient)?;
         }
     }
 
     for section in ["networks", "volumes", "secrets", "configs"] {
         let path = root.key(section);
-        if let Some(resources) = top.get_mut(section).and_then(Node::as_map_mut) {
-            for (name, resource) in resources {
-                if let Some(map) = resource.as_map_mut() {
-                    external(map, &path.key(name), warnings)?;
-                }
+        for (name, resource) in model.entries_mut(section) {
+            if let Some(map) = resource.as_map_mut() {
+                external(map, &path.key(name), warnings)?;
             }
         }
     }

@@ -21,15 +21,11 @@ pub fn remove(project: &mut Node) {
 }
 
 fn visit(project: &mut Node, change: fn(&mut Map, &str)) {
-    for network in section(project, "networks").filter_map(Node::as_map_mut) {
+    for network in project.values_mut("networks").filter_map(Node::as_map_mut) {
         change(network, "ipam");
     }
-    for deploy in section(project, "services").filter_map(|service| service.get_mut("deploy")?.as_map_mut()) {
+    for deploy in project.values_mut("services").filter_map(|service| service.get_mut("deploy")?.as_map_mut()) {
         change(deploy, "resources");
         change(deploy, "placement");
     }
-}
-
-fn section<'a>(project: &'a mut Node, key: &str) -> impl Iterator<Item = &'a mut Node> {
-    project.get_mut(key).and_then(Node::as_map_mut).into_iter().flat_map(Map::values_mut)
 }

@@ -88,7 +88,7 @@ fn directory_of(files: &[PathBuf], base: &Path) -> Option<PathBuf> {
 
 /// Returns whether a variable's value means true, as in Go's `strconv.ParseBool`.
 pub fn is_truthy(text: &str) -> bool {
-    matches!(text, "1" | "t" | "T" | "true" | "TRUE" | "True")
+    model::parse_go_bool(text) == Some(true)
 }
 
 fn explicit_env_files(options: &LoadOptions, env: &Env) -> Vec<PathBuf> {

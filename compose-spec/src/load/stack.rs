@@ -9,7 +9,7 @@ use crate::validate::dependency_order;
 
 /// Removes the namespace modes that a task cannot use. Must run before services get the default network.
 pub fn ignore_namespace_modes(model: &mut Node, warnings: &mut Vec<Warning>) {
-    for (name, service) in model.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten() {
+    for (name, service) in model.entries_mut("services") {
         for key in ["network_mode", "pid", "ipc"] {
             let Some(mode) = service.get(key).and_then(Node::as_str) else { continue };
             let has = |key| service.get(key).and_then(Node::as_list).is_some_and(|list| !list.is_empty());

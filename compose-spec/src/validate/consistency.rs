@@ -69,7 +69,7 @@ fn check_build(project: &Project, service: Service, errors: &mut Vec<Error>) {
         errors.push(invalid(service, "build", "mutually exclusive dockerfile and dockerfile_inline"));
     }
 
-    for (name, context) in build.get("additional_contexts").and_then(Node::as_map).into_iter().flat_map(Map::iter) {
+    for (name, context) in build.entries("additional_contexts") {
         let Some(target) = context.as_str().and_then(|context| context.strip_prefix("service:")) else { continue };
         let problem = match project.service(target) {
             None => "declares unknown service",

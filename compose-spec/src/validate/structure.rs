@@ -12,26 +12,22 @@ use crate::node::{Map, Node};
 /// Returns all errors found.
 pub fn check_structure(model: &Node) -> Result<(), Errors> {
     let mut errors = Vec::new();
-    for (name, volume) in entries(model, "volumes") {
+    for (name, volume) in model.entries("volumes") {
         check_external(&format!("volumes.{name}"), volume, &mut errors);
     }
 
-    for (name, config) in entries(model, "configs") {
+    for (name, config) in model.entries("configs") {
         check_single_source(&format!("configs.{name}"), config, &["file", "environment", "content"], &mut errors);
     }
 
-    for (name, secret) in entries(model, "secrets") {
+    for (name, secret) in model.entries("secrets") {
         check_single_source(&format!("secrets.{name}"), secret, &["file", "environment"], &mut errors);
     }
 
-    for (name, service) in entries(model, "services") {
+    for (name, service) in model.entries("services") {
         self::check_service(&format!("services.{name}"), service, &mut errors);
     }
     Errors(errors).into_result()
-}
-
-fn entries<'a>(model: &'a Node, section: &str) -> impl Iterator<Item = (&'a String, &'a Node)> {
-    model.get(section).and_then(Node::as_map).into_iter().flat_map(Map::iter)
 }
 
 fn check_external(path: &str, resource: &Node, errors: &mut Vec<Error>) {
