@@ -1,8 +1,9 @@
 //! Path lookups that the kernel confines to a directory.
 
+use std::ffi::CStr;
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 /// Maximum number of attempts for one path lookup. openat2(2) fails with `EAGAIN` if a rename or mount anywhere on
@@ -22,4 +23,13 @@ pub fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFla
         }
     }
     Err(Errno::AGAIN)
+}
+
+/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
+pub(crate) fn stat_at(dir: &OwnedFd, name: &CStr) -> Result<Option<Stat>, Errno> {
+    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(stat) => Ok(Some(stat)),
+        Err(Errno::NOENT) => Ok(None),
+        Err(error) => Err(error),
+    }
 }

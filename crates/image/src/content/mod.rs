@@ -200,16 +200,19 @@ impl ContentStore {
 
     /// Returns the digests of all blobs. Files whose name is not a digest are skipped.
     pub fn list(&self) -> Result<Vec<Digest>> {
-        let entries = fs::read_dir(&self.blobs).map_err(|error| Error::io("read", self.blobs.display(), error))?;
-        let mut digests = Vec::new();
-        for entry in entries {
-            let entry = entry.map_err(|error| Error::io("read", self.blobs.display(), error))?;
-            if let Some(digest) = entry.file_name().to_str().and_then(|name| Digest::from_hex(name).ok()) {
-                digests.push(digest);
-            }
-        }
-        Ok(digests)
+        list_digests(&self.blobs)
     }
+}
+
+/// Returns the digests that name entries of `dir`. Other names are skipped.
+pub(crate) fn list_digests(dir: &Path) -> Result<Vec<Digest>> {
+    let failed = |error| Error::io("read", dir.display(), error);
+    let mut digests = Vec::new();
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        digests.extend(name.to_str().and_then(|name| Digest::from_hex(name).ok()));
+    }
+    Ok(digests)
 }
 
 /// Fsyncs the directory `dir`, so that its entries survive a crash.

@@ -9,12 +9,11 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, 
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::root::stat_at;
 use super::{IdMap, Root};
 use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited, TarReader};
 use crate::create::{self, open_dir, set_owner_and_mode, times};
 use crate::error::{Error, Result};
-use crate::lookup::resolve_at;
+use crate::lookup::{resolve_at, stat_at};
 use crate::snapshot::{c_string, components, remove_at};
 
 /// Maximum number of entries in one archive. A copy may have more entries than an image layer.

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use crate::error::{Error, Result};
@@ -96,15 +96,6 @@ pub(super) fn link_target(node: &OwnedFd) -> Result<Option<Vec<u8>>, Errno> {
         return Ok(None);
     }
     rustix::fs::readlinkat(node, c"", Vec::new()).map(|target| Some(target.into_bytes()))
-}
-
-/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
-pub(super) fn stat_at(dir: &OwnedFd, name: &std::ffi::CStr) -> Result<Option<Stat>, Errno> {
-    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
-        Ok(stat) => Ok(Some(stat)),
-        Err(Errno::NOENT) => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 fn failed(action: &'static str, path: &[u8], error: Errno) -> Error {

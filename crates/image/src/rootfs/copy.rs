@@ -60,7 +60,7 @@ impl MergedRoot {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "not a directory".to_owned() });
         };
         let stat = source.stat(path)?;
-        rustix::fs::open(dst, super::merged::dir_flags(), Mode::empty())
+        open_dir(CWD, dst)
             .and_then(|target| copy_metadata(&source.fds[0], target, &stat))
             .map_err(|error| Error::io("set the attributes of", dst.display(), error))
     }

@@ -2,12 +2,13 @@
 
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{FileType, Mode};
+use rustix::fs::{CWD, FileType, Mode};
 use rustix::io::Errno;
 
 use super::MergedRoot;
 use super::copy::{DEPTH_LIMIT, copy_metadata};
-use super::merged::{MergedDir, MergedEntry, dir_flags, push_components};
+use super::merged::{MergedDir, MergedEntry, push_components};
+use crate::create::open_dir;
 use crate::error::{Error, Result};
 use crate::symlink::SYMLINK_LIMIT;
 
@@ -38,7 +39,7 @@ impl MergedRoot {
         let Some(top) = self.layers().first().filter(|_| matches!(components.last(), Some((_, None)))) else {
             return Ok(());
         };
-        let top = rustix::fs::open(top, dir_flags(), Mode::empty()).map_err(failed)?;
+        let top = open_dir(CWD, top).map_err(failed)?;
         components.iter().try_fold(top, |parent, component| copy_up(&parent, component)).map(drop).map_err(failed)
     }
 
@@ -89,7 +90,7 @@ impl MergedRoot {
 /// directory, so a directory that a lower layer has gets that layer's attributes.
 fn copy_up(parent: &OwnedFd, (name, entry): &Component) -> Result<OwnedFd, Errno> {
     let mode = Mode::from_raw_mode(0o755);
-    let open = || rustix::fs::openat(parent, name.as_slice(), dir_flags(), Mode::empty());
+    let open = || open_dir(parent, name.as_slice());
     match rustix::fs::mkdirat(parent, name.as_slice(), mode) {
         Err(Errno::EXIST) => return open(),
         created => created?,

@@ -6,11 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat};
+use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{OPAQUE_XATTR, is_whiteout};
+use crate::create::open_dir;
 use crate::error::{Error, Result};
+use crate::lookup::stat_at;
 use crate::symlink::SYMLINK_LIMIT;
 
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
@@ -45,7 +47,7 @@ impl MergedDir {
     pub(crate) fn root(layers: &[PathBuf]) -> Result<MergedDir> {
         let mut fds = Vec::with_capacity(layers.len());
         for layer in layers {
-            let fd = rustix::fs::openat(CWD, layer, dir_flags(), Mode::empty());
+            let fd = open_dir(CWD, layer);
             let fd = fd.map_err(|error| Error::io("open", layer.display(), error))?;
             let opaque = is_opaque(&fd).map_err(|error| Error::io("read the xattrs of", layer.display(), error))?;
             fds.push(Rc::new(fd));
@@ -79,11 +81,7 @@ impl MergedDir {
             .map_err(|_| Error::Rootfs { path: path.to_owned(), reason: "the path contains a NUL byte".to_owned() })?;
         let mut merged = Vec::new();
         for dir in &self.fds {
-            let stat = match rustix::fs::statat(dir.as_ref(), &name, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(stat) => stat,
-                Err(Errno::NOENT) => continue,
-                Err(error) => return Err(failed(error)),
-            };
+            let Some(stat) = stat_at(dir, &name).map_err(failed)? else { continue };
             if is_whiteout(&stat) {
                 break;
             }
@@ -95,7 +93,7 @@ impl MergedDir {
                 break;
             }
 
-            let fd = rustix::fs::openat(dir.as_ref(), &name, dir_flags(), Mode::empty()).map_err(failed)?;
+            let fd = open_dir(dir.as_ref(), &name).map_err(failed)?;
             let opaque = is_opaque(&fd).map_err(failed)?;
             merged.push(Rc::new(fd));
             if opaque {
@@ -166,10 +164,6 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<MergedEntry> {
 pub(super) fn push_components(todo: &mut Vec<Vec<u8>>, path: &[u8]) {
     let parts = path.rsplit(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b"."));
     todo.extend(parts.map(<[u8]>::to_vec));
-}
-
-pub(super) fn dir_flags() -> OFlags {
-    OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC
 }
 
 fn is_opaque(fd: &OwnedFd) -> Result<bool, Errno> {

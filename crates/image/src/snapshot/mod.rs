@@ -30,7 +30,7 @@ pub(crate) use unpack::unpack_layer as unpack_in_process;
 use oci::Digest;
 
 use crate::archive::Limits;
-use crate::content::sync_dir;
+use crate::content::{list_digests, sync_dir};
 use crate::error::{Error, Result};
 
 /// One layer to unpack.
@@ -132,13 +132,7 @@ impl Snapshots {
 
     /// Returns the chain IDs of all snapshots.
     pub(crate) fn list(&self) -> Result<Vec<Digest>> {
-        let failed = |error| Error::io("read", self.root.display(), error);
-        let mut chain_ids = Vec::new();
-        for entry in fs::read_dir(&self.root).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            chain_ids.extend(name.to_str().and_then(|name| Digest::from_hex(name).ok()));
-        }
-        Ok(chain_ids)
+        list_digests(&self.root)
     }
 
     /// Returns the snapshot's top-level directory, which contains all of its data.

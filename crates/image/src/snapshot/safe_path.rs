@@ -7,7 +7,7 @@ use std::ffi::CString;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
-use rustix::fs::{AtFlags, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_OMIT, Uid};
+use rustix::fs::{Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_OMIT, Uid};
 use rustix::io::Errno;
 
 use crate::archive::{DEPTH_LIMIT, PATH_LIMIT};
@@ -141,15 +141,6 @@ impl DirOpener {
         rustix::fs::fchown(created, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
             .and_then(|()| rustix::fs::fchmod(created, Mode::from_raw_mode(mode)))
             .map_err(|error| Error::io("set the owner of", String::from_utf8_lossy(path), error))
-    }
-}
-
-/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
-pub(super) fn stat(dir: &OwnedFd, name: &CString) -> Result<Option<rustix::fs::Stat>, Errno> {
-    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
-        Ok(stat) => Ok(Some(stat)),
-        Err(Errno::NOENT) => Ok(None),
-        Err(error) => Err(error),
     }
 }
 

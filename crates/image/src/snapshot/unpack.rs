@@ -10,13 +10,14 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::remove::remove_at;
-use super::safe_path::{DirOpener, c_string, components, stat};
+use super::safe_path::{DirOpener, c_string, components};
 use super::{Layer, UnpackStats};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader};
 use crate::create::{self, open_dir, proc_path, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
+use crate::lookup::stat_at;
 use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
 
 const COPY_BUFFER: usize = 256 << 10;
@@ -173,7 +174,7 @@ impl<'a> LayerWriter<'a> {
     fn remove_existing(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Existing> {
         check_xattrs(entry)?;
         let parent = self.dirs.parent(&entry.path, dirs)?;
-        let Some(old) = stat(parent, name).map_err(|error| unpack_error(entry, error))? else {
+        let Some(old) = stat_at(parent, name).map_err(|error| unpack_error(entry, error))? else {
             return Ok(Existing::Nothing);
         };
         let is_dir = FileType::from_raw_mode(old.st_mode) == FileType::Directory;
@@ -209,7 +210,7 @@ impl<'a> LayerWriter<'a> {
         }
 
         let hidden = c_string(hidden)?;
-        let result = match stat(parent, &hidden).map_err(|error| unpack_error(entry, error))? {
+        let result = match stat_at(parent, &hidden).map_err(|error| unpack_error(entry, error))? {
             None => rustix::fs::mknodat(parent, &hidden, FileType::CharacterDevice, Mode::empty(), 0),
             // Whiteouts only hide entries of lower layers. This layer's directory stays, but is made opaque.
             Some(current) if FileType::from_raw_mode(current.st_mode) == FileType::Directory => {

@@ -311,12 +311,6 @@ impl Store {
         Ok(GcStats { blobs: plan.blobs.len(), snapshots: plan.snapshots.len() })
     }
 
-    /// Returns the IDs of the image's snapshots. While a container uses the image, pass them to
-    /// [`Store::collect_garbage`] as `in_use`.
-    pub fn snapshot_ids(image: &Image) -> BTreeSet<Digest> {
-        chain_ids(&image.config.rootfs.diff_ids).into_iter().collect()
-    }
-
     /// Returns the registry digests of all images. Garbage collection keeps any stored index with one of these digests.
     fn registry_digests(&self) -> BTreeSet<Digest> {
         self.catalog.lock().images().flat_map(|(_, record)| record.registry_digests().collect::<Vec<_>>()).collect()
