@@ -294,7 +294,8 @@ fn walk(
     Ok(())
 }
 
-fn join(root: &[u8], relative: &[u8]) -> Vec<u8> {
+/// Joins two relative paths, either of which may be empty.
+pub(super) fn join(root: &[u8], relative: &[u8]) -> Vec<u8> {
     match (root.is_empty(), relative.is_empty()) {
         (true, _) => relative.to_vec(),
         (_, true) => root.to_vec(),

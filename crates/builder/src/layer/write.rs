@@ -9,7 +9,7 @@ use image::{Error, Result};
 
 use super::chmod::Chmod;
 use super::files::{FileInfo, FileTree, resolve};
-use super::select::{Selection, SourceItem};
+use super::select::{Selection, SourceItem, join};
 
 /// The destination and options for copying files into an image.
 #[derive(Clone, Debug, Default)]
@@ -334,12 +334,4 @@ fn is_archive(from: &dyn FileTree, source: &[u8]) -> Result<bool> {
     };
     let mut tar = TarReader::new(decoder, Limits::default());
     Ok(matches!(tar.next_entry(), Ok(Some(_))))
-}
-
-fn join(dir: &[u8], name: &[u8]) -> Vec<u8> {
-    match (dir.is_empty(), name.is_empty()) {
-        (true, _) => name.to_vec(),
-        (_, true) => dir.to_vec(),
-        _ => [dir, b"/", name].concat(),
-    }
 }
