@@ -30,7 +30,7 @@ pub async fn resolve_digest(client: &mut Client, image: &str) -> Result<String> 
 pub async fn pull_with(client: &mut Client, request: PullRequest, bars: &mut ProgressBars) -> Result<()> {
     let reference = parse(&request.reference)?;
     let name = if request.all_tags { reference } else { reference.with_default_tag() };
-    let done = bars.follow(client.images.pull(request).await?.into_inner()).await?;
+    let done = bars.follow(client::images::pull(client, request).await?).await?;
     bars.print_message(&pull_status(&name.familiar(), done.iter().any(|tag| tag.changed)));
     Ok(())
 }

@@ -53,11 +53,11 @@ pub async fn create_container(
     let platform = flags.platform();
     if flags.policy == PullPolicy::Always || !has_platform(client, &image, flags).await? {
         pull_image(client, &image, platform, flags.quiet).await?;
-        return Ok(client.node.create_container(request).await?.into_inner());
+        return Ok(client::containers::create(client, request).await?);
     }
 
-    match client.node.create_container(request.clone()).await {
-        Ok(reply) => Ok(reply.into_inner()),
+    match client::containers::create(client, request.clone()).await {
+        Ok(reply) => Ok(reply),
         Err(status)
             if flags.policy == PullPolicy::Missing
                 && Missing::Image.is_cause_of(&status)
@@ -67,7 +67,7 @@ pub async fn create_container(
                 eprintln!("Unable to find image '{}' locally", familiar(&image));
             }
             pull_image(client, &image, platform, flags.quiet).await?;
-            Ok(client.node.create_container(request).await?.into_inner())
+            Ok(client::containers::create(client, request).await?)
         }
         Err(status) if Missing::Image.is_cause_of(&status) => {
             Err(invalid_reference(&image).unwrap_or_else(|| status.into()))

@@ -12,6 +12,6 @@ pub async fn push_image(client: &mut Client, image: &str, quiet: bool) -> Result
     let credentials = credentials(&parse(image)?)?;
     let request = PushRequest { reference: image.to_owned(), credentials, ..PushRequest::default() };
     let mut bars = ProgressBars::stderr(quiet);
-    bars.follow(client.images.push(request).await?.into_inner()).await?;
+    bars.follow(client::images::push(client, request).await?).await?;
     Ok(())
 }

@@ -1,14 +1,19 @@
-//! Looks up images, and filters images and search results.
+//! Finds, filters, changes and transfers images.
 
 use api::client::Connection;
+use api::files::CommitRequest;
+use api::image::{
+    BuildCacheEntry, Credentials, LoginRequest, Progress, PruneBuildCacheRequest, PruneRequest, PruneResponse,
+    PullRequest, PushRequest, TagRequest,
+};
 use api::missing::Missing;
-use api::node::{Image, InspectImageRequest};
+use api::node::{Image, InspectImageRequest, RemoveImageRequest, RemoveImageResponse};
 use docker_types::convert::image_labels;
 use docker_types::filters::{Filters, InvalidFilter};
 use model::Timestamp;
 use model::time_spec::{self, TimeZone};
 use oci::Reference;
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 /// The filter keys of an image list.
 pub const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
@@ -86,4 +91,68 @@ pub async fn find_image(connection: &Connection, image: &str) -> Result<Option<I
         Err(status) if Missing::Image.is_cause_of(&status) => Ok(None),
         Err(status) => Err(status),
     }
+}
+
+/// Gives the image `source` the additional name `target`.
+///
+/// # Errors
+/// Returns `InvalidArgument` for the repository `sha256`, as Docker does.
+pub async fn tag(client: &Connection, source: String, target: String) -> Result<(), Status> {
+    if target.parse::<Reference>().is_ok_and(|name| name.familiar_name() == "sha256") {
+        let reason = "the repository cannot be named sha256: its tags would look like image IDs";
+        return Err(Status::invalid_argument(reason));
+    }
+    client.images.clone().tag(TagRequest { source, target }).await.map(drop)
+}
+
+/// Creates an image from a container, and returns its ID.
+pub async fn commit(client: &Connection, request: CommitRequest) -> Result<String, Status> {
+    Ok(client.files.clone().commit(request).await?.into_inner().id)
+}
+
+/// Removes a tag, and the image with its last tag, if it matches one of `platforms`. An empty list matches any.
+pub async fn remove(
+    client: &Connection,
+    image: &str,
+    force: bool,
+    platforms: &[String],
+) -> Result<RemoveImageResponse, Status> {
+    let mut rest = platforms.iter();
+    loop {
+        let request = RemoveImageRequest { image: image.to_owned(), force, platform: rest.next().cloned() };
+        let reply = client.node.clone().remove_image(request).await;
+        if reply.is_ok() || rest.as_slice().is_empty() {
+            return Ok(reply?.into_inner());
+        }
+    }
+}
+
+/// Removes the dangling images that match `filters`, or with `all` the unused ones. `until` is in Unix seconds.
+pub async fn prune(client: &Connection, all: bool, filters: Vec<String>) -> Result<PruneResponse, Status> {
+    Ok(client.images.clone().prune(PruneRequest { all, filters }).await?.into_inner())
+}
+
+/// Removes and returns the build cache entries that match `filters`, except the `keep` most recently used bytes.
+pub async fn prune_build_cache(
+    client: &Connection,
+    filters: Vec<String>,
+    keep: Option<u64>,
+) -> Result<Vec<BuildCacheEntry>, Status> {
+    Ok(client.builder.clone().prune_build_cache(PruneBuildCacheRequest { filters, keep }).await?.into_inner().entries)
+}
+
+/// Starts a pull. Dropping the stream cancels it.
+pub async fn pull(client: &Connection, request: PullRequest) -> Result<Streaming<Progress>, Status> {
+    Ok(client.images.clone().pull(request).await?.into_inner())
+}
+
+/// Starts a push. Dropping the stream cancels it.
+pub async fn push(client: &Connection, request: PushRequest) -> Result<Streaming<Progress>, Status> {
+    Ok(client.images.clone().push(request).await?.into_inner())
+}
+
+/// Verifies credentials with a registry. Returns the identity token that replaces them, if it issues one.
+pub async fn login(client: &Connection, registry: String, auth: Option<Credentials>) -> Result<Option<String>, Status> {
+    let reply = client.images.clone().login(LoginRequest { registry, credentials: auth }).await?.into_inner();
+    Ok(reply.identity_token.filter(|token| !token.is_empty()))
 }

@@ -21,6 +21,7 @@ pub mod routes;
 pub mod services;
 pub mod swarm_events;
 pub mod system;
+pub mod upload;
 pub mod volumes;
 
 pub use conflict::ConflictRetries;

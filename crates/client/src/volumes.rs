@@ -1,8 +1,12 @@
-//! Filters and prunes the volumes of a node.
+//! Creates, filters and removes the volumes of a node.
 
 use api::client::Connection;
 use api::control::ListServicesRequest;
-use api::node::{ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse, Volume, VolumeSlots};
+use api::node::{
+    CreateVolumeRequest, ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse, RemoveVolumeRequest, Volume,
+    VolumeSlots,
+};
+use api::types::VolumeSpec;
 use docker_types::filters::Filters;
 use tonic::Status;
 
@@ -17,6 +21,16 @@ pub fn matches(volume: &Volume, filters: &Filters, dangling: Option<bool>) -> bo
         && filters.any("driver", |wanted| wanted == volume.driver)
         && filters.matches("name", &volume.name)
         && filters.matches_labels(&volume.labels)
+}
+
+/// Creates a volume, or returns the existing one. The node generates a missing name.
+pub async fn create(client: &Connection, name: Option<String>, spec: VolumeSpec) -> Result<Volume, Status> {
+    Ok(client.node.clone().create_volume(CreateVolumeRequest { name, spec: Some(spec) }).await?.into_inner())
+}
+
+/// Removes an unused volume, and returns the warnings. With `force`, a missing volume is not an error.
+pub async fn remove(client: &Connection, volume: String, force: bool) -> Result<Vec<String>, Status> {
+    Ok(client.node.clone().remove_volume(RemoveVolumeRequest { volume, force }).await?.into_inner().warnings)
 }
 
 /// Builds a prune request from the label filters. `all` includes named volumes.

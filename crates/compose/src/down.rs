@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use api::control::RemoveStackRequest;
 use api::control::plan_request::Change;
-use api::node::{
-    Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
-    StopContainerRequest,
-};
+use api::node::{Container, ListVolumesRequest};
 use client::projects::{ProjectState, removal};
 use futures::future::try_join_all;
 use model::compose_label::PROJECT;
@@ -44,14 +41,14 @@ impl Data {
         removal::remove_anonymous(session.connection(), self.anonymous_volumes).await?;
         for volume in self.named_volumes {
             session.reporter().working("Volume", &volume, "Removing");
-            let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
-            report_removal(session, "Volume", &volume, session.node().remove_volume(request).await.map(drop))?;
+            let removed = client::volumes::remove(session.connection(), volume.clone(), false).await;
+            report_removal(session, "Volume", &volume, removed.map(drop))?;
         }
 
         for image in self.images {
             session.reporter().working("Image", &image, "Removing");
-            let request = RemoveImageRequest { image: image.clone(), force: false, platform: None };
-            report_removal(session, "Image", &image, session.node().remove_image(request).await.map(drop))?;
+            let removed = client::images::remove(session.connection(), &image, false, &[]).await;
+            report_removal(session, "Image", &image, removed.map(drop))?;
         }
         Ok(())
     }
@@ -85,7 +82,7 @@ pub async fn remove_one_offs(
     volumes: bool,
     progress: &mut Progress,
 ) -> Result<()> {
-    let timeout = lifecycle.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+    let client = lifecycle.session.connection();
     // A container started with `--rm` may already have been removed.
     let ignore_missing = |result: Result<(), Status>| match result {
         Err(status) if status.code() != Code::NotFound => Err(status),
@@ -94,13 +91,8 @@ pub async fn remove_one_offs(
     one_offs.iter().for_each(|container| progress.working(&container.name, "Stopping"));
 
     let removals = one_offs.iter().map(|container| async move {
-        let mut node = lifecycle.session.node();
-        let container = container.id.clone();
-        let stop = StopContainerRequest { container: container.clone(), timeout, signal: None };
-        ignore_missing(node.stop_container(stop).await.map(drop))?;
-        ignore_missing(
-            node.remove_container(RemoveContainerRequest { container, force: true, volumes }).await.map(drop),
-        )
+        ignore_missing(client::containers::stop(client, container.id.clone(), lifecycle.timeout, None).await)?;
+        ignore_missing(client::containers::remove(client, container.id.clone(), true, volumes).await)
     });
 
     try_join_all(removals).await?;

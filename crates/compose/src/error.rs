@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// A failed workflow, with a message for the user.
 #[derive(Debug, thiserror::Error)]
@@ -80,29 +80,3 @@ impl From<registry::Error> for Error {
 
 /// The result of a workflow.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-/// Returns the first error among the results of stop or kill requests. Ignores errors for containers that have already
-/// exited (`FailedPrecondition`) or been removed (`NotFound`).
-pub(crate) fn ignore_exited<T>(results: Vec<Result<T, Status>>) -> Result<()> {
-    let mut failures = results.into_iter().filter_map(Result::err);
-    match failures.find(|status| !matches!(status.code(), Code::NotFound | Code::FailedPrecondition)) {
-        Some(status) => Err(status.into()),
-        None => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stop_and_kill_ignore_errors_only_for_exited_or_removed_containers() {
-        let harmless = || vec![Ok(()), Err(Status::not_found("removed")), Err(Status::failed_precondition("exited"))];
-        ignore_exited(harmless()).unwrap();
-        for code in [Code::Internal, Code::Unavailable, Code::PermissionDenied, Code::DeadlineExceeded] {
-            let mut results = harmless();
-            results.push(Err(Status::new(code, "failed")));
-            assert!(matches!(ignore_exited(results), Err(Error::Request(status)) if status.code() == code), "{code}");
-        }
-    }
-}

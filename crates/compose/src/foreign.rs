@@ -3,10 +3,8 @@
 //! They are standalone containers, which the managers do not know. `up` replaces them, and the other commands act on
 //! them through the node.
 
-use api::node::{
-    Container, RemoveContainerRequest, RenameContainerRequest, RestartContainerRequest, StartContainerRequest,
-    StopContainerRequest, UpdateContainerRequest,
-};
+use api::node::{Container, UpdateContainerRequest};
+use client::containers;
 use client::projects::ProjectState;
 use client::projects::containers::{is_foreign, service};
 use futures::future::try_join_all;
@@ -117,13 +115,12 @@ impl ForeignReplicas {
         for Container { id, name, .. } in &self.0 {
             let restart = Some(model::RestartPolicy::default().into());
             let update = UpdateContainerRequest { container: id.clone(), restart, ..Default::default() };
-            session.node().update_container(update).await?;
-            session.node().stop_container(StopContainerRequest { container: id.clone(), ..Default::default() }).await?;
+            containers::update(session.connection(), update).await?;
+            containers::stop(session.connection(), id.clone(), None, None).await?;
 
             let prefix = format!("{id:.12}_");
             if !name.starts_with(&prefix) {
-                let rename = RenameContainerRequest { container: id.clone(), name: prefix + name };
-                session.node().rename_container(rename).await?;
+                containers::rename(session.connection(), id.clone(), prefix + name).await?;
             }
         }
         Ok(())
@@ -132,10 +129,7 @@ impl ForeignReplicas {
     /// Removes these stopped replicas, and keeps their volumes.
     pub(crate) async fn discard(self, session: &Session) -> Result<()> {
         for Container { id, .. } in self.0 {
-            session
-                .node()
-                .remove_container(RemoveContainerRequest { container: id, force: true, volumes: false })
-                .await?;
+            containers::remove(session.connection(), id, true, false).await?;
         }
         Ok(())
     }
@@ -186,15 +180,11 @@ impl ForeignReplicas {
 }
 
 async fn request(lifecycle: Lifecycle<'_>, container: String, action: Action) -> Result<()> {
-    let mut node = lifecycle.session.node();
-    let signal = None;
-    let timeout = lifecycle.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+    let client = lifecycle.session.connection();
     match action {
-        Action::Start => drop(node.start_container(StartContainerRequest { container }).await?),
-        Action::Restart => drop(node.restart_container(RestartContainerRequest { container, timeout, signal }).await?),
-        Action::Stop | Action::Remove => {
-            drop(node.stop_container(StopContainerRequest { container, timeout, signal }).await?)
-        }
+        Action::Start => containers::start(client, container).await?,
+        Action::Restart => containers::restart(client, container, lifecycle.timeout, None).await?,
+        Action::Stop | Action::Remove => containers::stop(client, container, lifecycle.timeout, None).await?,
     }
     Ok(())
 }

@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use api::node::{HoldContainerRequest, RenewHoldsRequest, StopContainerRequest};
+use api::node::{HoldContainerRequest, RenewHoldsRequest};
+use client::containers::{ignore_exited, stop_all};
 use futures::future::join_all;
 use tokio::task::JoinSet;
 
-use crate::error::{Result, ignore_exited};
+use crate::error::Result;
 use crate::session::Session;
 
 /// A fraction of the time for which the node keeps a hold.
@@ -46,15 +47,11 @@ impl Holds {
             let mut node = session.node();
             async move { node.hold_container(HoldContainerRequest { container, timeout }).await }
         });
-        ignore_exited(join_all(requests).await)
+        Ok(ignore_exited(join_all(requests).await)?)
     }
 
     /// Turns the holds into ordinary stops.
     pub async fn keep_stopped(&self, session: &Session) -> Result<()> {
-        let requests = self.containers.iter().cloned().map(|container| {
-            let mut node = session.node();
-            async move { node.stop_container(StopContainerRequest { container, ..Default::default() }).await }
-        });
-        ignore_exited(join_all(requests).await)
+        Ok(stop_all(session.connection(), self.containers.clone(), None).await?)
     }
 }

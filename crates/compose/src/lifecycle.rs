@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction, PauseScheduleRequest};
-use api::node::{KillContainerRequest, StopContainerRequest};
 use client::projects::ProjectState;
-use futures::future::join_all;
 use model::{ContainerPhase, Service, Task, TaskState};
 
 use crate::converge::{WaitCondition, WaitStatus};
-use crate::error::{Error, Result, ignore_exited};
+use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
 use crate::holds::Holds;
 use crate::progress::Progress;
@@ -247,22 +245,15 @@ impl<'a> Lifecycle<'a> {
     /// container's own grace period, so this must be complete before they are asked to stop the container.
     pub(crate) async fn stop_within_timeout(self, tasks: &[Task]) -> Result<()> {
         let Some(timeout) = self.timeout else { return Ok(()) };
-        let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
-        let stops = unfinished_containers(tasks).into_iter().map(|container| {
-            let mut node = self.session.node();
-            async move { node.stop_container(StopContainerRequest { container, timeout, signal: None }).await }
-        });
-        ignore_exited(join_all(stops).await)
+        Ok(client::containers::stop_all(self.session.connection(), unfinished_containers(tasks), Some(timeout)).await?)
     }
 
     /// Sends SIGKILL to the running containers of these services. A failure is reported as a warning, because the stop
     /// that is already in progress continues.
     pub async fn kill(self, view: &ProjectState, keys: &[String]) {
-        let kills = running_containers(view.tasks_of_keys(keys)).map(|container| {
-            let mut node = self.session.node();
-            async move { node.kill_container(KillContainerRequest { container, signal: "SIGKILL".into() }).await }
-        });
-        if let Err(error) = ignore_exited(join_all(kills).await) {
+        let running = running_containers(view.tasks_of_keys(keys)).collect();
+        if let Err(error) = client::containers::kill_all(self.session.connection(), running).await.map_err(Error::from)
+        {
             self.session.reporter().warn(&format!("failed to kill a container: {error}"));
         }
     }

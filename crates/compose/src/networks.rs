@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
-use api::network::{CreateRequest, ListRequest, Network, RemoveRequest, ReplaceRequest};
+use api::network::{CreateRequest, ListRequest, Network, ReplaceRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
 use compose_spec::{Project, ResourceKind};
@@ -242,9 +242,9 @@ async fn create_one(session: &Session, spec: NetworkSpec, taken: &BTreeMap<Strin
         return wait_for_overlay(session, &name, true).await;
     }
 
-    let reply =
-        session.networks().create_network(CreateRequest { cluster_subnets: taken.clone(), ..spec.into() }).await?;
-    reply.into_inner().warnings.iter().for_each(|warning| session.reporter().warn(warning));
+    let request = CreateRequest { cluster_subnets: taken.clone(), ..spec.into() };
+    let reply = client::networks::create_local(session.connection(), request).await?;
+    reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
     Ok(())
 }
 
@@ -252,7 +252,7 @@ async fn create_one(session: &Session, spec: NetworkSpec, taken: &BTreeMap<Strin
 pub(crate) async fn remove_one(session: &Session, name: &str, force: bool) -> Result<(), Status> {
     let named = list(session).await?.into_iter().filter(|(network, _)| network.name == name);
     let Some((overlay, _)) = named.min_by_key(|(_, on)| on.stack.is_some()).filter(|(_, on)| on.stack.is_some()) else {
-        return session.networks().remove_network(RemoveRequest { network: name.to_owned(), force }).await.map(drop);
+        return client::networks::remove_local(session.connection(), name.to_owned(), force).await;
     };
 
     session.swarm_control().remove_network(RemoveNetworkRequest { network: overlay.id, wait: true }).await?;

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{
-    Container, CreateVolumeRequest, InspectVolumeRequest, ListVolumesRequest, RecreateVolumeRequest, Volume,
-};
+use api::node::{Container, InspectVolumeRequest, ListVolumesRequest, RecreateVolumeRequest, Volume};
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
@@ -129,7 +127,7 @@ fn foreign_warning(volume: &Volume, project: &str) -> String {
 
 async fn create(session: &Session, name: String, spec: VolumeSpec) -> Result<()> {
     session.reporter().working("Volume", &name, "Creating");
-    session.node().create_volume(CreateVolumeRequest { name: Some(name.clone()), spec: Some(spec.into()) }).await?;
+    client::volumes::create(session.connection(), Some(name.clone()), spec.into()).await?;
     session.reporter().done("Volume", &name, "Created");
     Ok(())
 }

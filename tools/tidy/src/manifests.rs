@@ -20,7 +20,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("agent", &["model", "api", "net", "registry", "image", "oci", "template", "sys"]),
-    ("builder", &["model", "api", "agent", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),
+    ("builder", &["model", "api", "agent", "client", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),
     ("net", &["model", "sys"]),
     ("proxy", &["model", "sys"]),
     ("registry", &["model", "image", "oci", "sys"]),

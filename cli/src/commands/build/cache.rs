@@ -1,6 +1,6 @@
 //! Lists, prunes and formats the entries of the local build cache, for the commands that work with it.
 
-use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
+use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 pub use docker_types::convert::build_cache_kind as kind;
 use model::Timestamp;
 
@@ -12,8 +12,7 @@ use crate::output::{format, human};
 
 /// Removes the build cache entries that match `filters`, prints their IDs, and returns the number of bytes reclaimed.
 pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u64> {
-    let request = PruneBuildCacheRequest { filters, keep: Some(0) };
-    let entries = client.builder.prune_build_cache(request).await?.into_inner().entries;
+    let entries = client::images::prune_build_cache(client, filters, Some(0)).await?;
     let ids: Vec<String> = entries.iter().map(|entry| entry.id.clone()).collect();
     format::write(&format::deleted("build cache objects", &ids))?;
     Ok(entries.iter().map(|entry| entry.size).sum())

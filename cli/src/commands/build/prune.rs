@@ -1,6 +1,5 @@
 //! `orca builder prune`, which is also `orca buildx prune`.
 
-use api::image::PruneBuildCacheRequest;
 use clap::Args;
 
 use super::cache::table;
@@ -34,9 +33,8 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
         terminal::confirm_pruning("build cache", "all build cache", &filters)?;
     }
 
-    let mut client = Client::connect(host).await?;
-    let request = PruneBuildCacheRequest { filters: resolved, keep: args.keep_storage };
-    let entries = client.builder.prune_build_cache(request).await?.into_inner().entries;
+    let client = Client::connect(host).await?;
+    let entries = client::images::prune_build_cache(&client, resolved, args.keep_storage).await?;
     let total: u64 = entries.iter().map(|entry| entry.size).sum();
     let mut text = table(&entries).render();
     text.push_str(&format!("Total:\t{}\n", human::total_size(total)));

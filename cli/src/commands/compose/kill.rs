@@ -1,6 +1,5 @@
 //! `orca compose kill`.
 
-use api::node::KillContainerRequest;
 use clap::Args;
 use client::projects::containers;
 
@@ -39,9 +38,7 @@ pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) ->
     }
 
     select::for_each_container(host, &mut client, containers, "Killed", async |client, container| {
-        let signal = args.signal.clone();
-        client.node.kill_container(KillContainerRequest { container, signal }).await?;
-        Ok(())
+        Ok(client::containers::kill(client, container, args.signal.clone()).await?)
     })
     .await
 }

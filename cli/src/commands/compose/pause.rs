@@ -1,7 +1,5 @@
 //! `orca compose pause`.
 
-use api::node::PauseContainerRequest;
-
 use super::project::ProjectArgs;
 use super::select::{self, ServiceNames};
 use super::target::Target;
@@ -15,8 +13,7 @@ pub async fn pause(host: &DaemonTarget, project: &ProjectArgs, args: ServiceName
     let mut client = Client::connect(host).await?;
     let containers = target.selection().replicas(&reporter::session(&client), false).await?;
     select::for_each_container(host, &mut client, containers, "Paused", async |client, container| {
-        client.node.pause_container(PauseContainerRequest { container }).await?;
-        Ok(())
+        Ok(client::containers::pause(client, container).await?)
     })
     .await
 }

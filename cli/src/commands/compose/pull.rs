@@ -196,14 +196,14 @@ async fn pull_all(
 }
 
 async fn pull_image(
-    mut client: Client,
+    client: Client,
     need: RequiredImage,
     progress_tx: mpsc::Sender<(String, Progress)>,
 ) -> (RequiredImage, Result<()>) {
     let line = line_id(&need.image);
     let result = async {
         let request = registry::pull_request(&need.image, need.platform.clone())?;
-        let mut stream = client.images.pull(request).await.map_err(pull_error)?.into_inner();
+        let mut stream = client::images::pull(&client, request).await.map_err(pull_error)?;
         while let Some(progress) = stream.message().await.map_err(pull_error)? {
             // The receiver outlives this task, so sending cannot fail.
             let _ = progress_tx.send((line.clone(), progress)).await;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::missing::Missing;
-use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse, StartContainerRequest};
+use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse};
 use clap::Args;
 use compose::DryRunStep;
 use compose::create::RecreateOptions;
@@ -155,8 +155,7 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     progress::done("Container", &name, "Created");
 
     if args.detach {
-        let started = client.node.start_container(StartContainerRequest { container: created.id.clone() }).await;
-        if let Err(status) = started {
+        if let Err(status) = client::containers::start(&client, created.id.clone()).await {
             remove_after_failure(&mut client, args.rm, &created.id).await;
             return Err(status.into());
         }
@@ -186,8 +185,8 @@ const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
 async fn create_container(client: &mut Client, request: &CreateContainerRequest) -> Result<CreateContainerResponse> {
     let deadline = tokio::time::Instant::now() + NETWORK_TIMEOUT;
     loop {
-        match client.node.create_container(request.clone()).await {
-            Ok(created) => return Ok(created.into_inner()),
+        match client::containers::create(client, request.clone()).await {
+            Ok(created) => return Ok(created),
             Err(status) if Missing::Network.is_cause_of(&status) && tokio::time::Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(25)).await;
             }

@@ -1,7 +1,5 @@
 //! `orca compose unpause`.
 
-use api::node::UnpauseContainerRequest;
-
 use super::project::ProjectArgs;
 use super::select::{self, ServiceNames};
 use super::target::Target;
@@ -15,8 +13,7 @@ pub async fn unpause(host: &DaemonTarget, project: &ProjectArgs, args: ServiceNa
     let mut client = Client::connect(host).await?;
     let containers = target.selection().replicas(&reporter::session(&client), false).await?;
     select::for_each_container(host, &mut client, containers, "Unpaused", async |client, container| {
-        client.node.unpause_container(UnpauseContainerRequest { container }).await?;
-        Ok(())
+        Ok(client::containers::unpause(client, container).await?)
     })
     .await
 }

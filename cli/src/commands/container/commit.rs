@@ -50,5 +50,5 @@ pub async fn commit_container(
 ) -> Result<()> {
     let CommitOptions { author, change, message, pause } = options;
     let request = CommitRequest { container, reference, author, message, changes: change, pause, config_json: None };
-    format::write(&format!("{}\n", client.files.commit(request).await?.into_inner().id))
+    format::write(&format!("{}\n", client::images::commit(client, request).await?))
 }

@@ -1,6 +1,5 @@
 //! `orca container kill`.
 
-use api::node::KillContainerRequest;
 use clap::Args;
 
 use super::batch::{MAX_CONCURRENT, for_each_container};
@@ -21,9 +20,7 @@ pub struct KillArgs {
 /// Runs `orca kill`.
 pub async fn kill(host: &DaemonTarget, args: KillArgs) -> Result<()> {
     for_each_container(host, &args.containers, "kill", MAX_CONCURRENT, async |client, container| {
-        let kill = KillContainerRequest { container: container.id, signal: args.signal.clone() };
-        client.node.kill_container(kill).await?;
-        Ok(())
+        Ok(client::containers::kill(client, container.id, args.signal.clone()).await?)
     })
     .await
 }

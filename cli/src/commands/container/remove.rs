@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
-use client::containers::compose_owned;
+use client::containers::{self, compose_owned};
 use futures::stream::{self, StreamExt};
 
 use super::batch::{MAX_CONCURRENT, inspect, report_results};
@@ -32,11 +31,9 @@ pub struct RemoveArgs {
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     if args.link {
-        let removals = stream::iter(&args.containers).map(|link| {
-            let mut node = client.node.clone();
-            async move {
-                (link, node.remove_link(RemoveLinkRequest { link: link.clone() }).await.map(drop).map_err(Error::from))
-            }
+        let client = &client;
+        let removals = stream::iter(&args.containers).map(|link| async move {
+            (link, containers::remove_link(client, link.clone()).await.map_err(Error::from))
         });
         return report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     }
@@ -66,15 +63,11 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let removed_ids = &removed_ids;
     let args = &args;
     let removals = stream::iter(found).map(|(name, container)| async move {
-        let is_removed = removed_ids.contains(&container.id);
-        (name, if is_removed { Ok(()) } else { remove_one(&mut client.clone(), container, args).await })
+        if removed_ids.contains(&container.id) {
+            return (name, Ok(()));
+        }
+        (name, containers::remove(client, container.id, args.force, args.volumes).await.map_err(Error::from))
     });
     let removed = report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
-}
-
-async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
-    let remove = RemoveContainerRequest { container: container.id, force: args.force, volumes: args.volumes };
-    client.node.remove_container(remove).await?;
-    Ok(())
 }

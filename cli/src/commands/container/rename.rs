@@ -1,6 +1,5 @@
 //! `orca container rename`.
 
-use api::node::RenameContainerRequest;
 use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
@@ -17,7 +16,6 @@ pub struct RenameArgs {
 
 /// Renames a container.
 pub async fn rename(host: &DaemonTarget, args: RenameArgs) -> Result<()> {
-    let mut client = Client::connect(host).await?;
-    client.node.rename_container(RenameContainerRequest { container: args.container, name: args.name }).await?;
-    Ok(())
+    let client = Client::connect(host).await?;
+    Ok(client::containers::rename(&client, args.container, args.name).await?)
 }

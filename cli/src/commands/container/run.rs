@@ -1,6 +1,6 @@
 //! `orca container run`.
 
-use api::node::{AttachStart, RemoveContainerRequest, StartContainerRequest};
+use api::node::AttachStart;
 use clap::Args;
 use model::AttachConfig;
 
@@ -91,8 +91,7 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
     let mut client = Client::connect_or_start(host).await?;
     let id = create_container(&mut client, request, &pull, cidfile.as_mut()).await?;
     let result = if args.detach {
-        let started = client.node.start_container(StartContainerRequest { container: id.clone() }).await;
-        started.map(|_| None).map_err(Error::from)
+        client::containers::start(&client, id.clone()).await.map(|()| None).map_err(Error::from)
     } else {
         start_and_attach(&mut client, &id, options.clone()).await
     };
@@ -128,7 +127,6 @@ async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachO
 /// container that did start keeps running.
 pub async fn remove_after_failure(client: &mut Client, auto_remove: bool, id: &str) {
     if auto_remove {
-        let remove = RemoveContainerRequest { container: id.into(), force: false, volumes: true };
-        let _ = client.node.remove_container(remove).await;
+        let _ = client::containers::remove(client, id.into(), false, true).await;
     }
 }

@@ -40,8 +40,8 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
 
     for_each_container(host, &args.containers, "update", 1, async |client, container| {
         let request = UpdateContainerRequest { container: container.id, ..change.clone() };
-        let reply = client.node.update_container(request).await?.into_inner();
-        reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
+        let warnings = client::containers::update(client, request).await?;
+        warnings.iter().for_each(|warning| crate::output::options::warn(warning));
         Ok(())
     })
     .await

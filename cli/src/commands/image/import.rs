@@ -2,12 +2,10 @@
 
 use std::path::PathBuf;
 
-use api::node::{ImportHeader, ImportImageRequest, import_image_request};
+use api::node::ImportHeader;
 use clap::Args;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
-use super::upload::{Source, upload};
+use super::upload::Source;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -33,11 +31,11 @@ pub struct ImportArgs {
 /// Creates an image from a root filesystem tarball.
 pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
     let url = args.file.to_str().filter(|text| text.starts_with("http://") || text.starts_with("https://"));
-    let mut source = match url {
+    let source = match url {
         Some(url) => Source::fetch(url).await?,
         None => Source::open(&args.file).await?,
     };
-    let mut client = Client::connect_or_start(host).await?;
+    let client = Client::connect_or_start(host).await?;
     let header = ImportHeader {
         reference: args.reference,
         changes: args.change,
@@ -46,11 +44,6 @@ pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
         url: None,
     };
 
-    let first = import_image_request::Part::Header(header);
-    let wrap = |part| ImportImageRequest { part: Some(part) };
-    let (parts, requests) = mpsc::channel(4);
-    let upload = upload(&mut source, parts, wrap(first), |chunk| wrap(import_image_request::Part::Chunk(chunk)));
-    let (reply, sent) = tokio::join!(client.node.import_image(ReceiverStream::new(requests)), upload);
-    sent?;
-    format::write(&format!("{}\n", reply?.into_inner().id))
+    let id = client::upload::import_image(&client, header, source.chunks()).await.into_result()?;
+    format::write(&format!("{id}\n"))
 }

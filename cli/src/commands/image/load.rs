@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use api::node::{LoadHeader, LoadImageRequest, load_image_request};
+use api::node::LoadHeader;
 use clap::Args;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use client::upload::{load_images, loaded_line};
 
-use super::upload::{Source, upload};
+use super::upload::Source;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -28,7 +27,7 @@ pub struct LoadArgs {
 
 /// Loads images from a `docker save` or OCI layout archive.
 pub async fn load(host: &DaemonTarget, args: LoadArgs) -> Result<()> {
-    let mut source = match &args.input {
+    let source = match &args.input {
         Some(path) => Source::open(path).await?,
         None if crate::output::terminal::stdin_is_terminal() => {
             return Err(Error::Unsupported {
@@ -39,17 +38,10 @@ pub async fn load(host: &DaemonTarget, args: LoadArgs) -> Result<()> {
         None => Source::stdin(),
     };
 
-    let mut client = Client::connect_or_start(host).await?;
-    let first = load_image_request::Part::Header(LoadHeader { platform: args.platform });
-    let wrap = |part| LoadImageRequest { part: Some(part) };
-    let (parts, requests) = mpsc::channel(4);
-    let upload = upload(&mut source, parts, wrap(first), |chunk| wrap(load_image_request::Part::Chunk(chunk)));
-    let (reply, sent) = tokio::join!(client.node.load_image(ReceiverStream::new(requests)), upload);
-    sent?;
-
-    let loaded = reply?.into_inner().loaded;
+    let client = Client::connect_or_start(host).await?;
+    let loaded = load_images(&client, LoadHeader { platform: args.platform }, source.chunks()).await.into_result()?;
     if args.quiet {
         return Ok(());
     }
-    format::write(&loaded.iter().map(|name| format!("Loaded image: {name}\n")).collect::<String>())
+    format::write(&loaded.iter().map(|name| loaded_line(name)).collect::<String>())
 }

@@ -1,6 +1,5 @@
 //! The `orca image prune` command.
 
-use api::image::PruneRequest;
 use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
@@ -38,7 +37,7 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
 
 /// Removes unused images without prompting and prints them. Returns the number of bytes reclaimed.
 pub async fn prune_now(client: &mut Client, all: bool, filters: Vec<String>) -> Result<u64> {
-    let reply = client.images.prune(PruneRequest { all, filters }).await?.into_inner();
+    let reply = client::images::prune(client, all, filters).await?;
     let untagged = reply.untagged.iter().map(|name| format!("untagged: {name}"));
     let lines: Vec<String> = untagged.chain(reply.deleted.iter().map(|id| format!("deleted: {id}"))).collect();
     format::write(&format::deleted("Images", &lines))?;

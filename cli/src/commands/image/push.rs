@@ -28,7 +28,7 @@ pub struct PushArgs {
 pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
     let reference = parse(&args.image)?;
     let with_tag = reference.tag().is_none() && !args.all_tags;
-    let mut client = Client::connect(host).await?;
+    let client = Client::connect(host).await?;
     let mut bars = ProgressBars::stdout(args.quiet, true);
     if with_tag {
         bars.print_message("Using default tag: latest");
@@ -42,7 +42,7 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
         images: Vec::new(),
     };
 
-    bars.follow(client.images.push(request).await?.into_inner()).await?;
+    bars.follow(client::images::push(&client, request).await?).await?;
     if args.quiet {
         let name = if args.all_tags { reference } else { reference.with_default_tag() };
         format::write(&format!("{name}\n"))?;

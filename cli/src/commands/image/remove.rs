@@ -1,8 +1,7 @@
 //! The `orca rmi` command.
 
-use api::node::{RemoveImageRequest, RemoveImageResponse};
 use clap::Args;
-use tonic::{Code, Response, Status};
+use tonic::Code;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -24,11 +23,10 @@ pub struct RemoveArgs {
 
 /// Removes tags, and deletes images that have no tags left.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let client = Client::connect(host).await?;
     let mut failures = 0;
     for image in args.images {
-        let request = RemoveImageRequest { image, force: args.force, platform: None };
-        match remove_one(&mut client, request, &args.platform).await {
+        match client::images::remove(&client, &image, args.force, &args.platform).await {
             Ok(reply) => {
                 let untagged = reply.untagged.iter().map(|name| format!("Untagged: {name}\n"));
                 let deleted = reply.deleted.iter().map(|id| format!("Deleted: {id}\n"));
@@ -42,23 +40,4 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
     }
     if failures == 0 { Ok(()) } else { Err(Error::Exit(1)) }
-}
-
-/// Removes an image if it matches one of `platforms`. An empty list matches any platform.
-async fn remove_one(
-    client: &mut Client,
-    request: RemoveImageRequest,
-    platforms: &[String],
-) -> Result<RemoveImageResponse, Status> {
-    let Some((last, others)) = platforms.split_last() else {
-        return client.node.remove_image(request).await.map(Response::into_inner);
-    };
-    for platform in others {
-        let request = RemoveImageRequest { platform: Some(platform.clone()), ..request.clone() };
-        if let Ok(reply) = client.node.remove_image(request).await {
-            return Ok(reply.into_inner());
-        }
-    }
-    let request = RemoveImageRequest { platform: Some(last.clone()), ..request };
-    client.node.remove_image(request).await.map(Response::into_inner)
 }

@@ -1,6 +1,5 @@
 //! The `orca tag` command.
 
-use api::image::TagRequest;
 use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
@@ -17,7 +16,6 @@ pub struct TagArgs {
 
 /// Adds a tag that refers to an existing image.
 pub async fn tag(host: &DaemonTarget, args: TagArgs) -> Result<()> {
-    let mut client = Client::connect(host).await?;
-    client.images.tag(TagRequest { source: args.source, target: args.target }).await?;
-    Ok(())
+    let client = Client::connect(host).await?;
+    Ok(client::images::tag(&client, args.source, args.target).await?)
 }

@@ -3,8 +3,8 @@
 use std::io::Seek;
 use std::path::PathBuf;
 
+use futures::{Stream, stream};
 use tokio::io::AsyncRead;
-use tokio::sync::mpsc;
 use url::Url;
 
 use crate::error::{Error, Result};
@@ -40,29 +40,16 @@ impl Source {
     pub fn stdin() -> Self {
         Self { path: "standard input".into(), reader: Box::new(tokio::io::stdin()) }
     }
-}
 
-/// Sends the message `first` to `parts`, followed by each chunk of the archive, converted with `wrap`. Returns early if
-/// the daemon stops reading.
-pub async fn upload<T>(
-    source: &mut Source,
-    parts: mpsc::Sender<T>,
-    first: T,
-    wrap: impl Fn(Vec<u8>) -> T,
-) -> Result<()> {
-    if parts.send(first).await.is_err() {
-        return Ok(());
+    /// Reads the archive in chunks.
+    pub fn chunks(self) -> impl Stream<Item = Result<Vec<u8>>> + Send + 'static {
+        stream::try_unfold(self, Self::next_chunk)
     }
 
-    loop {
-        let chunk = read_chunk(&mut *source.reader).await;
-        match chunk.map_err(|error| Error::File { action: "read", path: source.path.clone(), source: error })? {
-            None => return Ok(()),
-            Some(chunk) => {
-                if parts.send(wrap(chunk)).await.is_err() {
-                    return Ok(());
-                }
-            }
+    async fn next_chunk(mut self) -> Result<Option<(Vec<u8>, Self)>> {
+        match read_chunk(&mut *self.reader).await {
+            Ok(chunk) => Ok(chunk.map(|chunk| (chunk, self))),
+            Err(source) => Err(Error::File { action: "read", path: self.path, source }),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! `orca network connect`.
 
-use api::network::ConnectRequest;
 use docker_types::parse;
 use docker_types::types::{EndpointIpamConfig, EndpointSettings};
 
@@ -63,8 +62,6 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
     let attachment = parse::endpoint(&args.network, settings, &mut warnings)?;
     warnings.iter().for_each(|warning| warn(warning));
 
-    let mut client = Client::connect(host).await?;
-    let request = ConnectRequest { container: args.container, attachment: Some(attachment.into()) };
-    client.networks.connect_network(request).await?;
-    Ok(())
+    let client = Client::connect(host).await?;
+    Ok(client::networks::connect(&client, args.container, attachment).await?)
 }

@@ -1,7 +1,5 @@
 //! `orca network disconnect`.
 
-use api::network::DisconnectRequest;
-
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 
@@ -19,8 +17,6 @@ pub struct DisconnectArgs {
 
 /// Disconnects a container from a network. For a running container, this takes effect immediately.
 pub async fn disconnect(host: &DaemonTarget, args: DisconnectArgs) -> Result<()> {
-    let DisconnectArgs { force, network, container } = args;
-    let mut client = Client::connect(host).await?;
-    client.networks.disconnect_network(DisconnectRequest { network, container, force }).await?;
-    Ok(())
+    let client = Client::connect(host).await?;
+    Ok(client::networks::disconnect(&client, args.container, args.network, args.force).await?)
 }

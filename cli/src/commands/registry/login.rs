@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, Read};
 
-use api::image::LoginRequest;
 use clap::Args;
 use docker_api::registry_auth::registry_host;
 use registry::Credentials;
@@ -42,13 +41,10 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
 
     // If no credentials were given, try the stored ones first.
     let stored = logins.get(&domain)?.filter(|_| args.username.is_none() && args.password.is_none());
-    let mut client = Client::connect_or_start(host).await?;
-    if let Some(credentials) = stored {
-        let request = LoginRequest { registry: domain.clone(), credentials: Some(to_proto(credentials)) };
-        if client.images.login(request).await.is_ok() {
-            eprintln!("Authenticating with existing credentials...");
-            return format::write("Login Succeeded\n");
-        }
+    let client = Client::connect_or_start(host).await?;
+    if stored.is_some() && client::images::login(&client, domain.clone(), stored.map(to_proto)).await.is_ok() {
+        eprintln!("Authenticating with existing credentials...");
+        return format::write("Login Succeeded\n");
     }
 
     let username = match args.username {
@@ -65,9 +61,7 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
     }
 
     let mut credentials = Credentials::Password { username, password };
-    let request = LoginRequest { registry: domain.clone(), credentials: Some(to_proto(credentials.clone())) };
-    let reply = client.images.login(request).await?.into_inner();
-    if let Some(token) = reply.identity_token.filter(|token| !token.is_empty()) {
+    if let Some(token) = client::images::login(&client, domain.clone(), Some(to_proto(credentials.clone()))).await? {
         credentials = Credentials::IdentityToken(token);
     }
 

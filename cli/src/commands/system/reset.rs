@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::control::{ListServicesRequest, RemoveServiceRequest, RemoveStackRequest};
-use api::node::{KillContainerRequest, ListContainersRequest, ResetRequest};
+use api::node::{ListContainersRequest, ResetRequest};
 use api::swarm::{GetSwarmRequest, LeaveRequest};
 use clap::Args;
 use tonic::Code;
@@ -79,23 +79,11 @@ async fn remove_services(client: &mut Client) -> Result<()> {
         }
 
         if started.elapsed() >= STOP_TIMEOUT {
-            kill_containers(client).await?;
+            let running = client.node.list_containers(ListContainersRequest::default()).await?.into_inner().containers;
+            client::containers::kill_all(client, running.into_iter().map(|container| container.id).collect()).await?;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-}
-
-/// Sends `SIGKILL` to every running container on this node.
-async fn kill_containers(client: &mut Client) -> Result<()> {
-    for container in client.node.list_containers(ListContainersRequest::default()).await?.into_inner().containers {
-        let request = KillContainerRequest { container: container.id, signal: "SIGKILL".into() };
-        match client.node.kill_container(request).await {
-            // The container may have exited since it was listed.
-            Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::NotFound) => {}
-            done => _ = done?,
-        }
-    }
-    Ok(())
 }
 
 /// Removes a service that does not belong to a stack. Succeeds if the service no longer exists. A version conflict is

@@ -2,16 +2,13 @@
 
 use std::path::PathBuf;
 
-use api::node::import_volume_request::Part;
-use api::node::{ExportVolumeRequest, ImportVolumeRequest, ReplaceVolumeResponse};
+use api::node::{ExportVolumeRequest, ReplaceVolumeResponse};
 use futures::{TryFutureExt, TryStreamExt};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Response;
 
 use super::cluster::NodeArg;
 use crate::client::{Client, DaemonTarget};
-use crate::commands::image::upload::{Source, upload};
+use crate::commands::image::upload::Source;
 use crate::error::Result;
 use crate::output::{archive, format, options, progress};
 
@@ -55,13 +52,10 @@ pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
 
 /// Uploads a tar archive as the files of a new or existing volume.
 pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
-    let mut source = Source::open(&args.file).await?;
-    let mut client = args.node.locate_for_upload(Client::connect_or_start(host).await?, &args.volume).await?;
-    let (parts, requests) = mpsc::channel(4);
-    let wrap = |part| ImportVolumeRequest { part: Some(part) };
-    let upload = upload(&mut source, parts, wrap(Part::Volume(args.volume.clone())), |chunk| wrap(Part::Chunk(chunk)));
-    let ((), response) = tokio::try_join!(upload, client.node.import_volume(ReceiverStream::new(requests)).err_into())?;
-    print_replaced(&args.volume, response.into_inner())
+    let source = Source::open(&args.file).await?;
+    let client = args.node.locate_for_upload(Client::connect_or_start(host).await?, &args.volume).await?;
+    let upload = client::upload::import_volume(&client, args.volume.clone(), source.chunks()).await;
+    print_replaced(&args.volume, upload.into_result()?)
 }
 
 /// Prints the name of a volume whose files were replaced, and where the previous files are.

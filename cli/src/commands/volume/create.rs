@@ -1,6 +1,5 @@
 //! `orca volume create`.
 
-use api::node::CreateVolumeRequest;
 use api::types::VolumeSpec;
 use clap::Args;
 
@@ -35,11 +34,10 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         value: args.driver.clone(),
         reason: error.to_string(),
     })?;
-    let mut client = Client::connect_or_start(host).await?;
+    let client = Client::connect_or_start(host).await?;
     let spec =
         VolumeSpec { labels: flags::labels(&args.label), driver_opts: flags::labels(&args.opt), external: false };
-    let request = CreateVolumeRequest { name: args.name.or(args.named), spec: Some(spec) };
-    let volume = client.node.create_volume(request).await?.into_inner();
+    let volume = client::volumes::create(&client, args.name.or(args.named), spec).await?;
 
     volume.warnings.iter().for_each(|warning| options::warn(warning));
     format::write(&format!("{}\n", volume.name))

@@ -1,6 +1,5 @@
 //! `orca volume rm`.
 
-use api::node::RemoveVolumeRequest;
 use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
@@ -35,9 +34,8 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         let removed = if args.cluster {
             super::cluster::abandon(&mut client, &volume, args.node.as_deref(), args.accept_data_loss).await
         } else {
-            let request = RemoveVolumeRequest { volume: volume.clone(), force: args.force };
-            let reply = client.node.remove_volume(request).await.map_err(Error::from);
-            reply.map(|reply| reply.get_ref().warnings.iter().for_each(|warning| options::warn(warning)))
+            let reply = client::volumes::remove(&client, volume.clone(), args.force).await.map_err(Error::from);
+            reply.map(|warnings| warnings.iter().for_each(|warning| options::warn(warning)))
         };
 
         match removed {

@@ -3,8 +3,7 @@
 use std::io::Read;
 
 use api::client::Connection;
-use api::image::TagRequest;
-use api::node::{InspectImageRequest, RemoveImageRequest};
+use api::node::InspectImageRequest;
 use oci::manifest::{DOCUMENT_LIMIT, Index, Manifest, NESTING_LIMIT, Platform};
 use oci::{Digest, Reference};
 use tonic::{Code, Status};
@@ -63,18 +62,16 @@ pub async fn with_tag<T>(
         Err(status) if status.code() == Code::NotFound => None,
         found => Some(found?.into_inner().id),
     };
-    let tag = |source: &str| TagRequest { source: source.to_owned(), target: name.to_owned() };
-    daemon.images.tag(tag(id)).await?;
+    client::images::tag(&daemon, id.to_owned(), name.to_owned()).await?;
     let pushed = push.await;
     if let Some(before) = before {
-        daemon.images.tag(tag(&before)).await?;
+        client::images::tag(&daemon, before, name.to_owned()).await?;
     }
     Ok(pushed)
 }
 
 /// Removes the image in which the builder exported its cache.
 pub async fn remove_cache_image(daemon: &Connection, id: &str) {
-    let request = RemoveImageRequest { image: id.to_owned(), force: true, ..RemoveImageRequest::default() };
     // The image may already have been removed along with its last tag.
-    let _ = daemon.node.clone().remove_image(request).await;
+    let _ = client::images::remove(daemon, id, true, &[]).await;
 }

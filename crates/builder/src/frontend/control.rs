@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
+use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 use docker_types::convert::build_cache_kind;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
@@ -81,8 +81,8 @@ impl Control for Frontend {
         let request = request.into_inner();
         let filters = prune::from_buildkit(&request.filters, request.unused_nanos)?;
         let keep = prune::bytes_to_keep(request.reserved_bytes, request.max_used_bytes, request.min_free_bytes)?;
-        let pruned = self.engine.builder.clone().prune_build_cache(PruneBuildCacheRequest { filters, keep }).await?;
-        Ok(Response::new(stream::iter(pruned.into_inner().entries).map(usage_record).map(Ok).boxed()))
+        let pruned = client::images::prune_build_cache(&self.engine, filters, keep).await?;
+        Ok(Response::new(stream::iter(pruned).map(usage_record).map(Ok).boxed()))
     }
 }
 

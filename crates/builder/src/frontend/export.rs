@@ -212,7 +212,7 @@ async fn push(id: &str, name: Reference, job: &Job, progress: &Progress) -> Resu
     let credentials = blocking(move || client.credentials(&name)).await?;
     let request = PushRequest { reference: reference.clone(), credentials, ..PushRequest::default() };
     let push = async {
-        let mut updates = job.engine.images.clone().push(request).await?.into_inner();
+        let mut updates = client::images::push(&job.engine, request).await?;
         while let Some(update) = updates.message().await? {
             if let Some(Event::Layer(layer)) = update.event {
                 progress.send(Output::Layer(BuildLayer { step: OWN_STEP, layer: Some(layer) })).await;

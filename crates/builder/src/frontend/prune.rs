@@ -1,6 +1,5 @@
 //! `POST /build/prune`, and the conversion of Docker's and BuildKit's cache filters.
 
-use api::image::PruneBuildCacheRequest;
 use docker_api::http::{ApiError, Engine, Json, Query, Result};
 use jiff::tz::TimeZone;
 use model::{Timestamp, time_spec};
@@ -16,7 +15,7 @@ pub struct PruneReport {
 }
 
 /// Prunes the build cache. `all` has no effect, because the cache has no internal records.
-pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<PruneReport>> {
+pub async fn prune(engine: Engine, query: Query) -> Result<Json<PruneReport>> {
     let given = query.filters(&["until", "unused-for", "id", "description", "type", "label", "label!"])?;
     let mut filters = Vec::new();
     for (key, value) in given.pairs() {
@@ -37,8 +36,7 @@ pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<PruneReport>
     let bytes = |key| query.number::<u64>(key).map(Option::unwrap_or_default);
     let reserved = bytes("keep-storage")?.max(bytes("reserved-space")?);
     let keep = bytes_to_keep(reserved, bytes("max-used-space")?, bytes("min-free-space")?)?;
-    let entries =
-        engine.builder.prune_build_cache(PruneBuildCacheRequest { filters, keep }).await?.into_inner().entries;
+    let entries = client::images::prune_build_cache(&engine, filters, keep).await?;
     let space_reclaimed = entries.iter().map(|entry| entry.size).sum();
     Ok(Json(PruneReport { caches_deleted: entries.into_iter().map(|entry| entry.id).collect(), space_reclaimed }))
 }

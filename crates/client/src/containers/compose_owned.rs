@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Connection;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
-use api::node::{Container, KillContainerRequest};
+use api::node::Container;
 use docker_types::convert::summary::is_up;
 use model::{RestartCondition, Task};
 
+use super::change;
 use crate::error::Result;
 use crate::projects::containers::project_of_replica;
 use crate::projects::{ProjectState, removal};
@@ -41,12 +42,9 @@ pub async fn remove(
 
     let owner = client.for_projects();
     let anonymous = if volumes { removal::anonymous_volumes(&owner, &containers).await? } else { Vec::new() };
-    let running: Vec<_> = containers.iter().filter(|container| is_up(container)).collect();
-    for container in running {
-        let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
-        // Ignore errors: the kill fails if the container has just exited, and then it is stopped anyway.
-        let _ = client.node.kill_container(kill).await;
-    }
+    let running = containers.iter().filter(|container| is_up(container)).map(|it| it.id.clone()).collect();
+    // If a kill fails, the removal stops the container.
+    let _ = change::kill_all(client, running).await;
 
     for (project, replicas) in by_project(&containers) {
         removal::remove_replicas(&owner, project, &replicas, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{ControlTasksRequest, IntentAction, ListServicesRequest, PauseScheduleRequest};
-use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
+use api::node::Container;
 use api::types::ContainerPhase;
 use docker_types::convert::summary::{is_up, phase};
 use docker_types::parse::grace_period;
 
+use super::change;
 use super::list::inspect;
 use crate::error::{Error, Result};
 use crate::projects::containers::project_of_replica;
@@ -22,12 +23,6 @@ pub struct StopOptions {
     pub signal: Option<String>,
 }
 
-impl StopOptions {
-    fn timeout_nanos(&self) -> Option<u64> {
-        self.timeout.map(|seconds| u64::try_from(grace_period(seconds).as_nanos()).unwrap_or(u64::MAX))
-    }
-}
-
 /// Starts a container and waits until its process has started. Returns `false` if it was running already.
 pub async fn start(client: &mut Connection, container: &Container) -> Result<bool> {
     if is_up(container) && phase(container) != ContainerPhase::Paused {
@@ -36,7 +31,7 @@ pub async fn start(client: &mut Connection, container: &Container) -> Result<boo
     // Send the request for a paused container to the node API, which returns the error that the container is paused.
     match task_of(container).filter(|_| !is_up(container)) {
         Some(task) => set_intent_and_wait(client, task, start_action(container), container).await?,
-        None => drop(client.node.start_container(StartContainerRequest { container: container.id.clone() }).await?),
+        None => change::start(client, container.id.clone()).await?,
     }
     Ok(true)
 }
@@ -71,9 +66,7 @@ pub async fn stop(client: &mut Connection, container: &Container, options: &Stop
     if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
         let _ = set_intent(client, container, task, IntentAction::Stop).await;
     }
-    let timeout = options.timeout_nanos();
-    let signal = options.signal.clone();
-    client.node.stop_container(StopContainerRequest { container: container.id.clone(), timeout, signal }).await?;
+    change::stop(client, container.id.clone(), options.timeout.map(grace_period), options.signal.clone()).await?;
     if let Some(task) = task {
         let _ = set_intent(client, container, task, IntentAction::Stop).await;
     }
@@ -86,10 +79,7 @@ pub async fn restart(client: &mut Connection, container: &Container, options: &S
     if let Some(task) = task_of(container).filter(|_| *options == StopOptions::default() || !is_up(container)) {
         return set_intent_and_wait(client, task, IntentAction::Restart, container).await;
     }
-    let timeout = options.timeout_nanos();
-    let signal = options.signal.clone();
-    client.node.restart_container(RestartContainerRequest { container: container.id.clone(), timeout, signal }).await?;
-    Ok(())
+    Ok(change::restart(client, container.id.clone(), options.timeout.map(grace_period), options.signal.clone()).await?)
 }
 
 /// Returns the action that starts a container's task: `Restart` if the container exited on its own, and `Start`

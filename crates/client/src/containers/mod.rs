@@ -1,11 +1,16 @@
 //! Lists, starts, stops and removes containers, including those that the managers own.
 
+mod change;
 pub mod compose_owned;
 pub mod lifecycle;
 mod list;
 mod prune;
 mod selection;
 
+pub use change::{
+    create, ignore_exited, kill, kill_all, pause, remove, remove_link, rename, restart, start, stop, stop_all, unpause,
+    update,
+};
 pub use list::{describe, inspect, list, replace_moved_images};
 pub use prune::{PruneFilter, Pruned, prune};
 pub use selection::{FILTER_KEYS, Selection};

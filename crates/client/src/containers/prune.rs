@@ -1,14 +1,14 @@
 //! Removes stopped containers.
 
 use api::client::Connection;
-use api::node::{Container, ListContainersRequest, RecordContainerPruneRequest, RemoveContainerRequest};
+use api::node::{Container, ListContainersRequest, RecordContainerPruneRequest};
 use docker_types::convert::summary;
 use docker_types::filters::InvalidFilter;
 use model::Timestamp;
 use model::filter::{self, FilterError};
 use tonic::Status;
 
-use super::compose_owned;
+use super::{change, compose_owned};
 
 /// The conditions that a container must meet to be pruned.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -71,9 +71,8 @@ pub async fn prune(client: &mut Connection, criteria: &PruneFilter) -> Result<Pr
     });
 
     for container in standalone {
-        let remove = RemoveContainerRequest { container: container.id.clone(), force: false, volumes: false };
-        match client.node.remove_container(remove).await {
-            Ok(_) => removed.push(container),
+        match change::remove(client, container.id.clone(), false, false).await {
+            Ok(()) => removed.push(container),
             // Another client started or removed the container in the meantime.
             Err(status) => warnings.push(format!("cannot remove {}: {}", container.name, status.message())),
         }

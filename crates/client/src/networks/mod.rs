@@ -6,12 +6,13 @@ mod overlay;
 use api::client::Connection;
 use api::control::{ListServicesRequest, RemoveNetworkRequest};
 use api::network::{
-    CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
+    ConnectRequest, CreateRequest, CreateResponse, DisconnectRequest, InspectRequest, LabelFilter, ListRequest,
+    Network, PruneRequest, RemoveRequest,
 };
 use api::types::LocalNetwork;
 use docker_types::filters::InvalidFilter;
 use model::filter::PruneFilter;
-use model::{DriverOptions, Timestamp};
+use model::{AttachmentSpec, DriverOptions, Timestamp};
 use tonic::{Code, Response, Status};
 
 pub use filter::{NetworkFilter, PREDEFINED};
@@ -87,9 +88,14 @@ pub async fn create(client: &mut Connection, mut request: CreateRequest) -> Resu
         return Ok(CreateResponse { id: overlay::create(client, request).await?, warnings });
     }
     request.cluster_subnets = overlay::subnets(client).await;
-    let reply = client.networks.create_network(request).await?.into_inner();
+    let reply = create_local(client, request).await?;
     warnings.extend(reply.warnings);
     Ok(CreateResponse { id: reply.id, warnings })
+}
+
+/// Creates a network on the node. The caller supplies the subnets of the cluster.
+pub async fn create_local(client: &Connection, request: CreateRequest) -> Result<CreateResponse, Status> {
+    Ok(client.networks.clone().create_network(request).await?.into_inner())
 }
 
 /// Returns a warning for each setting that is accepted, as in Docker, but has no effect.
@@ -109,7 +115,22 @@ pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), St
     if network.stack.is_some() {
         return overlay::remove(client, id(network)).await;
     }
-    client.networks.remove_network(RemoveRequest { network: id(network).into(), force: false }).await.map(drop)
+    remove_local(client, id(network).into(), false).await
+}
+
+/// Removes a network of the node. With `force`, stopped containers do not keep it.
+pub async fn remove_local(client: &Connection, network: String, force: bool) -> Result<(), Status> {
+    client.networks.clone().remove_network(RemoveRequest { network, force }).await.map(drop)
+}
+
+/// Connects a container to a network.
+pub async fn connect(client: &Connection, container: String, to: AttachmentSpec) -> Result<(), Status> {
+    client.networks.clone().connect_network(ConnectRequest { container, attachment: Some(to.into()) }).await.map(drop)
+}
+
+/// Disconnects a container from a network. With `force`, succeeds if it is not connected.
+pub async fn disconnect(client: &Connection, container: String, network: String, force: bool) -> Result<(), Status> {
+    client.networks.clone().disconnect_network(DisconnectRequest { network, container, force }).await.map(drop)
 }
 
 /// Removes unused local and cluster networks, and returns their sorted names.

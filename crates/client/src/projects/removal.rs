@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::client::Connection;
 use api::client::retry::RetryWindow;
 use api::control::{ControlTasksRequest, IntentAction};
-use api::node::{Container, ListVolumesRequest, RemoveVolumeRequest, WaitCondition, WaitContainerRequest};
+use api::node::{Container, ListVolumesRequest, WaitCondition, WaitContainerRequest};
 use tonic::{Code, Status};
 
 use super::{StateWatch, containers};
@@ -101,7 +101,7 @@ pub async fn anonymous_volumes(client: &Connection, containers: &[&Container]) -
 /// Removes the anonymous volumes of deleted containers. As with `rm -v`, volumes that other containers use are kept.
 pub async fn remove_anonymous(client: &Connection, volumes: Vec<String>) -> Result<(), Status> {
     for volume in volumes {
-        match client.node.clone().remove_volume(RemoveVolumeRequest { volume, force: true }).await {
+        match crate::volumes::remove(client, volume, true).await {
             Err(status) if status.code() != Code::FailedPrecondition => return Err(status),
             _ => {}
         }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use api::image::PruneRequest;
 use compose::project::LoadedProject;
 
 use crate::client::Client;
@@ -30,7 +29,7 @@ pub async fn rebuild(
     create::start(client, loaded, &services, create::CreateFlags::for_rebuild(options.quiet)).await?;
     if options.prune {
         let filters = vec![format!("label=com.docker.compose.project={}", loaded.name())];
-        client.images.prune(PruneRequest { all: false, filters }).await?;
+        client::images::prune(client, false, filters).await?;
     }
     Ok(())
 }

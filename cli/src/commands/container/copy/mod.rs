@@ -8,8 +8,7 @@ use std::io;
 use std::path::PathBuf;
 
 use api::files::copy_from_response::Part as FromPart;
-use api::files::copy_to_request::Part as ToPart;
-use api::files::{CopyFromRequest, CopyToHeader, CopyToRequest, PathStat, StatPathRequest};
+use api::files::{CopyFromRequest, CopyToHeader, PathStat, StatPathRequest};
 use api::missing::Missing;
 use clap::Args;
 use tokio::io::AsyncWriteExt;
@@ -307,41 +306,18 @@ fn stdin_chunks() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     receiver
 }
 
-/// Uploads a tar archive to a container. If reading the archive fails locally, the request is cancelled so that the
-/// daemon does not treat the partial archive as complete.
+/// Uploads a tar archive to a container. Returns the number of bytes copied.
 async fn upload_archive(
     client: &mut Client,
     header: CopyToHeader,
-    mut chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+    chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
 ) -> Result<u64> {
-    let (parts, requests) = mpsc::channel(4);
-    let wrap = |part| CopyToRequest { part: Some(part) };
-    // This extra sender keeps the request stream open until the upload has succeeded.
-    let open = parts.clone();
-    let upload = async move {
-        if parts.send(wrap(ToPart::Header(header))).await.is_err() {
-            return Ok(());
-        }
-        while let Some(chunk) = chunks.recv().await {
-            let chunk = chunk.map_err(|source| Error::Terminal { action: "read the files to copy", source })?;
-            if parts.send(wrap(ToPart::Chunk(chunk))).await.is_err() {
-                break;
-            }
-        }
-        Ok::<_, Error>(())
-    };
+    let upload = client::upload::copy_to(client, header, ReceiverStream::new(chunks)).await;
+    if let Some(source) = upload.read_error {
+        return Err(Error::Terminal { action: "read the files to copy", source });
+    }
 
-    let mut call = Box::pin(client.files.copy_to(ReceiverStream::new(requests)));
-    let reply = tokio::select! {
-        reply = &mut call => reply?,
-        sent = upload => {
-            sent?;
-            drop(open);
-            call.await?
-        }
-    };
-
-    let reply = reply.into_inner();
+    let reply = upload.reply?;
     warn_dropped(reply.dropped_attributes);
     Ok(reply.bytes)
 }

@@ -1,9 +1,9 @@
 //! Creates containers and changes their settings.
 
 use api::missing::Missing;
-use api::node::{Image, InspectImageRequest, RenameContainerRequest};
+use api::node::{Image, InspectImageRequest};
 use axum::http::StatusCode;
-use client::containers::inspect;
+use client::containers::{self, inspect};
 use docker_types::container::{
     ContainerCreate, HostConfig, container_body, container_create, container_update, update_body,
 };
@@ -45,8 +45,8 @@ pub async fn create(
     let name = query.get("name").unwrap_or_default().to_owned();
     request.name = Some(name.clone());
     let created = uninterrupted(async move {
-        match engine.node.create_container(request).await {
-            Ok(created) => Ok(created.into_inner()),
+        match containers::create(&engine, request).await {
+            Ok(created) => Ok(created),
             // Clients take status 404 to mean that they must pull the image.
             Err(status) if status.code() == Code::NotFound && !Missing::Image.is_cause_of(&status) => {
                 Err(ApiError::bad_request(status.message()))
@@ -102,14 +102,14 @@ async fn explain_name_conflict(engine: &mut Engine, name: &str, status: Status) 
 
 pub async fn rename(mut engine: Engine, Name(container): Name, query: Query) -> Result<StatusCode> {
     let name = query.get("name").ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
-    match engine.node.rename_container(RenameContainerRequest { container, name: name.into() }).await {
-        Ok(_) => Ok(StatusCode::NO_CONTENT),
+    match containers::rename(&engine, container, name.into()).await {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(status) => Err(explain_name_conflict(&mut engine, name, status).await),
     }
 }
 
 pub async fn update(
-    mut engine: Engine,
+    engine: Engine,
     version: ApiVersion,
     Name(name): Name,
     Json(json): Json<Value>,
@@ -121,6 +121,6 @@ pub async fn update(
     if version < ApiVersion(40) {
         request.limits.get_or_insert_default().pids = None;
     }
-    warnings.extend(engine.node.update_container(request).await?.into_inner().warnings);
+    warnings.extend(containers::update(&engine, request).await?);
     Ok(Json(ContainerUpdateResponse { warnings }))
 }

@@ -1,10 +1,8 @@
 //! Reads and writes the files of containers, and creates images from them.
 
 use api::files::copy_from_response::Part as Download;
-use api::files::copy_to_request::Part as Upload;
 use api::files::{
-    Change, CommitRequest, CopyFromRequest, CopyToHeader, CopyToRequest, ExportRequest, ListChangesRequest, PathStat,
-    StatPathRequest,
+    Change, CommitRequest, CopyFromRequest, CopyToHeader, ExportRequest, ListChangesRequest, PathStat, StatPathRequest,
 };
 use axum::body::Body;
 use axum::http::StatusCode;
@@ -90,24 +88,22 @@ pub async fn download(engine: Engine, Name(name): Name, query: Query) -> Result<
 
 pub async fn extract(engine: Engine, Name(name): Name, query: Query, body: Body) -> Result<()> {
     let path = required_path(&query)?;
-    let (mut engine, container) = engine.locate(&name).await?;
-    let header = Upload::Header(CopyToHeader {
+    let (engine, container) = engine.locate(&name).await?;
+    let header = CopyToHeader {
         container: container.id,
         path: path.into(),
         keep_owners: true,
         chown_to_user: query.flag("copyUIDGID"),
         replace: !query.flag("noOverwriteDirNonDir"),
         ..CopyToHeader::default()
-    });
+    };
 
-    // A truncated body becomes a message without a part, which fails the RPC.
-    let chunks = body.into_data_stream().map(|chunk| chunk.ok().map(|chunk| Upload::Chunk(chunk.into())));
-    let requests = stream::iter([Some(header)]).chain(chunks).map(|part| CopyToRequest { part });
-    engine.files.copy_to(requests).await.map(drop).map_err(|status| path_error(status, &name, path))
+    let upload = client::upload::copy_to(&engine, header, body.into_data_stream()).await;
+    upload.reply.map(drop).map_err(|status| path_error(status, &name, path))
 }
 
 pub async fn commit(
-    mut engine: Engine,
+    engine: Engine,
     query: Query,
     Json(config): Json<Option<ContainerCreate>>,
 ) -> Result<(StatusCode, Json<ContainerCommitResponse>)> {
@@ -122,7 +118,7 @@ pub async fn commit(
         config_json: config.map(commit_config),
     };
 
-    let id = uninterrupted(async move { Ok(engine.files.commit(request).await?.into_inner().id) }).await?;
+    let id = uninterrupted(async move { Ok(client::images::commit(&engine, request).await?) }).await?;
     Ok((StatusCode::CREATED, Json(ContainerCommitResponse { id })))
 }
 

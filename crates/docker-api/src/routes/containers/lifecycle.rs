@@ -1,10 +1,9 @@
 //! Starts, stops, signals and pauses containers.
 
-use api::node::{KillContainerRequest, PauseContainerRequest, UnpauseContainerRequest};
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
-use client::containers::inspect;
 use client::containers::lifecycle::{self, StopOptions};
+use client::containers::{self, inspect};
 use docker_types::convert::summary::is_up;
 
 use crate::http::{ApiError, Engine, Name, Query, Result};
@@ -65,21 +64,20 @@ pub async fn restart(mut engine: Engine, Name(name): Name, query: Query) -> Resu
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn kill(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
-    let request =
-        KillContainerRequest { container: name.clone(), signal: query.get("signal").unwrap_or_default().into() };
-    match engine.node.kill_container(request).await.map_err(ApiError::from) {
-        Ok(_) => Ok(StatusCode::NO_CONTENT),
+pub async fn kill(engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    let signal = query.get("signal").unwrap_or_default().into();
+    match containers::kill(&engine, name.clone(), signal).await.map_err(ApiError::from) {
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(error) => Err(ApiError::new(error.status, format!("cannot kill container: {name}: {error}"))),
     }
 }
 
-pub async fn pause(mut engine: Engine, Name(container): Name) -> Result<StatusCode> {
-    engine.node.pause_container(PauseContainerRequest { container }).await?;
+pub async fn pause(engine: Engine, Name(container): Name) -> Result<StatusCode> {
+    containers::pause(&engine, container).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn unpause(mut engine: Engine, Name(container): Name) -> Result<StatusCode> {
-    engine.node.unpause_container(UnpauseContainerRequest { container }).await?;
+pub async fn unpause(engine: Engine, Name(container): Name) -> Result<StatusCode> {
+    containers::unpause(&engine, container).await?;
     Ok(StatusCode::NO_CONTENT)
 }

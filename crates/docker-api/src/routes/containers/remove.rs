@@ -1,6 +1,6 @@
 //! Removes containers and links.
 
-use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
+use api::node::Container;
 use api::types::ContainerPhase;
 use axum::http::StatusCode;
 use client::containers::{self, PruneFilter, compose_owned};
@@ -13,7 +13,7 @@ use crate::routes::prune_filters;
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
     if query.flag("link") {
-        engine.node.remove_link(RemoveLinkRequest { link: name }).await?;
+        containers::remove_link(&engine, name).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
 
@@ -27,7 +27,7 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
     uninterrupted(async move {
         let removed = compose_owned::remove(&mut engine, vec![&container], force, volumes).await?;
         if removed.is_empty() {
-            engine.node.remove_container(RemoveContainerRequest { container: container.id, force, volumes }).await?;
+            containers::remove(&engine, container.id, force, volumes).await?;
         }
         Ok(())
     })

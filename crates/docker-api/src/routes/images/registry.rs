@@ -1,8 +1,6 @@
 //! The routes that query a registry without transferring an image.
 
-use api::image::{
-    ImagePlatform, InspectDistributionRequest, InspectDistributionResponse, LoginRequest, SearchRequest, SearchResult,
-};
+use api::image::{ImagePlatform, InspectDistributionRequest, InspectDistributionResponse, SearchRequest, SearchResult};
 use axum::http::HeaderMap;
 use client::images::SearchFilter;
 use docker_types::types::{AuthResponse, DistributionInspect, ImageSearchResponseItem, OciDescriptor, OciPlatform};
@@ -54,12 +52,9 @@ pub async fn inspect(
     }))
 }
 
-pub async fn login(mut engine: Engine, Json(auth): Json<AuthConfig>) -> Result<Json<AuthResponse>> {
+pub async fn login(engine: Engine, Json(auth): Json<AuthConfig>) -> Result<Json<AuthResponse>> {
     let registry = registry_auth::registry_host(auth.server_address())
         .ok_or_else(|| ApiError::bad_request("invalid serveraddress: expected HOST[:PORT] or the URL of a registry"))?;
-    let reply = engine.images.login(LoginRequest { registry, credentials: auth.credentials() }).await?.into_inner();
-    Ok(Json(AuthResponse {
-        identity_token: reply.identity_token.unwrap_or_default(),
-        status: "Login Succeeded".into(),
-    }))
+    let identity_token = client::images::login(&engine, registry, auth.credentials()).await?.unwrap_or_default();
+    Ok(Json(AuthResponse { identity_token, status: "Login Succeeded".into() }))
 }

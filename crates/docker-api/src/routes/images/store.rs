@@ -1,14 +1,14 @@
 //! Inspects, tags and removes the images of this node.
 
-use api::image::{HistoryRequest, PruneRequest, TagRequest};
-use api::node::{InspectImageRequest, RemoveImageRequest};
+use api::image::HistoryRequest;
+use api::node::InspectImageRequest;
 use axum::http::StatusCode;
 use docker_types::convert;
 use docker_types::types::{HistoryResponseItem, ImageDeleteResponseItem, ImageInspect, ImagePruneResponse};
 use serde_json::{Value, json};
 
 use super::reference;
-use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
 use crate::routes::prune_filters;
 
 pub async fn inspect(mut engine: Engine, version: ApiVersion, Name(image): Name) -> Result<Json<ImageInspect>> {
@@ -42,26 +42,21 @@ pub async fn history(mut engine: Engine, Name(image): Name, query: Query) -> Res
     Ok(Json(steps.into_iter().map(convert::history_item).collect()))
 }
 
-pub async fn tag(mut engine: Engine, Name(source): Name, query: Query) -> Result<StatusCode> {
+pub async fn tag(engine: Engine, Name(source): Name, query: Query) -> Result<StatusCode> {
     let target = reference::with_tag(query.get("repo").unwrap_or_default(), &query)?;
-    if target.familiar_name() == "sha256" {
-        return Err(ApiError::bad_request("the repository cannot be named sha256: its tags would look like image IDs"));
-    }
-    engine.images.tag(TagRequest { source, target: target.to_string() }).await?;
+    client::images::tag(&engine, source, target.to_string()).await?;
     Ok(StatusCode::CREATED)
 }
 
 /// Ignores `noprune`, because images have no parents.
-pub async fn remove(mut engine: Engine, Name(image): Name, query: Query) -> Result<Json<Vec<ImageDeleteResponseItem>>> {
-    let request = RemoveImageRequest { image, force: query.flag("force"), platform: None };
-    let reply = engine.node.remove_image(request).await?.into_inner();
+pub async fn remove(engine: Engine, Name(image): Name, query: Query) -> Result<Json<Vec<ImageDeleteResponseItem>>> {
+    let reply = client::images::remove(&engine, &image, query.flag("force"), &[]).await?;
     Ok(Json(removals(reply.untagged, reply.deleted)))
 }
 
-pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<ImagePruneResponse>> {
+pub async fn prune(engine: Engine, query: Query) -> Result<Json<ImagePruneResponse>> {
     let filters = prune_filters::parse(&query, &["dangling", "label", "label!", "until"])?;
-    let request = PruneRequest { all: false, filters: prune_filters::resolve(&filters)? };
-    let reply = engine.images.prune(request).await?.into_inner();
+    let reply = client::images::prune(&engine, false, prune_filters::resolve(&filters)?).await?;
     Ok(Json(ImagePruneResponse {
         images_deleted: removals(reply.untagged, reply.deleted),
         space_reclaimed: reply.reclaimed,

@@ -14,7 +14,7 @@ use crate::http::{ApiError, Engine, Name, Query, Result, progress_lines};
 use crate::registry_auth;
 
 /// Pulls `name`, or all tags of the repository if the request has neither a tag nor a digest.
-pub async fn pull(mut engine: Engine, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
+pub async fn pull(engine: Engine, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = reference::with_tag(name, query)?;
     let request = PullRequest {
         reference: name.to_string(),
@@ -23,7 +23,7 @@ pub async fn pull(mut engine: Engine, name: &str, query: &Query, headers: &Heade
         credentials: registry_auth::from_headers(headers),
     };
 
-    let events = engine.images.pull(request).await?.into_inner();
+    let events = client::images::pull(&engine, request).await?;
     respond(events, Transfer::Pull { name: name.familiar(), changed: false }).await.map_err(|status| {
         match status.code() {
             // A registry does not reveal whether a repository is private or missing.
@@ -34,7 +34,7 @@ pub async fn pull(mut engine: Engine, name: &str, query: &Query, headers: &Heade
 }
 
 /// Pushes one tag, or all tags of the repository if the request has none.
-pub async fn push(mut engine: Engine, Name(name): Name, query: Query, headers: HeaderMap) -> Result<Response> {
+pub async fn push(engine: Engine, Name(name): Name, query: Query, headers: HeaderMap) -> Result<Response> {
     let name = reference::with_tag(&name, &query)?;
     let request = PushRequest {
         reference: name.to_string(),
@@ -43,7 +43,7 @@ pub async fn push(mut engine: Engine, Name(name): Name, query: Query, headers: H
         platform: reference::platform(&query)?,
         images: Vec::new(),
     };
-    let events = engine.images.push(request).await?.into_inner();
+    let events = client::images::push(&engine, request).await?;
     Ok(respond(events, Transfer::Push).await?)
 }
 

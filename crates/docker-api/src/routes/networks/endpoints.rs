@@ -3,7 +3,6 @@
 //! Tools that recreate a container disconnect and connect every network that inspect lists. That includes `host` and
 //! `none`, which are modes in Orca, so such requests succeed without a change.
 
-use api::network::{ConnectRequest, DisconnectRequest};
 use api::node::{Container, InspectContainerRequest};
 use client::networks;
 use docker_types::convert::summary::{addressless_network, is_up};
@@ -19,8 +18,7 @@ pub async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<N
     let NetworkConnectRequest { container, endpoint_config } = body;
     // The response has no place for warnings. They concern driver options that Docker ignores too.
     let attachment = parse::endpoint(&network, endpoint_config, &mut Vec::new()).map_err(ApiError::bad_request)?;
-    let request = ConnectRequest { container: container.clone(), attachment: Some(attachment.into()) };
-    let Err(status) = engine.networks.connect_network(request).await else { return Ok(()) };
+    let Err(status) = networks::connect(&engine, container.clone(), attachment).await else { return Ok(()) };
     let (container, network) = look_up(&mut engine, container, &network, &status).await?;
     let is_connected = addressless_network(&container) == Some(network.as_str())
         || container.attachments.iter().any(|attachment| attachment.network == network);
@@ -43,8 +41,8 @@ pub async fn disconnect(
     Name(network): Name,
     Json(body): Json<NetworkDisconnectRequest>,
 ) -> Result<()> {
-    let request = DisconnectRequest { network: network.clone(), container: body.container.clone(), force: false };
-    let Err(status) = engine.networks.disconnect_network(request).await else { return Ok(()) };
+    let disconnected = networks::disconnect(&engine, body.container.clone(), network.clone(), false).await;
+    let Err(status) = disconnected else { return Ok(()) };
     // The network is looked up only now, because a stopped container can be disconnected from a deleted network.
     let (container, network) = look_up(&mut engine, body.container, &network, &status).await?;
     match addressless_network(&container).filter(|mode| *mode == network) {

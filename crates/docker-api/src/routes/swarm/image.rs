@@ -50,7 +50,7 @@ async fn prepare(
         return Ok(());
     }
     let request = PullRequest { reference: image.clone(), credentials, ..PullRequest::default() };
-    let mut progress = engine.images.pull(request).await?.into_inner();
+    let mut progress = client::images::pull(engine, request).await?;
     while progress.message().await?.is_some() {}
     if has_mixed_architectures(engine).await? {
         return Err(ApiError::conflict("the cluster has mixed architectures, so pull it on the nodes that need it"));

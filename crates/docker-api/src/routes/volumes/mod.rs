@@ -1,6 +1,6 @@
 //! The routes for the volumes of this node.
 
-use api::node::{CreateVolumeRequest, InspectVolumeRequest, ListVolumesRequest, RemoveVolumeRequest};
+use api::node::{InspectVolumeRequest, ListVolumesRequest};
 use api::types::VolumeSpec;
 use axum::http::StatusCode;
 use client::volumes;
@@ -41,7 +41,7 @@ async fn list(mut engine: Engine, query: Query) -> Result<Json<VolumeListRespons
     Ok(Json(VolumeListResponse { volumes: selected.map(convert::volume).collect(), warnings: None }))
 }
 
-async fn create(mut engine: Engine, Json(body): Json<VolumeCreateRequest>) -> Result<(StatusCode, Json<Volume>)> {
+async fn create(engine: Engine, Json(body): Json<VolumeCreateRequest>) -> Result<(StatusCode, Json<Volume>)> {
     let VolumeCreateRequest { name, driver, driver_opts, labels, cluster_volume_spec } = body;
     parse::check_driver(&driver).map_err(ApiError::not_found)?;
     if cluster_volume_spec.is_some() {
@@ -50,8 +50,8 @@ async fn create(mut engine: Engine, Json(body): Json<VolumeCreateRequest>) -> Re
         ));
     }
     let spec = VolumeSpec { labels, driver_opts, external: false };
-    let volume = engine.node.create_volume(CreateVolumeRequest { name: Some(name), spec: Some(spec) }).await?;
-    Ok((StatusCode::CREATED, Json(convert::volume(volume.get_ref()))))
+    let volume = volumes::create(&engine, Some(name), spec).await?;
+    Ok((StatusCode::CREATED, Json(convert::volume(&volume))))
 }
 
 async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Volume>> {
@@ -67,9 +67,8 @@ async fn update(mut engine: Engine, Name(name): Name) -> Result<()> {
     )))
 }
 
-async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
-    let request = RemoveVolumeRequest { volume: name.clone(), force: query.flag("force") };
-    engine.node.remove_volume(request).await.map_err(|status| volume_error(&name, status))?;
+async fn remove(engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    volumes::remove(&engine, name.clone(), query.flag("force")).await.map_err(|status| volume_error(&name, status))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
