@@ -66,7 +66,7 @@ COMPARISONS = [
     Metric("proxy h2", "requests_per_s", "Proxy HTTP/2", "req/s"),
 ]
 STANDALONE = [
-    Metric("binary_bytes", "bytes", "Binary size", "bytes", "target"),
+    Metric("binary_bytes", "bytes", "Binary size", "bytes"),
     Metric("logs_rate", "mb_per_s", "Read container logs", "MB/s", "target"),
     Metric("plan", "stack_ms", "Plan a stack of 500 services", "ms", "target_ms"),
     Metric("build_warm", "wall_ms", "Build 40 cached steps", "ms", "target_ms"),

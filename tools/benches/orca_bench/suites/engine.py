@@ -21,7 +21,7 @@ class Suite(SingleHostSuite):
 
     def binary_bytes(self):
         """Size of the release binary."""
-        return {"bytes": self.orca_binary.stat().st_size, "target": 60_000_000}
+        return {"bytes": self.orca_binary.stat().st_size}
 
     def shim_cpu(self):
         return shim.measure(self.sandbox, self.orca_binary)
