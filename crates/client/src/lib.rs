@@ -18,6 +18,7 @@ pub mod pinned_image;
 pub mod private_images;
 pub mod projects;
 pub mod routes;
+pub mod secrets;
 pub mod services;
 pub mod swarm_events;
 pub mod system;

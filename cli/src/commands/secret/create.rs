@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use api::control::{CreateConfigRequest, CreateSecretRequest};
+use client::secrets::{Kind, create_config, create_secret};
 use model::{ConfigSpec, SecretData, SecretSpec};
 use tokio::io::AsyncReadExt;
 
-use super::Kind;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::flags;
@@ -50,12 +49,9 @@ pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     let id = match kind {
         Kind::Secret => {
             let spec = SecretSpec { name, labels, stack: None, data: SecretData::new(data), template };
-            client.control.create_secret(CreateSecretRequest { spec: Some(spec.into()) }).await?.into_inner().id
+            create_secret(&mut client, spec).await?
         }
-        Kind::Config => {
-            let spec = ConfigSpec { name, labels, stack: None, data, template };
-            client.control.create_config(CreateConfigRequest { spec: Some(spec.into()) }).await?.into_inner().id
-        }
+        Kind::Config => create_config(&mut client, ConfigSpec { name, labels, stack: None, data, template }).await?,
     };
     format::write(&format!("{id}\n"))
 }

@@ -1,8 +1,8 @@
 //! The `orca secret inspect` and `orca config inspect` commands.
 
+use client::secrets::{self, Kind, SecretOrConfig, list_all};
 use serde_json::Value as Json;
 
-use super::{Kind, SecretOrConfig, list_all};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Result, combine_errors, find_each};
 use crate::output::format;
@@ -27,7 +27,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let all = list_all(&mut client, kind).await?;
-    let (found, failed) = find_each(&args.names, |name| super::find(kind, &all, name));
+    let (found, failed) = find_each(&args.names, |name| Ok(secrets::find(kind, &all, name)?));
 
     if args.pretty {
         let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();
@@ -42,7 +42,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
 /// Looks up a secret or config by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
     let all = list_all(client, kind).await?;
-    super::find(kind, &all, name).map(|content| content.inspect.clone())
+    Ok(secrets::find(kind, &all, name)?.inspect.clone())
 }
 
 fn pretty(kind: Kind, content: &SecretOrConfig) -> String {

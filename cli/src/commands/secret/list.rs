@@ -1,15 +1,15 @@
 //! The `orca secret ls` and `orca config ls` commands.
 
+use client::secrets::{Kind, SecretOrConfig, list_all};
 use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::{Kind, SecretOrConfig, list_all};
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::output::format::{self, Format, Listing};
+use crate::output::format::{self, Format, Listing, natural_key};
 use crate::output::human;
 
 /// Arguments of `orca secret ls` and `orca config ls`.
@@ -55,7 +55,8 @@ pub async fn list(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     };
 
     let now = crate::clock::now();
-    let found: Vec<SecretOrConfig> = list_all(&mut client, kind).await?.into_iter().filter(is_match).collect();
+    let mut found: Vec<SecretOrConfig> = list_all(&mut client, kind).await?.into_iter().filter(is_match).collect();
+    found.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
     let rows: Vec<Value> =
         found.iter().map(|content| Value::row(&row(kind, content, now), content.labels.clone())).collect();
     let listing = match kind {

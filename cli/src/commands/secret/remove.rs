@@ -1,10 +1,10 @@
 //! The `orca secret rm` and `orca config rm` commands.
 
-use api::control::{RemoveConfigRequest, RemoveSecretRequest};
+use client::secrets::{self, Kind, list_all};
 
-use super::{Kind, SecretOrConfig, combine_errors, find, list_all};
+use super::combine_errors;
 use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::format;
 
 /// Arguments of `orca secret rm` and `orca config rm`.
@@ -21,28 +21,10 @@ pub async fn remove(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     let all = list_all(&mut client, kind).await?;
     let mut failed = Vec::new();
     for name in &args.names {
-        let removed = match find(kind, &all, name) {
-            Ok(content) => remove_one(&mut client, kind, content).await,
-            Err(error) => Err(error),
-        };
-        match removed {
+        match secrets::remove(&mut client, kind, &all, name).await.map_err(Error::from) {
             Ok(()) => format::write(&format!("{name}\n"))?,
             Err(error) => failed.push(error.to_string()),
         }
     }
     combine_errors(failed)
-}
-
-async fn remove_one(client: &mut Client, kind: Kind, content: &SecretOrConfig) -> Result<()> {
-    let id = content.id.clone();
-    let expected_version = content.meta.version;
-    match kind {
-        Kind::Secret => {
-            client.control.remove_secret(RemoveSecretRequest { secret: id, expected_version }).await.map(drop)?
-        }
-        Kind::Config => {
-            client.control.remove_config(RemoveConfigRequest { config: id, expected_version }).await.map(drop)?
-        }
-    }
-    Ok(())
 }

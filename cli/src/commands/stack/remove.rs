@@ -1,6 +1,7 @@
 //! `orca stack rm`.
 
-use api::control::{ListConfigsRequest, ListSecretsRequest, RemoveStackRequest};
+use api::control::RemoveStackRequest;
+use client::secrets::{self, Kind};
 use compose::Progress;
 use compose::lifecycle::Lifecycle;
 
@@ -53,12 +54,9 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 /// Returns whether a network, secret or config has the stack's label. They remain when services are removed one by one.
 async fn has_labelled_objects(client: &mut Client, stack: &str) -> Result<bool> {
     let networks = services::networks(client).await?;
-    let secrets = client.control.list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;
-    let configs = client.control.list_configs(ListConfigsRequest {}).await?.into_inner().configs;
-    let mut labels = networks
-        .into_iter()
-        .map(|it| it.spec.labels)
-        .chain(secrets.into_iter().filter_map(|it| Some(it.spec?.labels)))
-        .chain(configs.into_iter().filter_map(|it| Some(it.spec?.labels)));
+    let secrets = secrets::list_all(client, Kind::Secret).await?;
+    let configs = secrets::list_all(client, Kind::Config).await?;
+    let others = secrets.into_iter().chain(configs).map(|it| it.labels);
+    let mut labels = networks.into_iter().map(|it| it.spec.labels).chain(others);
     Ok(labels.any(|labels| labels.get(model::STACK_LABEL).is_some_and(|name| name == stack)))
 }

@@ -9,7 +9,7 @@ mod services;
 mod state;
 mod tasks;
 
-use payloads::{configs, secrets};
+use client::secrets::Kind;
 pub(super) use state::{find_service, find_task, require_manager};
 
 use crate::http::Routes;
@@ -34,14 +34,14 @@ pub fn routes(routes: Routes) -> Routes {
         .route("DELETE /services/{name}", services::remove)
         .route("GET /tasks", tasks::list)
         .route("GET /tasks/{name}", tasks::inspect)
-        .route("GET /secrets", secrets::list)
-        .route("POST /secrets/create", secrets::create)
-        .route("GET /secrets/{name}", secrets::inspect)
-        .route("POST /secrets/{name}/update", secrets::update)
-        .route("DELETE /secrets/{name}", secrets::remove)
-        .route("GET /configs", configs::list)
-        .route("POST /configs/create", configs::create)
-        .route("GET /configs/{name}", configs::inspect)
-        .route("POST /configs/{name}/update", configs::update)
-        .route("DELETE /configs/{name}", configs::remove)
+        .route("GET /secrets", |engine, query| payloads::list(Kind::Secret, engine, query))
+        .route("POST /secrets/create", |engine, body| payloads::create(Kind::Secret, engine, body))
+        .route("GET /secrets/{name}", |engine, name| payloads::inspect(Kind::Secret, engine, name))
+        .route("POST /secrets/{name}/update", payloads::update_secret)
+        .route("DELETE /secrets/{name}", |engine, name| payloads::remove(Kind::Secret, engine, name))
+        .route("GET /configs", |engine, query| payloads::list(Kind::Config, engine, query))
+        .route("POST /configs/create", |engine, body| payloads::create(Kind::Config, engine, body))
+        .route("GET /configs/{name}", |engine, name| payloads::inspect(Kind::Config, engine, name))
+        .route("POST /configs/{name}/update", payloads::update_config)
+        .route("DELETE /configs/{name}", |engine, name| payloads::remove(Kind::Config, engine, name))
 }

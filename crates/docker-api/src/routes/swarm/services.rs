@@ -140,11 +140,7 @@ fn check_immutable(before: &model::ServiceSpec, after: &model::ServiceSpec) -> R
 
 pub async fn remove(mut engine: Engine, Name(name): Name) -> Result<()> {
     let service = find_service(&mut engine, &name).await?;
-
-    client::services::remove(&mut engine, &service).await.map_err(|error| match error {
-        client::Error::Request(status) => rejected(status),
-        other => other.into(),
-    })
+    client::services::remove(&mut engine, &service).await.map_err(rejected)
 }
 
 /// Returns the spec to store for `given`, and the warnings for the client.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use api::control::{GetClusterResponse, ListTasksRequest};
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use api::types::NodeRole;
+use client::Error;
 use docker_types::select;
 use model::{Cluster, Network, Node, Service, Task};
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::http::{ApiError, Engine, Query, Result};
 
@@ -47,11 +48,11 @@ pub fn out_of_sequence() -> ApiError {
 }
 
 /// Converts the error of a request that changes the cluster's state.
-pub fn rejected(status: Status) -> ApiError {
-    match status.code() {
-        Code::Aborted => out_of_sequence(),
-        Code::FailedPrecondition => ApiError::bad_request(status.message()),
-        _ => status.into(),
+pub fn rejected(error: impl Into<Error>) -> ApiError {
+    match error.into() {
+        Error::Request(status) if status.code() == Code::Aborted => out_of_sequence(),
+        Error::Request(status) if status.code() == Code::FailedPrecondition => ApiError::bad_request(status.message()),
+        other => other.into(),
     }
 }
 

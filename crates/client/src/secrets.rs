@@ -1,0 +1,118 @@
+//! Finds, creates and removes secrets and configs.
+
+use std::collections::BTreeMap;
+
+use api::client::Connection;
+use api::control;
+use docker_types::{convert, select};
+use model::{Config, ConfigSpec, Meta, Secret, SecretSpec};
+use serde_json::{Value as Json, json};
+use tonic::Status;
+
+use crate::conflict::ConflictRetries;
+use crate::error::Result;
+
+/// The kind of object that a command operates on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A secret. Its data cannot be read back through the API.
+    Secret,
+    /// A config. Its data is not confidential.
+    Config,
+}
+
+impl Kind {
+    /// Returns the word for this kind in messages.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+}
+
+/// The fields that secrets and configs have in common.
+pub struct SecretOrConfig {
+    pub id: String,
+    pub meta: Meta,
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    pub template: bool,
+    /// The data of a config. Always `None` for a secret.
+    pub data: Option<Vec<u8>>,
+    /// The object that `inspect` prints.
+    pub inspect: Json,
+}
+
+impl From<Secret> for SecretOrConfig {
+    fn from(secret: Secret) -> Self {
+        let inspect = json!(convert::secret(&secret));
+        let Secret { id, meta, spec, superseded: _ } = secret;
+        let id = id.to_string();
+        let template = spec.template;
+        Self { id, meta, name: spec.name, labels: spec.labels, template, data: None, inspect }
+    }
+}
+
+impl From<Config> for SecretOrConfig {
+    fn from(config: Config) -> Self {
+        let inspect = json!(convert::config(&config));
+        let Config { id, meta, spec, superseded: _ } = config;
+        let id = id.to_string();
+        let template = spec.template;
+        Self { id, meta, name: spec.name, labels: spec.labels, template, data: Some(spec.data), inspect }
+    }
+}
+
+/// Lists all secrets or all configs.
+pub async fn list_all(client: &mut Connection, kind: Kind) -> Result<Vec<SecretOrConfig>> {
+    match kind {
+        Kind::Secret => {
+            let secrets = client.control.list_secrets(control::ListSecretsRequest {}).await?.into_inner().secrets;
+            secrets.into_iter().map(|secret| Ok(SecretOrConfig::from(Secret::try_from(secret)?))).collect()
+        }
+        Kind::Config => {
+            let configs = client.control.list_configs(control::ListConfigsRequest {}).await?.into_inner().configs;
+            configs.into_iter().map(|config| Ok(SecretOrConfig::from(Config::try_from(config)?))).collect()
+        }
+    }
+}
+
+/// Finds a secret or config by name, ID or unique ID prefix.
+pub fn find<'a>(kind: Kind, all: &'a [SecretOrConfig], name: &str) -> Result<&'a SecretOrConfig> {
+    Ok(select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
+}
+
+/// Creates a secret and returns its ID.
+pub async fn create_secret(client: &mut Connection, spec: SecretSpec) -> Result<String, Status> {
+    Ok(client.control.create_secret(control::CreateSecretRequest { spec: Some(spec.into()) }).await?.into_inner().id)
+}
+
+/// Creates a config and returns its ID.
+pub async fn create_config(client: &mut Connection, spec: ConfigSpec) -> Result<String, Status> {
+    Ok(client.control.create_config(control::CreateConfigRequest { spec: Some(spec.into()) }).await?.into_inner().id)
+}
+
+/// Removes the secret or config among `all` that `name` refers to, and retries on a version conflict.
+pub async fn remove(client: &mut Connection, kind: Kind, all: &[SecretOrConfig], name: &str) -> Result<()> {
+    let found = find(kind, all, name)?;
+    let mut expected_version = found.meta.version;
+    let mut retries = ConflictRetries::default();
+
+    loop {
+        let reply = match kind {
+            Kind::Secret => {
+                let request = control::RemoveSecretRequest { secret: found.id.clone(), expected_version };
+                client.control.remove_secret(request).await.map(drop)
+            }
+            Kind::Config => {
+                let request = control::RemoveConfigRequest { config: found.id.clone(), expected_version };
+                client.control.remove_config(request).await.map(drop)
+            }
+        };
+        if !reply.as_ref().is_err_and(|status| retries.should_retry(status)) {
+            return Ok(reply?);
+        }
+        expected_version = find(kind, &list_all(client, kind).await?, &found.id)?.meta.version;
+    }
+}
