@@ -22,6 +22,9 @@ pub enum Error {
     /// A command for swarm services was given a service of a Compose project.
     #[error("service {0} not found: it belongs to a Compose project; use `orca compose scale` or `orca up`")]
     ProjectService(String),
+    /// A new swarm could not rotate to its external CA, for this reason.
+    #[error("the swarm was initialized, but still uses its internal CA: {0}")]
+    InternalCaKept(String),
     /// The node could not start a task's container, and recorded this error for it.
     #[error("{0}")]
     StartFailed(String),

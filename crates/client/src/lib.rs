@@ -20,6 +20,7 @@ pub mod projects;
 pub mod routes;
 pub mod secrets;
 pub mod services;
+pub mod swarm;
 pub mod swarm_events;
 pub mod system;
 pub mod upload;

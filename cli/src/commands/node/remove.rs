@@ -38,11 +38,11 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
                     accept_data_loss: args.accept_data_loss,
                     keep_volumes: args.keep_volumes,
                 };
-                let removed = client.control.remove_node(request).await;
+                let removed = client::swarm::remove_node(&mut client, request).await;
                 if removed.is_ok() && args.accept_data_loss {
                     super::warn_of_stale_writers(node);
                 }
-                removed.map(drop).map_err(Error::from)
+                removed.map_err(Error::from)
             }
             Err(error) => Err(error),
         };

@@ -1,7 +1,6 @@
 //! `orca node update`.
 
-use api::control::UpdateNodeRequest;
-use client::ConflictRetries;
+use client::{ConflictRetries, swarm};
 use model::{Availability, Node, NodeRole, NodeSpec};
 
 use super::ClusterNodes;
@@ -38,14 +37,9 @@ pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -
         let nodes = ClusterNodes::fetch_named(client, &[name.to_owned()]).await?;
         let node = nodes.find(name)?;
         let Some(spec) = edit(node) else { return Ok(false) };
-        let request = UpdateNodeRequest {
-            node: node.id.to_string(),
-            spec: Some(spec.into()),
-            expected_version: node.meta.version,
-        };
 
-        match client.control.update_node(request).await {
-            Ok(_) => return Ok(true),
+        match swarm::update_node(client, swarm::node_request(node, spec)).await {
+            Ok(()) => return Ok(true),
             Err(status) if retries.should_retry(&status) => {}
             Err(status) => return Err(status.into()),
         }

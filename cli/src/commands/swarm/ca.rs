@@ -47,18 +47,11 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
         update_cluster(&mut client, request).await?;
     }
 
-    start_rotation(&mut client, args.external_ca.as_ref()).await?;
+    client::swarm::rotate_ca(&mut client, rotation_request(args.external_ca.as_ref())?).await?;
     if args.detach {
         return Ok(());
     }
     format::write(&wait_for_rotation(&mut client, args.quiet).await?)
-}
-
-/// Starts a CA rotation, either to an external CA or to a newly generated internal one.
-pub async fn start_rotation(client: &mut Client, external: Option<&ExternalCa>) -> Result<()> {
-    let request = rotation_request(external)?;
-    client.control.rotate_ca(request).await?;
-    Ok(())
 }
 
 /// Waits until every node has a certificate from the new CA. Returns the certificate of that CA.

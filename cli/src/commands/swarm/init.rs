@@ -1,8 +1,9 @@
 //! `orca swarm init`.
 
-use api::control::{JoinTokenRequest, RotateCaRequest, UnlockKeyChange};
+use api::control::{RotateCaRequest, UnlockKeyChange};
 use api::swarm::InitRequest;
-use model::{Availability, IpSubnet, NodeRole};
+use client::swarm;
+use model::{Availability, IpSubnet};
 
 use super::ca::wait_for_rotation;
 use super::external_ca::{self, ExternalCa};
@@ -64,7 +65,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
     };
 
     let rotation = args.external_ca.as_ref().map(|other| external_ca::rotation_request(Some(other))).transpose()?;
-    let mut reply = client.swarm.init(request).await?.into_inner();
+    let mut reply = swarm::init(&mut client, request).await?;
     if !reply.warning.is_empty() {
         crate::output::options::warn(&reply.warning);
     }
@@ -90,7 +91,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
     ))?;
 
     if args.autolock {
-        let key = unlock_key::change_key(&mut client, UnlockKeyChange::On).await?;
+        let key = swarm::change_key(&mut client, UnlockKeyChange::On).await?;
         format::write(&unlock_key::instructions(&key))?;
     }
     rotated
@@ -98,16 +99,11 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Rotates to an external CA and returns the new worker join token.
 async fn rotate_to_external_ca(client: &mut Client, rotation: RotateCaRequest) -> Result<String> {
-    let started = client.control.rotate_ca(rotation).await;
-    started.map_err(|error| {
-        let reason = error.message();
-        Error::Incomplete(format!(
-            "the swarm was initialized, but still uses its internal CA: {reason}; to retry, run `orca swarm ca --rotate` with the same --external-ca"
-        ))
+    swarm::init_external_ca(client, rotation).await.map_err(|error| {
+        Error::Incomplete(format!("{error}; to retry, run `orca swarm ca --rotate` with the same --external-ca"))
     })?;
     wait_for_rotation(client, true).await?;
-    let role = api::types::NodeRole::from(NodeRole::Worker).into();
-    Ok(client.control.join_token(JoinTokenRequest { role, rotate: false }).await?.into_inner().token)
+    Ok(swarm::join_token(client, api::types::NodeRole::Worker, false).await?)
 }
 
 #[cfg(test)]

@@ -71,8 +71,8 @@ pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
     };
 
     let mut client = Client::connect_or_start(host).await?;
-    let reply = client.swarm.join(request).await?.into_inner();
-    let role = if reply.role == i32::from(api::types::NodeRole::Manager) { "manager" } else { "worker" };
+    let role = client::swarm::join(&mut client, request).await?;
+    let role = if role == api::types::NodeRole::Manager { "manager" } else { "worker" };
     format::write(&format!("This node joined a swarm as a {role}.\n"))
 }
 

@@ -1,6 +1,5 @@
 //! `orca swarm join-token`.
 
-use api::control::JoinTokenRequest;
 use api::swarm::GetSwarmRequest;
 use model::NodeRole;
 
@@ -25,8 +24,7 @@ pub struct TokenArgs {
 pub async fn token(host: &DaemonTarget, args: TokenArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let role = args.role;
-    let request = JoinTokenRequest { role: api::types::NodeRole::from(role).into(), rotate: args.rotate };
-    let token = client.control.join_token(request).await?.into_inner().token;
+    let token = client::swarm::join_token(&mut client, role.into(), args.rotate).await?;
     if args.quiet {
         return format::write(&format!("{token}\n"));
     }

@@ -1,7 +1,5 @@
 //! `orca swarm leave`.
 
-use api::swarm::LeaveRequest;
-
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -17,8 +15,7 @@ pub struct LeaveArgs {
 /// Leaves the swarm, which makes this node standalone again.
 pub async fn leave(host: &DaemonTarget, args: LeaveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let warning = client.swarm.leave(LeaveRequest { force: args.force }).await?.into_inner().warning;
-    if !warning.is_empty() {
+    if let Some(warning) = client::swarm::leave(&mut client, args.force).await? {
         eprintln!("WARNING: {warning}");
     }
     format::write("Node left the swarm.\n")

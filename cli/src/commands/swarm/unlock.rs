@@ -1,6 +1,6 @@
 //! `orca swarm unlock`.
 
-use api::swarm::{GetSwarmRequest, UnlockRequest};
+use api::swarm::GetSwarmRequest;
 
 use super::read_key;
 use crate::client::{Client, DaemonTarget};
@@ -15,6 +15,5 @@ pub async fn unlock(host: &DaemonTarget) -> Result<()> {
         return Err(Error::Daemon { message, code: None, missing: false });
     }
     let key = read_key::read(None, "the unlock key", "Please enter unlock key: ")?;
-    client.swarm.unlock(UnlockRequest { key: key.to_string() }).await?;
-    Ok(())
+    Ok(client::swarm::unlock(&mut client, &key.to_string()).await?)
 }

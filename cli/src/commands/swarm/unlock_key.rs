@@ -1,6 +1,6 @@
 //! `orca swarm unlock-key`.
 
-use api::control::{UnlockKeyChange, UnlockKeyRequest};
+use api::control::UnlockKeyChange;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -21,7 +21,7 @@ pub struct KeyArgs {
 pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let change = if args.rotate { UnlockKeyChange::Rotate } else { UnlockKeyChange::Keep };
-    let key = change_key(&mut client, change).await?;
+    let key = client::swarm::change_key(&mut client, change).await?;
     if key.is_empty() {
         let message = "no unlock key is set: enable autolock with `orca swarm update --autolock`".into();
         return Err(Error::Daemon { message, code: None, missing: false });
@@ -33,11 +33,6 @@ pub async fn unlock_key(host: &DaemonTarget, args: KeyArgs) -> Result<()> {
 
     let rotated = if args.rotate { "Successfully rotated manager unlock key.\n\n" } else { "" };
     format::write(&format!("{rotated}{}", instructions(&key)))
-}
-
-/// Applies `change` to the unlock key and returns the resulting key, or an empty string if autolock is disabled.
-pub async fn change_key(client: &mut Client, change: UnlockKeyChange) -> Result<String> {
-    Ok(client.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
 }
 
 /// Returns Docker's instructions for using and storing the unlock key.

@@ -7,8 +7,7 @@ use api::types;
 use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
 
 use super::acme::AcmeFlags;
-use super::ca::start_rotation;
-use super::external_ca::ExternalCa;
+use super::external_ca::{ExternalCa, rotation_request};
 use super::unlock_key;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -116,8 +115,7 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
 
     cluster.ok_or(Error::NotInCluster)?;
 
-    client.control.update_cluster(changes).await?;
-    Ok(())
+    Ok(client::swarm::update(client, changes).await?)
 }
 
 /// Updates the settings of the swarm.
@@ -126,12 +124,12 @@ pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
     update_cluster(&mut client, args.settings.changes()).await?;
     args.acme.apply(&mut client).await?;
     if args.external_ca.is_some() {
-        start_rotation(&mut client, args.external_ca.as_ref()).await?;
+        client::swarm::rotate_ca(&mut client, rotation_request(args.external_ca.as_ref())?).await?;
     }
 
     let lock = args.autolock.map(|lock| if lock { UnlockKeyChange::On } else { UnlockKeyChange::Off });
     let key = match lock {
-        Some(lock) => unlock_key::change_key(&mut client, lock).await?,
+        Some(lock) => client::swarm::change_key(&mut client, lock).await?,
         None => String::new(),
     };
     format::write("Swarm updated.\n")?;

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use api::control::{ListServicesRequest, RemoveServiceRequest, RemoveStackRequest};
 use api::node::{ListContainersRequest, ResetRequest};
-use api::swarm::{GetSwarmRequest, LeaveRequest};
 use clap::Args;
 use tonic::Code;
 
@@ -33,7 +32,13 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     }
 
     let mut client = Client::connect(host).await?;
-    leave(&mut client).await?;
+    // Leaving first limits the reset to this node, so the swarm's services keep running on the other nodes.
+    if client.is_in_swarm().await?
+        && let Some(warning) = client::swarm::leave(&mut client, true).await?
+    {
+        eprintln!("WARNING: {warning}");
+    }
+
     remove_services(&mut client).await?;
     let left = client.node.reset(ResetRequest {}).await?.into_inner().left_behind;
     if left.is_empty() {
@@ -41,19 +46,6 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
         return Ok(());
     }
     Err(Error::Multiple(format!("failed to remove:\n{}", left.join("\n"))))
-}
-
-/// Leaves the swarm, if this node is in one. Leaving first limits the reset to this node, so the swarm's services keep
-/// running on the other nodes.
-async fn leave(client: &mut Client) -> Result<()> {
-    let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-    if !swarm.cluster.is_empty() {
-        let warning = client.swarm.leave(LeaveRequest { force: true }).await?.into_inner().warning;
-        if !warning.is_empty() {
-            eprintln!("WARNING: {warning}");
-        }
-    }
-    Ok(())
 }
 
 /// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the

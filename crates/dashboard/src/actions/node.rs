@@ -1,6 +1,6 @@
 //! Drains and activates nodes.
 
-use api::control::{ListClusterVolumesRequest, UpdateNodeRequest};
+use api::control::ListClusterVolumesRequest;
 use model::{Availability, Node, NodeId, NodeSpec};
 
 use super::operation::Operation;
@@ -32,8 +32,7 @@ impl Nodes {
 }
 
 fn set_availability(node: &Node, availability: Availability, command: &[&str]) -> Proposal {
-    let spec = Some(NodeSpec { availability, ..node.spec.clone() }.into());
-    let request = UpdateNodeRequest { node: node.id.to_string(), spec, expected_version: node.meta.version };
+    let request = client::swarm::node_request(node, NodeSpec { availability, ..node.spec.clone() });
     Proposal::new(format!("Node {}", node.name()), revision(&node.spec), Operation::UpdateNode(request), command)
 }
 

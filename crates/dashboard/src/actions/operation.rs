@@ -61,7 +61,7 @@ impl Operation {
             Self::UpdateService(request) => client.control.update_service(*request).await.map(drop),
             Self::RunJob(request) => client.control.run_job(request).await.map(drop),
             Self::RollbackStack(request) => client.control.rollback_stack(request).await.map(drop),
-            Self::UpdateNode(request) => client.control.update_node(request).await.map(drop),
+            Self::UpdateNode(request) => client::swarm::update_node(&mut client, request).await,
             Self::MoveVolume(request) => client.control.move_volume(request).await.map(drop),
             Self::CancelMove(request) => client.control.cancel_volume_move(request).await.map(drop),
             Self::RestartContainers { project, state, graph } => return restart(client, project, state, graph).await,

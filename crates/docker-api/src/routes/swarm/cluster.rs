@@ -1,7 +1,8 @@
 //! The swarm's settings, join tokens and unlock key.
 
-use api::control::{JoinTokenRequest, RotateCaRequest, UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest};
+use api::control::{RotateCaRequest, UnlockKeyChange, UpdateClusterRequest};
 use api::types::NodeRole;
+use client::swarm::{self, change_key, join_token};
 use docker_types::convert;
 use docker_types::parse::swarm::{cluster_spec, external_ca};
 use docker_types::types::{JoinTokens, Swarm, SwarmSpec, SwarmUnlockKey};
@@ -14,8 +15,8 @@ pub async fn inspect(mut engine: Engine) -> Result<Json<Swarm>> {
     let mut join_tokens = JoinTokens::default();
     // For other roles these requests would be denied, and each denial would be audited.
     if engine.caller().role == model::access::Role::Admin {
-        join_tokens.worker = token(&mut engine, NodeRole::Worker, false).await?;
-        join_tokens.manager = token(&mut engine, NodeRole::Manager, false).await?;
+        join_tokens.worker = join_token(&mut engine, NodeRole::Worker, false).await?;
+        join_tokens.manager = join_token(&mut engine, NodeRole::Manager, false).await?;
     }
     Ok(Json(Swarm { cluster: convert::cluster_info(&cluster, autolock), join_tokens }))
 }
@@ -30,19 +31,19 @@ pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpe
     let external = external_ca(&given.ca_config)?;
     if spec != cluster.spec {
         let request = UpdateClusterRequest { spec: Some(spec.into()), ..UpdateClusterRequest::default() };
-        engine.control.update_cluster(request).await.map_err(rejected)?;
+        swarm::update(&mut engine, request).await.map_err(rejected)?;
     }
 
     let current = external_ca(&convert::cluster_info(&cluster, false).spec.ca_config)?;
     let is_forced = spec.recorded.force_rotate != cluster.spec.recorded.force_rotate;
     let new_external = external.filter(|wanted| Some(wanted) != current.as_ref());
     if let Some(request) = new_external.or_else(|| is_forced.then(RotateCaRequest::default)) {
-        engine.control.rotate_ca(request).await.map_err(rejected)?;
+        swarm::rotate_ca(&mut engine, request).await.map_err(rejected)?;
     }
 
     for (flag, role) in [("rotateWorkerToken", NodeRole::Worker), ("rotateManagerToken", NodeRole::Manager)] {
         if query.flag(flag) {
-            token(&mut engine, role, true).await?;
+            join_token(&mut engine, role, true).await?;
         }
     }
 
@@ -57,13 +58,4 @@ pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpe
 pub async fn unlock_key(mut engine: Engine) -> Result<Json<SwarmUnlockKey>> {
     state::require_manager(&mut engine).await?;
     Ok(Json(SwarmUnlockKey { unlock_key: change_key(&mut engine, UnlockKeyChange::Keep).await? }))
-}
-
-/// Returns the unlock key after `change`.
-pub async fn change_key(engine: &mut Engine, change: UnlockKeyChange) -> Result<String> {
-    Ok(engine.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
-}
-
-async fn token(engine: &mut Engine, role: NodeRole, rotate: bool) -> Result<String> {
-    Ok(engine.control.join_token(JoinTokenRequest { role: role.into(), rotate }).await?.into_inner().token)
 }

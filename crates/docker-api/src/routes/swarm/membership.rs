@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use api::control::UnlockKeyChange;
-use api::swarm::{InitRequest, JoinRequest, LeaveRequest, UnlockRequest};
+use api::swarm::{InitRequest, JoinRequest};
 use api::types::Availability;
+use client::swarm::{self, change_key};
 use docker_types::parse::swarm::{address_pools, availability, cluster_spec, external_ca};
 use docker_types::types::{SwarmInitRequest, SwarmJoinRequest, SwarmUnlockKey};
 use model::{ClusterSpec, Node};
 use tonic::{Code, Status};
 
-use super::cluster::change_key;
 use super::state::{self, POLL_INTERVAL, rejected};
 use crate::http::{ApiError, Engine, Json, Query, Result};
 
@@ -40,16 +40,13 @@ pub async fn init(mut engine: Engine, Json(given): Json<SwarmInitRequest>) -> Re
         force_new_cluster: is_member,
     };
 
-    let node = engine.swarm.init(request).await.map_err(rejected)?.into_inner().node;
+    let node = swarm::init(&mut engine, request).await.map_err(rejected)?.node;
     if given.auto_lock_managers || given.spec.encryption_config.auto_lock_managers {
         change_key(&mut engine, UnlockKeyChange::On).await?;
     }
 
     if let Some(rotation) = rotation {
-        engine.control.rotate_ca(rotation).await.map_err(|status| {
-            let reason = status.message();
-            ApiError::internal(format!("the swarm was initialized, but still uses its internal CA: {reason}"))
-        })?;
+        swarm::init_external_ca(&mut engine, rotation).await?;
     }
 
     // The swarm exists whether or not it settles in time.
@@ -88,7 +85,7 @@ pub async fn join(mut engine: Engine, Json(given): Json<SwarmJoinRequest>) -> Re
         availability: Availability::from(availability(&given.availability)?).into(),
         ..JoinRequest::default()
     };
-    engine.swarm.join(request).await.map(drop).map_err(rejected)
+    swarm::join(&mut engine, request).await.map(drop).map_err(rejected)
 }
 
 /// Clients send Docker's default when the user gave no address. It must not conflict with the daemon's `--listen-addr`.
@@ -104,13 +101,12 @@ pub async fn leave(mut engine: Engine, query: Query) -> Result<()> {
         Code::FailedPrecondition => ApiError::unavailable(status.message()),
         _ => status.into(),
     };
-    engine.swarm.leave(LeaveRequest { force: query.flag("force") }).await.map(drop).map_err(refused)
+    swarm::leave(&mut engine, query.flag("force")).await.map(drop).map_err(refused)
 }
 
 pub async fn unlock(mut engine: Engine, Json(given): Json<SwarmUnlockKey>) -> Result<()> {
     if !state::membership(&mut engine).await?.locked {
         state::require_manager(&mut engine).await?;
     }
-    engine.swarm.unlock(UnlockRequest { key: given.unlock_key.trim().to_owned() }).await?;
-    Ok(())
+    Ok(swarm::unlock(&mut engine, &given.unlock_key).await?)
 }

@@ -1,0 +1,74 @@
+//! Changes a node's membership, and the swarm's nodes, settings and credentials.
+
+use api::client::Connection;
+use api::control::{
+    JoinTokenRequest, RemoveNodeRequest, RotateCaRequest, UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest,
+    UpdateNodeRequest,
+};
+use api::swarm::{InitRequest, InitResponse, JoinRequest, LeaveRequest, UnlockRequest};
+use api::types::NodeRole;
+use model::{Node, NodeSpec};
+use tonic::Status;
+
+use crate::error::{Error, Result};
+
+/// Makes the node the first manager of a new swarm.
+pub async fn init(client: &mut Connection, request: InitRequest) -> Result<InitResponse, Status> {
+    Ok(client.swarm.init(request).await?.into_inner())
+}
+
+/// Starts the rotation of a swarm that [`init`] has just created to an external CA.
+pub async fn init_external_ca(client: &mut Connection, rotation: RotateCaRequest) -> Result<()> {
+    rotate_ca(client, rotation).await.map_err(|status| Error::InternalCaKept(status.message().to_owned()))
+}
+
+/// Joins a swarm, and returns the node's role in it.
+pub async fn join(client: &mut Connection, request: JoinRequest) -> Result<NodeRole, Status> {
+    Ok(client.swarm.join(request).await?.into_inner().role())
+}
+
+/// Leaves the swarm, and returns a warning for the user if there is one.
+pub async fn leave(client: &mut Connection, force: bool) -> Result<Option<String>, Status> {
+    let warning = client.swarm.leave(LeaveRequest { force }).await?.into_inner().warning;
+    Ok((!warning.is_empty()).then_some(warning))
+}
+
+/// Unlocks the node's manager. Ignores whitespace around the key.
+pub async fn unlock(client: &mut Connection, key: &str) -> Result<(), Status> {
+    client.swarm.unlock(UnlockRequest { key: key.trim().to_owned() }).await.map(drop)
+}
+
+/// Applies `change` to the unlock key and returns the resulting key, or an empty string if autolock is disabled.
+pub async fn change_key(client: &mut Connection, change: UnlockKeyChange) -> Result<String, Status> {
+    Ok(client.control.unlock_key(UnlockKeyRequest { change: change.into() }).await?.into_inner().key)
+}
+
+/// Returns the join token for a role, after rotating it if requested.
+pub async fn join_token(client: &mut Connection, role: NodeRole, rotate: bool) -> Result<String, Status> {
+    Ok(client.control.join_token(JoinTokenRequest { role: role.into(), rotate }).await?.into_inner().token)
+}
+
+/// Starts a CA rotation, either to an external CA or to a newly generated internal one.
+pub async fn rotate_ca(client: &mut Connection, request: RotateCaRequest) -> Result<(), Status> {
+    client.control.rotate_ca(request).await.map(drop)
+}
+
+/// Changes the swarm's settings.
+pub async fn update(client: &mut Connection, request: UpdateClusterRequest) -> Result<(), Status> {
+    client.control.update_cluster(request).await.map(drop)
+}
+
+/// Builds the request that replaces the spec of this version of `node`.
+pub fn node_request(node: &Node, spec: NodeSpec) -> UpdateNodeRequest {
+    UpdateNodeRequest { node: node.id.to_string(), spec: Some(spec.into()), expected_version: node.meta.version }
+}
+
+/// Replaces a node's spec. The caller decides whether its change still applies after a version conflict.
+pub async fn update_node(client: &mut Connection, request: UpdateNodeRequest) -> Result<(), Status> {
+    client.control.update_node(request).await.map(drop)
+}
+
+/// Removes a node from the swarm.
+pub async fn remove_node(client: &mut Connection, request: RemoveNodeRequest) -> Result<(), Status> {
+    client.control.remove_node(request).await.map(drop)
+}
