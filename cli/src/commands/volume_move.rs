@@ -49,7 +49,7 @@ pub async fn start(client: &mut Client, copy: &ClusterVolume, target: Option<Nod
     let source = copy.node.to_string();
     let target = target.map(|id| id.to_string());
     let request = MoveVolumeRequest { name, source, target };
-    Ok(persistently(async || client.control.move_volume(request.clone()).await).await?.into_inner().try_into()?)
+    Ok(persistently(async || client::volume_moves::start(client, request.clone()).await).await?.try_into()?)
 }
 
 /// Shows the progress of a move until it ends, and returns the volumes of its two nodes.

@@ -24,6 +24,7 @@ pub mod swarm;
 pub mod swarm_events;
 pub mod system;
 pub mod upload;
+pub mod volume_moves;
 pub mod volumes;
 
 pub use conflict::ConflictRetries;

@@ -1,7 +1,11 @@
-//! Finds, changes and removes services.
+//! Finds, creates, changes and removes services, singly or as a stack.
 
 use api::client::Connection;
-use api::control::{ListServicesRequest, RemoveServiceRequest, UpdateServiceRequest, UpdateServiceResponse};
+use api::control::{
+    ApplyStackRequest, ControlTasksRequest, CreateServiceRequest, CreateServiceResponse, IntentAction,
+    ListServicesRequest, PauseScheduleRequest, RemoveServiceRequest, RemoveStackRequest, RollbackStackRequest,
+    RollbackStackResponse, RunJobRequest, RunJobResponse, UpdateServiceRequest, UpdateServiceResponse,
+};
 use docker_types::select::{self, LookupError};
 use model::{Service, ServiceSpec};
 use tonic::Status;
@@ -58,6 +62,11 @@ pub async fn generate_name(client: &mut Connection, image: &str) -> Result<Strin
     Ok(names.find(|name| !taken(name)).unwrap_or(base))
 }
 
+/// Creates a service. Does not wait for its tasks.
+pub async fn create(client: &mut Connection, spec: ServiceSpec) -> Result<CreateServiceResponse, Status> {
+    Ok(client.control.create_service(CreateServiceRequest { spec: Some(spec.into()) }).await?.into_inner())
+}
+
 /// Builds the request that replaces the spec of this version of `service`.
 pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
     UpdateServiceRequest { spec: Some(spec.into()), ..empty_request(service) }
@@ -81,6 +90,11 @@ fn empty_request(service: &Service) -> UpdateServiceRequest {
     }
 }
 
+/// Updates a service. The caller decides whether its change still applies after a version conflict.
+pub async fn update(client: &mut Connection, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
+    Ok(client.control.update_service(request).await?.into_inner())
+}
+
 /// Sends a request that was built for `service`, and retries on a version conflict.
 ///
 /// # Errors
@@ -93,8 +107,8 @@ pub async fn update_unless_changed(
 ) -> Result<UpdateServiceResponse, Status> {
     let mut retries = ConflictRetries::default();
     loop {
-        let conflict = match client.control.update_service(request.clone()).await {
-            Ok(reply) => return Ok(reply.into_inner()),
+        let conflict = match update(client, request.clone()).await {
+            Ok(reply) => return Ok(reply),
             Err(status) if retries.should_retry(&status) => status,
             Err(status) => return Err(status),
         };
@@ -121,4 +135,40 @@ pub async fn remove(client: &mut Connection, service: &Service) -> Result<()> {
             Err(status) => return Err(status.into()),
         }
     }
+}
+
+/// Starts a run of a job.
+pub async fn run_job(client: &Connection, request: RunJobRequest) -> Result<RunJobResponse, Status> {
+    Ok(client.control.clone().run_job(request).await?.into_inner())
+}
+
+/// Pauses or resumes a job's schedule. Returns the state version that includes the change.
+pub async fn set_paused(client: &Connection, job: &Service, paused: bool) -> Result<u64, Status> {
+    let request = PauseScheduleRequest { service: job.id.to_string(), paused };
+    Ok(client.control.clone().pause_schedule(request).await?.into_inner().version)
+}
+
+/// Applies `action` to the tasks with these IDs. Returns the state version that includes the request.
+pub async fn control_tasks(client: &Connection, tasks: Vec<String>, action: IntentAction) -> Result<u64, Status> {
+    let request = ControlTasksRequest { tasks, action: action.into() };
+    Ok(client.control.clone().control_tasks(request).await?.into_inner().version)
+}
+
+/// Deploys a stack or a project. Returns the state version that includes the change.
+pub async fn apply_stack(client: &Connection, request: ApplyStackRequest) -> Result<u64, Status> {
+    Ok(client.control.clone().apply_stack(request).await?.into_inner().version)
+}
+
+/// Returns a stack to an earlier release.
+pub async fn rollback_stack(
+    client: &Connection,
+    request: RollbackStackRequest,
+) -> Result<RollbackStackResponse, Status> {
+    Ok(client.control.clone().rollback_stack(request).await?.into_inner())
+}
+
+/// Removes these services of a stack or a project, or all of it if none are given. Returns the new state version.
+pub async fn remove_stack(client: &Connection, stack: &str, services: Vec<String>) -> Result<u64, Status> {
+    let request = RemoveStackRequest { stack: stack.to_owned(), services };
+    Ok(client.control.clone().remove_stack(request).await?.into_inner().version)
 }

@@ -332,7 +332,7 @@ async fn submit(
     let submitted_at = now();
     let no_start = request.no_start;
     let orphans = request.remove_orphans.then(|| request.orphans.clone());
-    let since = session.control().apply_stack(request).await?.into_inner().version;
+    let since = client::services::apply_stack(session.connection(), request).await?;
     foreign.discard(session).await?;
     if let Some(orphans) = orphans {
         down::wait_until_gone(lifecycle, &view, &orphans, since, &mut progress).await?;

@@ -115,8 +115,8 @@ pub async fn remove_services(
     if lifecycle.timeout.is_some() {
         lifecycle.stop(&ServiceGraph::deployed(view), keys, progress).await?;
     }
-    let keys = request.services.clone();
-    let since = lifecycle.session.control().remove_stack(request).await?.into_inner().version;
+    let keys = request.services;
+    let since = client::services::remove_stack(lifecycle.session.connection(), &request.stack, keys.clone()).await?;
     wait_until_gone(lifecycle, view, &keys, since, progress).await
 }
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::plan_request::Change;
-use api::control::{ControlTasksRequest, IntentAction, PauseScheduleRequest};
+use api::control::{ControlTasksRequest, IntentAction};
 use client::projects::ProjectState;
+use client::services::{control_tasks, set_paused};
 use model::{ContainerPhase, Service, Task, TaskState};
 
 use crate::converge::{WaitCondition, WaitStatus};
@@ -143,7 +144,7 @@ impl<'a> Lifecycle<'a> {
         for job in keys.iter().filter_map(|key| view.service(key)).filter(|job| job.spec.mode.slots() != Some(0)) {
             let Some(schedule) = &job.spec.schedule else { continue };
             if job.runs.paused {
-                self.set_paused(job, false).await?;
+                set_paused(self.session.connection(), job, false).await?;
             }
             progress.done(&job.spec.name, &format!("Scheduled: {schedule}"));
         }
@@ -155,7 +156,7 @@ impl<'a> Lifecycle<'a> {
         for job in keys.iter().filter_map(|key| view.service(key)).filter(|service| service.is_scheduled()) {
             progress.working(&job.spec.name, "Stopping");
             self.stop_within_timeout(&Vec::from_iter(view.tasks_of(job).into_iter().cloned())).await?;
-            let since = self.set_paused(job, true).await?;
+            let since = set_paused(self.session.connection(), job, true).await?;
             self.wait(since, |view| {
                 let is_paused = view.service(job.spec.key()).is_some_and(|job| job.runs.paused);
                 let runs = view.tasks_of(job).iter().any(|task| !task.status.state.is_terminal());
@@ -165,12 +166,6 @@ impl<'a> Lifecycle<'a> {
             progress.done(&job.spec.name, "Stopped");
         }
         Ok(())
-    }
-
-    /// Returns the state version that includes the change.
-    async fn set_paused(self, job: &Service, paused: bool) -> Result<u64> {
-        let request = PauseScheduleRequest { service: job.id.to_string(), paused };
-        Ok(self.session.control().pause_schedule(request).await?.into_inner().version)
     }
 
     /// Stops the containers of these tasks concurrently, and waits until they have exited. Warns about a failed
@@ -264,8 +259,7 @@ impl<'a> Lifecycle<'a> {
             return Ok(0);
         }
         let tasks = tasks.iter().map(|task| task.id.to_string()).collect();
-        let request = ControlTasksRequest { tasks, action: action.into() };
-        Ok(self.session.control().control_tasks(request).await?.into_inner().version)
+        Ok(control_tasks(self.session.connection(), tasks, action).await?)
     }
 
     /// Reports what [`start`](Self::start) would do.

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
 use api::network::{CreateRequest, ListRequest, Network, ReplaceRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
+use client::networks::{OVERLAY, create_overlay, remove_overlay};
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
@@ -22,7 +22,6 @@ use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
 
-const OVERLAY: &str = "overlay";
 /// How long to wait for the list of the swarm's networks. Projects must also work without a leader.
 const SWARM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change to an overlay network may take to reach the node.
@@ -237,8 +236,7 @@ pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<Ne
 async fn create_one(session: &Session, spec: NetworkSpec, taken: &BTreeMap<String, String>) -> Result<(), Status> {
     if spec.driver == OVERLAY {
         let name = spec.name.clone();
-        let request = CreateNetworkRequest { spec: Some(NetworkSpec { stack: None, ..spec }.into()) };
-        session.swarm_control().create_network(request).await?;
+        create_overlay(&mut session.connection().for_swarm(), NetworkSpec { stack: None, ..spec }).await?;
         return wait_for_overlay(session, &name, true).await;
     }
 
@@ -255,10 +253,11 @@ pub(crate) async fn remove_one(session: &Session, name: &str, force: bool) -> Re
         return client::networks::remove_local(session.connection(), name.to_owned(), force).await;
     };
 
-    session.swarm_control().remove_network(RemoveNetworkRequest { network: overlay.id, wait: true }).await?;
+    remove_overlay(&mut session.connection().for_swarm(), &overlay.id).await?;
     wait_for_overlay(session, name, false).await
 }
 
+/// Fails unless the change reaches the node. Other clients can go on without that, but a project's next step cannot.
 async fn wait_for_overlay(session: &Session, name: &str, exists: bool) -> Result<(), Status> {
     let deadline = tokio::time::Instant::now() + OVERLAY_TIMEOUT;
     while list(session).await?.iter().any(|(network, _)| network.name == name) != exists {

@@ -1,6 +1,5 @@
 //! `orca service create`.
 
-use api::control::CreateServiceRequest;
 use client::services::generate_name;
 use model::ServiceId;
 
@@ -32,8 +31,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
 
-    let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec.into()) }).await;
-    let reply = reply.map_err(change_failed)?.into_inner();
+    let reply = client::services::create(&mut client, spec).await.map_err(change_failed)?;
     reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     format::write(&format!("{}\n", reply.id))?;
     progress::wait(&mut client, parse_service_id(&reply.id)?, reply.version, Operation::Update, &wait).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::control::{RunJobRequest, RunJobResponse};
 use client::projects::ProjectState;
-use client::services::fetch;
+use client::services::{fetch, run_job};
 use explain::schedule;
 use model::{RunState, RunStatus, Service, Task, TaskState};
 
@@ -34,7 +34,7 @@ pub struct Args {
 pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = services::connect_to_owner(host, &args.service).await?;
     let job = fetch(&mut client, &args.service).await?;
-    let started = client.control.run_job(RunJobRequest { service: job.id.to_string() }).await?.into_inner();
+    let started = run_job(&client, RunJobRequest { service: job.id.to_string() }).await?;
     let number = started.run.unwrap_or(started.spec_version);
     if args.detach {
         return format::write(&format!("{number}\n"));

@@ -35,7 +35,7 @@ pub async fn update_with_retry(
             confirmed = confirm_warnings(client, &request).await?;
         }
 
-        match client.control.update_service(request).await.map(tonic::Response::into_inner) {
+        match client::services::update(client, request).await {
             Ok(reply) => {
                 reply.warnings.iter().filter(|it| !confirmed.contains(it)).for_each(|it| options::warn(it));
                 return Ok((service, reply.version));

@@ -95,11 +95,11 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }
 
-    let reply = client.control.apply_stack(request).await.map_err(service::change_failed)?.into_inner();
+    let since = client::services::apply_stack(&client, request).await.map_err(service::change_failed)?;
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let operation = service::Operation::Update;
-    service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await?;
+    service::wait_for_stack(&mut client, &args.stack, is_declared, since, operation, &args.wait).await?;
     if args.wait.shows_progress() {
         routes::report_urls(&reporter::session(&client), routed).await;
     }

@@ -1,6 +1,5 @@
 //! `orca stack rm`.
 
-use api::control::RemoveStackRequest;
 use client::secrets::{self, Kind};
 use compose::Progress;
 use compose::lifecycle::Lifecycle;
@@ -37,8 +36,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let session = reporter::session(&client);
         let before = session.watch(&stack).await?.next().await?;
-        let request = RemoveStackRequest { stack: stack.clone(), services: Vec::new() };
-        let since = client.control.remove_stack(request).await?.into_inner().version;
+        let since = client::services::remove_stack(&client, &stack, Vec::new()).await?;
         for service in &services {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
         }

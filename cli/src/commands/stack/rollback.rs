@@ -24,7 +24,7 @@ pub struct RollbackArgs {
 pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
-    let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
+    let reply = client::services::rollback_stack(&client, request).await.map_err(service::change_failed)?;
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
     let is_present = |service: &Service| !service.removing && !service.retiring;
 

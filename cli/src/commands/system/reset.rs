@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use api::control::{ListServicesRequest, RemoveServiceRequest, RemoveStackRequest};
+use api::control::ListServicesRequest;
 use api::node::{ListContainersRequest, ResetRequest};
 use clap::Args;
 use tonic::Code;
@@ -62,12 +62,17 @@ async fn remove_services(client: &mut Client) -> Result<()> {
         for service in services.into_iter().filter(|service| !service.removing) {
             match service.spec.stack {
                 Some(member) => _ = stacks.insert(member.stack),
-                None => remove_standalone_service(client, service.id.to_string(), service.meta.version).await?,
+                None => match client::services::remove(client, &service).await {
+                    // The service is already gone, or the next round removes it.
+                    Err(client::Error::Lookup(_)) => {}
+                    Err(client::Error::Request(status)) if matches!(status.code(), Code::Aborted | Code::NotFound) => {}
+                    removed => removed?,
+                },
             }
         }
 
         for stack in stacks {
-            client.control.remove_stack(RemoveStackRequest { stack, services: Vec::new() }).await?;
+            client::services::remove_stack(client, &stack, Vec::new()).await?;
         }
 
         if started.elapsed() >= STOP_TIMEOUT {
@@ -75,14 +80,5 @@ async fn remove_services(client: &mut Client) -> Result<()> {
             client::containers::kill_all(client, running.into_iter().map(|container| container.id).collect()).await?;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
-/// Removes a service that does not belong to a stack. Succeeds if the service no longer exists. A version conflict is
-/// ignored too, because the caller retries.
-async fn remove_standalone_service(client: &mut Client, service: String, expected_version: u64) -> Result<()> {
-    match client.control.remove_service(RemoveServiceRequest { service, expected_version }).await {
-        Err(status) if !matches!(status.code(), Code::Aborted | Code::NotFound) => Err(status.into()),
-        _ => Ok(()),
     }
 }

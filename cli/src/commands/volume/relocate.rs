@@ -1,6 +1,5 @@
 //! `orca volume move`.
 
-use api::control::CancelVolumeMoveRequest;
 use explain::volumes::ClusterVolumes;
 
 use crate::client::{Client, DaemonTarget};
@@ -42,8 +41,7 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
     match (target, cluster.move_of(copy)) {
         (None, None) => return Err(Error::Precondition(format!("volume {} is not being moved", args.volume))),
         (None, Some(moving)) => {
-            let request = CancelVolumeMoveRequest { id: moving.id.to_string() };
-            persistently(async || client.control.cancel_volume_move(request.clone()).await).await?;
+            persistently(async || client::volume_moves::cancel(&mut client, moving.id.to_string()).await).await?;
         }
         (Some(target), None) if target == copy.node => {
             progress::done("Volume", &copy.name, &format!("Already on {}", copy.hostname))

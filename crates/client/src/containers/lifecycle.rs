@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::client::Connection;
-use api::control::{ControlTasksRequest, IntentAction, ListServicesRequest, PauseScheduleRequest};
+use api::control::IntentAction;
 use api::node::Container;
 use api::types::ContainerPhase;
 use docker_types::convert::summary::{is_up, phase};
@@ -14,6 +14,7 @@ use super::change;
 use super::list::inspect;
 use crate::error::{Error, Result};
 use crate::projects::containers::project_of_replica;
+use crate::services::{control_tasks, list_named, set_paused};
 
 /// Overrides a container's stop signal and grace period.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,15 +44,14 @@ pub async fn resume_schedule(client: &mut Connection, container: &Container) -> 
         return Ok(false);
     };
 
-    let request = ListServicesRequest { names: vec![task.service.clone()], ..Default::default() };
-    let mut control = client.for_projects().control;
-    let services = control.services(request).await.unwrap_or_default();
+    let mut projects = client.for_projects();
+    let services = list_named(&mut projects, std::slice::from_ref(&task.service)).await.unwrap_or_default();
     let Some(job) = services.iter().find(|it| it.id.to_string() == task.service && it.is_scheduled()) else {
         return Ok(false);
     };
 
     if job.runs.paused {
-        control.pause_schedule(PauseScheduleRequest { service: task.service.clone(), paused: false }).await?;
+        set_paused(&projects, job, false).await?;
     }
     Ok(true)
 }
@@ -99,8 +99,8 @@ fn task_of(container: &Container) -> Option<String> {
 
 /// Asks the managers to start, stop or restart a task. Does not wait for the container.
 async fn set_intent(client: &Connection, container: &Container, task: String, action: IntentAction) -> Result<()> {
-    let mut owner = if project_of_replica(container).is_some() { client.for_projects() } else { client.for_swarm() };
-    owner.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
+    let owner = if project_of_replica(container).is_some() { client.for_projects() } else { client.for_swarm() };
+    control_tasks(&owner, vec![task], action).await?;
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use model::{AttachmentSpec, DriverOptions, Timestamp};
 use tonic::{Code, Response, Status};
 
 pub use filter::{NetworkFilter, PREDEFINED};
-pub use overlay::{OVERLAY, Warn, add_services};
+pub use overlay::{OVERLAY, Warn, add_services, create_overlay, remove_overlay};
 
 /// Returns all networks. On a manager, this includes cluster networks that are not present on this node.
 pub async fn list(client: &mut Connection, warn: Warn) -> Result<Vec<Network>, Status> {
@@ -113,7 +113,7 @@ fn ignored_settings(request: &CreateRequest) -> Vec<String> {
 /// Returns `FailedPrecondition` if a running container or a service uses the network.
 pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), Status> {
     if network.stack.is_some() {
-        return overlay::remove(client, id(network)).await;
+        return remove_overlay(client, id(network)).await;
     }
     remove_local(client, id(network).into(), false).await
 }

@@ -9,7 +9,7 @@ use api::control::{
 };
 use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
 use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
-use model::{Backend, IpSubnet, Service, Task};
+use model::{Backend, IpSubnet, NetworkSpec, Service, Task};
 use tonic::{Code, Status};
 
 type Result<T, E = Status> = std::result::Result<T, E>;
@@ -138,11 +138,9 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
     }
 }
 
-/// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
-/// that standalone containers can connect right away.
+/// Like [`create_overlay`], but first checks that no local network has the name.
 pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<String> {
     let name = request.name.clone();
-    let attachable = request.attachable;
     let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
     let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
@@ -150,6 +148,13 @@ pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<S
         return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
     }
 
+    create_overlay(client, spec).await
+}
+
+/// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
+/// that standalone containers can connect right away.
+pub async fn create_overlay(client: &mut Connection, spec: NetworkSpec) -> Result<String> {
+    let attachable = spec.attachable;
     let request = CreateNetworkRequest { spec: Some(spec.into()) };
     let id = client.control.create_network(request).await?.into_inner().id;
     if attachable {
@@ -159,7 +164,7 @@ pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<S
 }
 
 /// Removes a cluster network, and waits until this node no longer lists it.
-pub async fn remove(client: &mut Connection, id: &str) -> Result<()> {
+pub async fn remove_overlay(client: &mut Connection, id: &str) -> Result<()> {
     client.control.remove_network(RemoveNetworkRequest { network: id.into(), wait: true }).await?;
     wait_for_node(client, id, false).await;
     Ok(())

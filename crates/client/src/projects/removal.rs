@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::client::retry::RetryWindow;
-use api::control::{ControlTasksRequest, IntentAction};
+use api::control::IntentAction;
 use api::node::{Container, ListVolumesRequest, WaitCondition, WaitContainerRequest};
 use tonic::{Code, Status};
 
@@ -29,8 +29,7 @@ pub async fn remove_replicas(
         return Ok(());
     }
 
-    let request = ControlTasksRequest { tasks: tasks.clone(), action: IntentAction::Remove.into() };
-    let since = client.control.clone().control_tasks(request).await?.into_inner().version;
+    let since = crate::services::control_tasks(client, tasks.clone(), IntentAction::Remove).await?;
 
     let services: Vec<&str> = replicas.iter().map(|container| containers::service(container)).collect();
     let mut watch = StateWatch::open(client, project, retry).await.map_err(Error::with_detached_notice)?;

@@ -5,10 +5,11 @@ use std::time::Duration;
 use api::client::Connection;
 use api::control::plan_request::Change;
 use api::control::{
-    CancelVolumeMoveRequest, MoveVolumeRequest, PlanRequest, PlanResponse, RollbackStackRequest, RunJobRequest,
-    UpdateNodeRequest, UpdateServiceRequest,
+    MoveVolumeRequest, PlanRequest, PlanResponse, RollbackStackRequest, RunJobRequest, UpdateNodeRequest,
+    UpdateServiceRequest,
 };
 use client::projects::ProjectState;
+use client::{services, swarm, volume_moves};
 use compose::lifecycle::{Lifecycle, restart_request};
 use compose::{ServiceGraph, Session};
 use tokio::time::timeout;
@@ -26,7 +27,8 @@ pub enum Operation {
     RollbackStack(RollbackStackRequest),
     UpdateNode(UpdateNodeRequest),
     MoveVolume(MoveVolumeRequest),
-    CancelMove(CancelVolumeMoveRequest),
+    /// Cancels the move with this ID.
+    CancelMove(String),
     /// Restarts existing containers in dependency order.
     RestartContainers {
         project: String,
@@ -58,12 +60,12 @@ impl Operation {
     /// Requests the change, without waiting for services to converge.
     pub async fn execute(self, mut client: Connection) -> compose::Result<()> {
         let response = match self {
-            Self::UpdateService(request) => client.control.update_service(*request).await.map(drop),
-            Self::RunJob(request) => client.control.run_job(request).await.map(drop),
-            Self::RollbackStack(request) => client.control.rollback_stack(request).await.map(drop),
-            Self::UpdateNode(request) => client::swarm::update_node(&mut client, request).await,
-            Self::MoveVolume(request) => client.control.move_volume(request).await.map(drop),
-            Self::CancelMove(request) => client.control.cancel_volume_move(request).await.map(drop),
+            Self::UpdateService(request) => services::update(&mut client, *request).await.map(drop),
+            Self::RunJob(request) => services::run_job(&client, request).await.map(drop),
+            Self::RollbackStack(request) => services::rollback_stack(&client, request).await.map(drop),
+            Self::UpdateNode(request) => swarm::update_node(&mut client, request).await,
+            Self::MoveVolume(request) => volume_moves::start(&mut client, request).await.map(drop),
+            Self::CancelMove(id) => volume_moves::cancel(&mut client, id).await,
             Self::RestartContainers { project, state, graph } => return restart(client, project, state, graph).await,
         };
         Ok(response?)

@@ -1,6 +1,6 @@
 //! Starts and cancels volume moves.
 
-use api::control::{CancelVolumeMoveRequest, ListClusterVolumesRequest, MoveVolumeRequest};
+use api::control::{ListClusterVolumesRequest, MoveVolumeRequest};
 use model::{Availability, NodeId, NodeState, VolumeMove};
 use serde::Serialize;
 
@@ -55,7 +55,7 @@ pub async fn cancel_move(app: &App, name: &str, node: NodeId) -> Result<Proposal
     };
     let nodes = Nodes::fetch(app).await?;
     let source = nodes.get(current.source)?;
-    let operation = Operation::CancelMove(CancelVolumeMoveRequest { id: current.id.to_string() });
+    let operation = Operation::CancelMove(current.id.to_string());
     let command = ["volume", "move", "--cancel", "--from", &nodes.argument(source), name];
     Ok(Proposal::new(format!("The move of volume {name}"), revision(current.id), operation, &command)
         .note(format!("The data of {} stays on {}, and the partial copy is deleted.", current.names(), source.name()))

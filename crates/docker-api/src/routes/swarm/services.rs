@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::control::{CreateServiceRequest, WatchStackRequest};
+use api::control::WatchStackRequest;
 use axum::http::{HeaderMap, StatusCode};
 use client::networks::{self, PREDEFINED};
 use client::services::{generate_name, rollback_request, update_request};
@@ -65,8 +65,7 @@ pub async fn create(
 
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
     warnings.extend(prepare_image(&mut engine, &mut spec, None, &headers).await);
-    let request = CreateServiceRequest { spec: Some(spec.into()) };
-    let created = engine.control.create_service(request).await.map_err(rejected)?.into_inner();
+    let created = client::services::create(&mut engine, spec).await.map_err(rejected)?;
     warnings.extend(created.warnings);
 
     let id = created.id;
@@ -124,7 +123,7 @@ pub async fn update(
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
 
-    warnings.extend(engine.control.update_service(request).await.map_err(rejected)?.into_inner().warnings);
+    warnings.extend(client::services::update(&mut engine, request).await.map_err(rejected)?.warnings);
     Ok(Json(ServiceUpdateResponse { warnings }))
 }
 
