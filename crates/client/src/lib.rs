@@ -2,6 +2,9 @@
 //!
 //! An operation belongs here if it takes more than one RPC, or if the daemon leaves it to its clients. It takes an
 //! [`api::client::Connection`] and prints nothing.
+//!
+//! An RPC that changes something is sent by one crate only, so it moves here when a second front end needs it.
+//! `tools/tidy/src/rpcs.rs` checks this.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 

@@ -9,6 +9,7 @@ mod manifests;
 mod modules;
 mod prose;
 mod purity;
+mod rpcs;
 mod source;
 mod terminal;
 
@@ -51,6 +52,11 @@ fn crate_dependencies_follow_allowed_layering() {
 #[test]
 fn top_level_modules_form_no_cycles() {
     assert_no_violations(&cycles::violations());
+}
+
+#[test]
+fn each_changing_rpc_is_sent_by_one_crate() {
+    assert_no_violations(&rpcs::violations());
 }
 
 #[test]
