@@ -48,6 +48,10 @@ fn secret_and_config_commands_match_docker() {
     assert!(host.ok(&["secret", "ls"]).starts_with("ID "));
     assert!(host.ok(&["config", "ls"]).contains("conf"));
     assert_eq!(host.ok(&["config", "ls", "-q", "--filter", "name=co"]).trim(), config);
+    assert_eq!(host.ok(&["config", "ls", "-q", "--filter", "names=conf"]).trim(), config);
+    for filter in ["name=onf", "name=^co", "names=co"] {
+        assert_eq!(host.ok(&["config", "ls", "-q", "--filter", filter]), "", "{filter}");
+    }
     assert_eq!(host.ok(&["secret", "ls", "-q", "--filter", "label=tier=back"]), "");
     assert_eq!(host.ok(&["config", "inspect", "-f", "{{.Spec.Data}} {{.Spec.Name}}", &config[..5]]), "YTogYgo= conf\n");
     let shown = host.ok(&["secret", "inspect", "key"]) + &host.ok(&["secret", "inspect", "--pretty", "key"]);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::client::Connection;
 use api::control;
+use docker_types::filters::Filters;
 use docker_types::{convert, select};
 use model::{Config, ConfigSpec, Meta, Secret, SecretSpec};
 use serde_json::{Value as Json, json};
@@ -11,6 +12,9 @@ use tonic::Status;
 
 use crate::conflict::ConflictRetries;
 use crate::error::Result;
+
+/// The keys of the filters that [`SecretOrConfig::matches`] applies.
+pub const FILTER_KEYS: &[&str] = &["id", "label", "name", "names"];
 
 /// The kind of object that a command operates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +46,16 @@ pub struct SecretOrConfig {
     pub data: Option<Vec<u8>>,
     /// The object that `inspect` prints.
     pub inspect: Json,
+}
+
+impl SecretOrConfig {
+    /// Returns whether the object satisfies `filters`. `id` and `name` are prefixes, and `names` is a whole name.
+    pub fn matches(&self, filters: &Filters) -> bool {
+        filters.any("id", |wanted| self.id.starts_with(wanted))
+            && filters.any("name", |wanted| self.name.starts_with(wanted))
+            && filters.any("names", |wanted| self.name == wanted)
+            && filters.matches_labels(&self.labels)
+    }
 }
 
 impl From<Secret> for SecretOrConfig {

@@ -1,6 +1,6 @@
 //! The `orca secret ls` and `orca config ls` commands.
 
-use client::secrets::{Kind, SecretOrConfig, list_all};
+use client::secrets::{FILTER_KEYS, Kind, SecretOrConfig, list_all};
 use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
@@ -15,7 +15,7 @@ use crate::output::human;
 /// Arguments of `orca secret ls` and `orca config ls`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Filter output based on conditions provided: id=, label=, name=
+    /// Filter output based on conditions provided: id=, label=, name=, names=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Only display IDs
@@ -42,20 +42,16 @@ const CONFIGS: Listing<'_> = Listing {
 
 /// Lists secrets or configs, sorted by name.
 pub async fn list(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
-    let filters = Filters::parse(&args.filter, &["id", "label", "name"])?;
+    let filters = Filters::parse(&args.filter, FILTER_KEYS)?;
     let format = listing_format(args.format, args.quiet, |config| match kind {
         Kind::Secret => &config.secret_format,
         Kind::Config => &config.config_format,
     })?;
     let mut client = Client::connect(host).await?;
-    let is_match = |content: &SecretOrConfig| {
-        filters.any("id", |prefix| content.id.starts_with(prefix))
-            && filters.matches("name", &content.name)
-            && filters.matches_labels(&content.labels)
-    };
 
     let now = crate::clock::now();
-    let mut found: Vec<SecretOrConfig> = list_all(&mut client, kind).await?.into_iter().filter(is_match).collect();
+    let mut found = list_all(&mut client, kind).await?;
+    found.retain(|content| content.matches(&filters));
     found.sort_by(|a, b| natural_key(&a.name).cmp(&natural_key(&b.name)));
     let rows: Vec<Value> =
         found.iter().map(|content| Value::row(&row(kind, content, now), content.labels.clone())).collect();

@@ -16,14 +16,9 @@ async fn all(engine: &mut Engine, kind: Kind) -> Result<Vec<SecretOrConfig>> {
 }
 
 pub async fn list(kind: Kind, mut engine: Engine, query: Query) -> Result<Json<Vec<Value>>> {
-    let filters = query.filters(&["id", "label", "name", "names"])?;
+    let filters = query.filters(secrets::FILTER_KEYS)?;
     let mut found = all(&mut engine, kind).await?;
-    found.retain(|it| {
-        filters.any("id", |wanted| it.id.starts_with(wanted))
-            && filters.any("name", |wanted| it.name.starts_with(wanted))
-            && filters.any("names", |wanted| it.name == wanted)
-            && filters.matches_labels(&it.labels)
-    });
+    found.retain(|it| it.matches(&filters));
     Ok(Json(found.into_iter().map(|it| it.inspect).collect()))
 }
 
