@@ -239,6 +239,7 @@ impl From<client::Error> for Error {
             client::Error::Request(status) => status.into(),
             client::Error::Api(error) => Self::Connect(error),
             client::Error::Lookup(error) => error.into(),
+            client::Error::Filter(error) => error.into(),
             other => Self::Client(other),
         }
     }

@@ -327,6 +327,7 @@ fn drain_pause_and_rebalance_control_task_placement() {
     assert_eq!(labels, "b drain\n");
     assert!(first.ok(&["node", "inspect", "--pretty", "self"]).contains("Leader:\t\tYes"));
     assert_eq!(first.ok(&["node", "ps", "-q", "host1"]).lines().count(), 4);
+    assert_eq!(first.ok(&["node", "ps", "-q", "--filter", "name=.", "host1"]), "", "a name is not a pattern");
     assert!(first.fails(&["node", "demote", "host1"]).contains("last manager"));
 
     // When the node is active again, tasks stay where they are until the user rebalances.

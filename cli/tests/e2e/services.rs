@@ -53,6 +53,12 @@ fn services_work_on_standalone_node() {
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), id.trim());
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "mode=global"]), "");
 
+    for (filter, count) in
+        [("name=web.1", 1), ("name=eb", 0), ("label=tier=front", 2), ("label=x", 0), ("service=web", 2)]
+    {
+        assert_eq!(host.ok(&["service", "ps", "-q", "--filter", filter, "web"]).lines().count(), count, "{filter}");
+    }
+
     // Errors for a duplicate name, an unknown service, and a rollback without a previous spec.
     assert!(host.fails(&["service", "create", "--name", "web", "busybox"]).contains("already exists"));
     assert!(host.fails(&["service", "inspect", "nope"]).contains("No such service: nope"));

@@ -1,6 +1,7 @@
 //! The error type of the operations.
 
 use api::client::retry::RetryError;
+use docker_types::filters::InvalidFilter;
 use docker_types::select::LookupError;
 use tonic::Status;
 
@@ -19,6 +20,9 @@ pub enum Error {
     /// A name does not identify one object.
     #[error(transparent)]
     Lookup(#[from] LookupError),
+    /// A filter has an invalid value.
+    #[error(transparent)]
+    Filter(#[from] InvalidFilter),
     /// A command for swarm services was given a service of a Compose project.
     #[error("service {0} not found: it belongs to a Compose project; use `orca compose scale` or `orca up`")]
     ProjectService(String),

@@ -110,6 +110,7 @@ impl From<Error> for ApiError {
         match error {
             Error::Request(status) => status.into(),
             Error::Lookup(error) => error.into(),
+            Error::Filter(error) => error.into(),
             Error::ProjectService(_) => Self::not_found(error),
             other => Self::internal(other),
         }

@@ -26,6 +26,7 @@ pub mod services;
 pub mod swarm;
 pub mod swarm_events;
 pub mod system;
+pub mod tasks;
 pub mod upload;
 pub mod volume_moves;
 pub mod volumes;

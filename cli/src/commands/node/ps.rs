@@ -1,10 +1,14 @@
 //! `orca node ps`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::ListTasksRequest;
+use client::services::list_named;
+use client::tasks::TaskFilter;
+use docker_types::convert::desired_state;
 use docker_types::filters::Filters;
-use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
+use model::{ContainerPhase, Health, Service, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -19,7 +23,7 @@ use crate::output::human;
 /// Arguments of `orca node ps`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Filter output: desired-state=running|shutdown|accepted, id=, name=
+    /// Filter output: desired-state=, id=, label=, name=, node=, service=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Do not map IDs to names
@@ -47,25 +51,27 @@ pub const LISTING: Listing<'_> = Listing {
 
 /// Lists the tasks on the given nodes.
 pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
-    let filters = Filters::parse(&args.filter, &["desired-state", "id", "name"])?;
-    filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
+    let filters = Filters::parse(&args.filter, TaskFilter::KEYS)?;
     let format = listing_format(args.format, args.quiet, |config| &config.tasks_format)?;
     let mut client = Client::connect(host).await?;
     let names = if args.nodes.is_empty() { vec!["self".to_owned()] } else { args.nodes };
     let nodes = ClusterNodes::fetch_named(&mut client, &names).await?;
     let (wanted, failed) = find_each(&names, |name| nodes.find(name));
 
+    let service_names: Vec<String> = filters.values("service").map(str::to_owned).collect();
+    let services = list_named(&mut client, &service_names).await?;
+    let filter = TaskFilter::resolve(&mut client, filters, &services).await?;
+    let services = BTreeMap::from_iter(services.iter().map(|service| (service.id, service)));
+
     let request = ListTasksRequest { nodes: wanted.iter().map(|it| it.id.to_string()).collect(), ..Default::default() };
     let tasks = if wanted.is_empty() { Vec::new() } else { client.control.tasks(request).await?.tasks };
     let mut rows = Vec::new();
     for task in tasks {
         let Some(node) = wanted.iter().find(|node| task.node == Some(node.id)) else { continue };
-        let matches = filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
-            && filters.matches("name", &task.name)
-            && filters.any("desired-state", |wanted| desired_state(&task) == wanted);
-        if matches {
+        let Some(service) = services.get(&task.service) else { continue };
+        if filter.matches(&task, service) {
             let node = if args.no_resolve { node.id.to_string() } else { node.description.hostname.clone() };
-            rows.push(row(&task, &node, args.no_trunc, clock::now()));
+            rows.push(row(&task, service, &node, args.no_trunc, clock::now()));
         }
     }
 
@@ -75,17 +81,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     combine_errors(failed)
 }
 
-/// Returns the desired state of a task, as the filter `desired-state` names it.
-pub fn desired_state(task: &Task) -> &'static str {
-    match task.desired {
-        TaskState::Ready => "accepted",
-        state if state <= TaskState::Running => "running",
-        _ => "shutdown",
-    }
-}
-
 /// Returns the table row of a task, with Docker's field names.
-pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
+pub fn row(task: &Task, service: &Service, node: &str, no_trunc: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if no_trunc { usize::MAX } else { 12 };
     let error = task.status.error.clone().or_else(|| last_crash(task)).unwrap_or_default();
@@ -94,7 +91,7 @@ pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
 
     json!({
         "CurrentState": format!("{state} {} ago", human::duration(since)),
-        "DesiredState": capitalize(desired_state(task)),
+        "DesiredState": capitalize(&desired_state(task, service).to_string()),
         "Error": if error.is_empty() { error } else { error_cell(&error, no_trunc) },
         "ID": task.id.to_string().chars().take(length).collect::<String>(),
         "Image": if no_trunc { image.as_str() } else { human::display_name(image) },

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::ListTasksRequest;
 use client::services::list_named;
+use client::tasks::TaskFilter;
 use docker_types::filters::Filters;
 use explain::short_name;
 use model::{Node, Service, SlotKey, Task};
@@ -12,7 +13,7 @@ use template::Value;
 use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
-use crate::commands::node::ps::{LISTING, desired_state, error_cell, row as task_row};
+use crate::commands::node::ps::{LISTING, error_cell, row as task_row};
 use crate::docker_config::listing_format;
 use crate::error::{Result, combine_errors, find_each};
 use crate::output::format::{self, Format};
@@ -20,7 +21,7 @@ use crate::output::format::{self, Format};
 /// Flags shared by `orca service ps` and `orca stack ps`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct TaskFlags {
-    /// Filter output: desired-state=running|shutdown|accepted, id=, name=, node=
+    /// Filter output: desired-state=, id=, label=, name=, node=, service=
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub filter: Vec<String>,
     /// Do not map IDs to names
@@ -62,8 +63,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Prints the tasks of `services`. Each current task is followed by the earlier tasks of the same replica slot.
 pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &TaskFlags) -> Result<()> {
-    let filters = Filters::parse(&flags.filter, &["desired-state", "id", "name", "node"])?;
-    filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
+    let filters = Filters::parse(&flags.filter, TaskFilter::KEYS)?;
+    let filter = TaskFilter::resolve(client, filters, services).await?;
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.tasks_format)?;
     let services = BTreeMap::from_iter(services.iter().map(|service| (service.id, service)));
     let ids = services.keys().map(ToString::to_string).collect();
@@ -81,38 +82,25 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
         }
     };
 
-    let name = |task: &Task| {
-        let service = services.get(&task.service);
-        service.map_or_else(|| task.name.clone(), |service| short_name(service, task))
-    };
-    let matches = |task: &&Task| {
-        let node =
-            |wanted: &str| task.node.is_some_and(|id| id.to_string().starts_with(wanted)) || node_name(task) == wanted;
-        filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
-            && filters.any("name", |wanted| name(task).starts_with(wanted) || task.name.starts_with(wanted))
-            && filters.any("node", node)
-            && filters.any("desired-state", |wanted| desired_state(task) == wanted)
-    };
-
-    let mut shown: Vec<&Task> = reply.tasks.iter().filter(matches).collect();
+    let tasks = reply.tasks.iter().filter_map(|task| Some((task, *services.get(&task.service)?)));
+    let mut shown: Vec<(&Task, &Service)> = tasks.filter(|(task, service)| filter.matches(task, service)).collect();
     let newest_first = |task: &Task| (!task.is_live(), std::cmp::Reverse(task.meta.created_at), task.id);
     // Sort by slot number rather than by task name, so that 2 comes before 10.
-    let service_name = |task: &Task| {
-        let service = services.get(&task.service);
-        service.map(|service| format::natural_key(&service.spec.name))
-    };
-    shown.sort_by_cached_key(|task| (service_name(task), task.slot_key(), newest_first(task)));
+    shown.sort_by_cached_key(|&(task, service)| {
+        (format::natural_key(&service.spec.name), task.slot_key(), newest_first(task))
+    });
 
     let now = clock::now();
     let mut seen: BTreeMap<(model::ServiceId, SlotKey), ()> = BTreeMap::new();
-    let rows = shown.into_iter().map(|task| {
-        let mut row = task_row(task, &node_name(task), flags.no_trunc || flags.quiet, now);
+    let rows = shown.into_iter().map(|(task, service)| {
+        let mut row = task_row(task, service, &node_name(task), flags.no_trunc || flags.quiet, now);
         if let Some(reason) = reply.waiting.get(&task.id.to_string()).filter(|_| task.status.error.is_none()) {
             row["Error"] = error_cell(reason, flags.no_trunc).into();
         }
         let earlier = seen.insert((task.service, task.slot_key()), ()).is_some();
         let quoted = !matches!(format, Format::Json | Format::Template(_));
-        row["Name"] = if earlier && quoted { format!(" \\_ {}", name(task)).into() } else { name(task).into() };
+        let name = short_name(service, task);
+        row["Name"] = if earlier && quoted { format!(" \\_ {name}").into() } else { name.into() };
         Value::row(&row, Default::default())
     });
 
