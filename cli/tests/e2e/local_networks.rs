@@ -129,7 +129,7 @@ fn running_containers_connect_and_disconnect() {
     };
     assert_connected(&node);
     let error = node.fails(1, &["network", "connect", "two", "one-a"]);
-    assert!(error.contains("already connected"), "{error}");
+    assert!(error.contains("endpoint with name one-a already exists in network two"), "{error}");
     node.kill_daemon();
     node.start_daemon();
     assert_connected(&node);
@@ -162,6 +162,8 @@ fn running_containers_connect_and_disconnect() {
 
     // Connecting a stopped container takes effect at its next start.
     node.ok(&["create", "--name", "later", "--network", "inside", "busybox", "sleep", "1000"]);
+    node.ok(&["network", "connect", "--ip", "172.19.0.77", "two", "later"]);
+    // As in Docker, repeating it is not an error.
     node.ok(&["network", "connect", "--ip", "172.19.0.77", "two", "later"]);
     node.ok(&["start", "later"]);
     assert!(exec(&node, "later", "ip -4 addr show eth1").contains("172.19.0.77/16"));

@@ -62,6 +62,6 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
     let attachment = parse::endpoint(&args.network, settings, &mut warnings)?;
     warnings.iter().for_each(|warning| warn(warning));
 
-    let client = Client::connect(host).await?;
-    Ok(client::networks::connect(&client, args.container, attachment).await?)
+    let mut client = Client::connect(host).await?;
+    Ok(client::networks::connect(&mut client, &args.container, attachment).await?)
 }

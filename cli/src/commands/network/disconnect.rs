@@ -17,6 +17,6 @@ pub struct DisconnectArgs {
 
 /// Disconnects a container from a network. For a running container, this takes effect immediately.
 pub async fn disconnect(host: &DaemonTarget, args: DisconnectArgs) -> Result<()> {
-    let client = Client::connect(host).await?;
-    Ok(client::networks::disconnect(&client, args.container, args.network, args.force).await?)
+    let mut client = Client::connect(host).await?;
+    Ok(client::networks::disconnect(&mut client, &args.container, &args.network, args.force).await?)
 }

@@ -1,20 +1,21 @@
 //! Presents a node's local networks and the cluster's networks as one collection.
 
+mod endpoints;
 mod filter;
 mod overlay;
 
 use api::client::Connection;
 use api::control::{ListServicesRequest, RemoveNetworkRequest};
 use api::network::{
-    ConnectRequest, CreateRequest, CreateResponse, DisconnectRequest, InspectRequest, LabelFilter, ListRequest,
-    Network, PruneRequest, RemoveRequest,
+    CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
 };
 use api::types::LocalNetwork;
 use docker_types::filters::InvalidFilter;
 use model::filter::PruneFilter;
-use model::{AttachmentSpec, DriverOptions, Timestamp};
+use model::{DriverOptions, Timestamp};
 use tonic::{Code, Response, Status};
 
+pub use endpoints::{connect, disconnect};
 pub use filter::{NetworkFilter, PREDEFINED};
 pub use overlay::{OVERLAY, Warn, add_services, create_overlay, remove_overlay};
 
@@ -121,16 +122,6 @@ pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), St
 /// Removes a network of the node. With `force`, stopped containers do not keep it.
 pub async fn remove_local(client: &Connection, network: String, force: bool) -> Result<(), Status> {
     client.networks.clone().remove_network(RemoveRequest { network, force }).await.map(drop)
-}
-
-/// Connects a container to a network.
-pub async fn connect(client: &Connection, container: String, to: AttachmentSpec) -> Result<(), Status> {
-    client.networks.clone().connect_network(ConnectRequest { container, attachment: Some(to.into()) }).await.map(drop)
-}
-
-/// Disconnects a container from a network. With `force`, succeeds if it is not connected.
-pub async fn disconnect(client: &Connection, container: String, network: String, force: bool) -> Result<(), Status> {
-    client.networks.clone().disconnect_network(DisconnectRequest { network, container, force }).await.map(drop)
 }
 
 /// Removes unused local and cluster networks, and returns their sorted names.
