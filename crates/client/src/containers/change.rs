@@ -1,4 +1,4 @@
-//! Changes containers through their node alone, without a lookup. [`lifecycle`](super::lifecycle) and
+//! Changes containers through their node alone. [`lifecycle`](super::lifecycle) and
 //! [`compose_owned`](super::compose_owned) also tell the managers of a service's container.
 
 use std::time::Duration;
@@ -9,14 +9,34 @@ use api::node::{
     RemoveContainerRequest, RemoveLinkRequest, RenameContainerRequest, RestartContainerRequest, StartContainerRequest,
     StopContainerRequest, UnpauseContainerRequest, UpdateContainerRequest,
 };
+use api::types::ContainerPhase;
+use docker_types::convert::summary::phase;
 use futures::future::join_all;
 use tonic::{Code, Status};
+
+use super::list::inspect;
 
 type Result<T = ()> = std::result::Result<T, Status>;
 
 /// Creates a container from an image that the node has.
 pub async fn create(client: &Connection, request: CreateContainerRequest) -> Result<CreateContainerResponse> {
-    Ok(client.node.clone().create_container(request).await?.into_inner())
+    let name = request.name.clone().unwrap_or_default();
+    match client.node.clone().create_container(request).await {
+        Ok(created) => Ok(created.into_inner()),
+        Err(status) => Err(explain_name_conflict(client, &name, status).await),
+    }
+}
+
+/// Gives a name conflict Docker's wording, from which clients extract the other container's ID.
+async fn explain_name_conflict(client: &Connection, name: &str, status: Status) -> Status {
+    if status.code() != Code::AlreadyExists {
+        return status;
+    }
+    let Ok(holder) = inspect(&mut client.clone(), name.trim_start_matches('/')).await else { return status };
+    Status::already_exists(format!(
+        "Conflict. The container name \"/{}\" is already in use by container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
+        holder.name, holder.id
+    ))
 }
 
 /// Starts a container.
@@ -67,7 +87,9 @@ pub async fn unpause(client: &Connection, container: String) -> Result {
 
 /// Gives a container a new name.
 pub async fn rename(client: &Connection, container: String, name: String) -> Result {
-    client.node.clone().rename_container(RenameContainerRequest { container, name }).await.map(drop)
+    let request = RenameContainerRequest { container, name: name.clone() };
+    let Err(status) = client.node.clone().rename_container(request).await else { return Ok(()) };
+    Err(explain_name_conflict(client, &name, status).await)
 }
 
 /// Changes a container's limits and restart policy, and returns the warnings.
@@ -77,7 +99,21 @@ pub async fn update(client: &Connection, request: UpdateContainerRequest) -> Res
 
 /// Removes a container. `force` kills it first, and `volumes` also removes its anonymous volumes.
 pub async fn remove(client: &Connection, container: String, force: bool, volumes: bool) -> Result {
-    client.node.clone().remove_container(RemoveContainerRequest { container, force, volumes }).await.map(drop)
+    let request = RemoveContainerRequest { container: container.clone(), force, volumes };
+    let Err(status) = client.node.clone().remove_container(request).await else { return Ok(()) };
+    if force || status.code() != Code::FailedPrecondition {
+        return Err(status);
+    }
+
+    // Clients match Docker's wording.
+    let Ok(container) = inspect(&mut client.clone(), &container).await else { return Err(status) };
+    let state = match phase(&container) {
+        ContainerPhase::Paused => "paused and must be unpaused first",
+        ContainerPhase::Running => "running: stop the container before removing or force remove",
+        ContainerPhase::Restarting => "restarting: stop the container before removing or force remove",
+        _ => return Err(status),
+    };
+    Err(Status::failed_precondition(format!("cannot remove container \"/{}\": container is {state}", container.name)))
 }
 
 /// Removes the link `CONTAINER/ALIAS`.

@@ -3,13 +3,13 @@
 use api::missing::Missing;
 use api::node::{Image, InspectImageRequest};
 use axum::http::StatusCode;
-use client::containers::{self, inspect};
+use client::containers;
 use docker_types::container::{
     ContainerCreate, HostConfig, container_body, container_create, container_update, update_body,
 };
 use docker_types::types::{ContainerCreateResponse, ContainerUpdateResponse};
 use serde_json::Value;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use super::uninterrupted;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
@@ -42,8 +42,7 @@ pub async fn create(
 
     let mut warnings = Vec::new();
     let mut request = container_create(body, &mut warnings)?;
-    let name = query.get("name").unwrap_or_default().to_owned();
-    request.name = Some(name.clone());
+    request.name = Some(query.get("name").unwrap_or_default().to_owned());
     let created = uninterrupted(async move {
         match containers::create(&engine, request).await {
             Ok(created) => Ok(created),
@@ -51,7 +50,7 @@ pub async fn create(
             Err(status) if status.code() == Code::NotFound && !Missing::Image.is_cause_of(&status) => {
                 Err(ApiError::bad_request(status.message()))
             }
-            Err(status) => Err(explain_name_conflict(&mut engine, &name, status).await),
+            Err(status) => Err(ApiError::from(status)),
         }
     });
 
@@ -88,24 +87,10 @@ fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
     )))
 }
 
-/// Gives a name conflict Docker's wording, from which clients extract the other container's ID.
-async fn explain_name_conflict(engine: &mut Engine, name: &str, status: Status) -> ApiError {
-    if status.code() != Code::AlreadyExists {
-        return status.into();
-    }
-    let Ok(holder) = inspect(engine, name.trim_start_matches('/')).await else { return status.into() };
-    ApiError::conflict(format!(
-        "Conflict. The container name \"/{}\" is already in use by container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
-        holder.name, holder.id
-    ))
-}
-
-pub async fn rename(mut engine: Engine, Name(container): Name, query: Query) -> Result<StatusCode> {
+pub async fn rename(engine: Engine, Name(container): Name, query: Query) -> Result<StatusCode> {
     let name = query.get("name").ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
-    match containers::rename(&engine, container, name.into()).await {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(status) => Err(explain_name_conflict(&mut engine, name, status).await),
-    }
+    containers::rename(&engine, container, name.into()).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 pub async fn update(

@@ -1,14 +1,11 @@
 //! Removes containers and links.
 
-use api::node::Container;
-use api::types::ContainerPhase;
 use axum::http::StatusCode;
 use client::containers::{self, PruneFilter, compose_owned};
-use docker_types::convert::summary::phase;
 use docker_types::types::ContainerPruneResponse;
 
 use super::uninterrupted;
-use crate::http::{ApiError, Engine, Json, Name, Query, Result};
+use crate::http::{Engine, Json, Name, Query, Result};
 use crate::routes::prune_filters;
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
@@ -20,9 +17,6 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
     let force = query.flag("force");
     let volumes = query.flag("v");
     let container = containers::inspect(&mut engine, &name).await?;
-    if !force {
-        check_stopped(&container)?;
-    }
 
     uninterrupted(async move {
         let removed = compose_owned::remove(&mut engine, vec![&container], force, volumes).await?;
@@ -33,16 +27,6 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
     })
     .await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-fn check_stopped(container: &Container) -> Result<()> {
-    let state = match phase(container) {
-        ContainerPhase::Paused => "paused and must be unpaused first",
-        ContainerPhase::Running => "running: stop the container before removing or force remove",
-        ContainerPhase::Restarting => "restarting: stop the container before removing or force remove",
-        _ => return Ok(()),
-    };
-    Err(ApiError::conflict(format!("cannot remove container \"/{}\": container is {state}", container.name)))
 }
 
 pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<ContainerPruneResponse>> {
