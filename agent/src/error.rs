@@ -72,8 +72,8 @@ pub enum Error {
 
     #[error("invalid signal {text:?}: use a name such as SIGTERM or a number from 1 to 64")]
     Signal { text: String },
-    #[error("capability {name}: {reason}")]
-    Capability { name: String, reason: &'static str },
+    #[error(transparent)]
+    Setting(#[from] model::SettingError),
     #[error("invalid {key} {value:?}: {reason}")]
     Spec { key: model::Setting, value: String, reason: String },
     #[error(
@@ -274,7 +274,7 @@ impl Error {
             | Self::PsOption { .. }
             | Self::EventFilter(_)
             | Self::Signal { .. }
-            | Self::Capability { .. }
+            | Self::Setting(_)
             | Self::Spec { .. }
             | Self::Log(_)
             | Self::OomScore { .. }

@@ -2,54 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::ContainerSpec;
+use model::capability::{self, ALL};
+use model::{ContainerSpec, Setting, SettingError};
 
 use crate::Error;
-
-/// All capabilities in the kernel's order (`linux/capability.h`), without the `CAP_` prefix.
-pub const ALL: [&str; 41] = [
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "DAC_READ_SEARCH",
-    "FOWNER",
-    "FSETID",
-    "KILL",
-    "SETGID",
-    "SETUID",
-    "SETPCAP",
-    "LINUX_IMMUTABLE",
-    "NET_BIND_SERVICE",
-    "NET_BROADCAST",
-    "NET_ADMIN",
-    "NET_RAW",
-    "IPC_LOCK",
-    "IPC_OWNER",
-    "SYS_MODULE",
-    "SYS_RAWIO",
-    "SYS_CHROOT",
-    "SYS_PTRACE",
-    "SYS_PACCT",
-    "SYS_ADMIN",
-    "SYS_BOOT",
-    "SYS_NICE",
-    "SYS_RESOURCE",
-    "SYS_TIME",
-    "SYS_TTY_CONFIG",
-    "MKNOD",
-    "LEASE",
-    "AUDIT_WRITE",
-    "AUDIT_CONTROL",
-    "SETFCAP",
-    "MAC_OVERRIDE",
-    "MAC_ADMIN",
-    "SYSLOG",
-    "WAKE_ALARM",
-    "BLOCK_SUSPEND",
-    "AUDIT_READ",
-    "PERFMON",
-    "BPF",
-    "CHECKPOINT_RESTORE",
-];
 
 /// Docker's default capabilities.
 pub const DEFAULT: [&str; 14] = [
@@ -77,7 +33,7 @@ pub fn from_bits(bits: u64) -> BTreeSet<&'static str> {
 /// Returns the capabilities of a container, without the `CAP_` prefix. `host` is the set that the daemon can grant.
 ///
 /// # Errors
-/// Returns [`Error::Capability`] if a capability is unknown or the daemon does not have it.
+/// Returns [`Error::Setting`] if a capability is unknown or the daemon does not have it.
 pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BTreeSet<&'static str>, Error> {
     let add = parse_names(&spec.cap_add)?;
     let drop = parse_names(&spec.cap_drop)?;
@@ -93,10 +49,8 @@ pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BT
 
     for name in add.iter().filter(|name| **name != "ALL") {
         if !host.contains(name) {
-            return Err(Error::Capability {
-                name: (*name).into(),
-                reason: "the daemon on this node does not have this capability",
-            });
+            let reason = "the daemon on this node does not have this capability";
+            return Err(SettingError::new(Setting::Capability, name, reason).into());
         }
         set.insert(name);
     }
@@ -108,17 +62,8 @@ pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BT
     Ok(set)
 }
 
-fn parse_names(given: &[String]) -> Result<BTreeSet<&'static str>, Error> {
-    given.iter().map(|text| parse_name(text)).collect()
-}
-
-fn parse_name(text: &str) -> Result<&'static str, Error> {
-    let bare = model::capability::normalize(text);
-    if bare == "ALL" {
-        return Ok("ALL");
-    }
-    let known = ALL.into_iter().find(|known| *known == bare);
-    known.ok_or_else(|| Error::Capability { name: text.chars().take(40).collect(), reason: "unknown capability" })
+fn parse_names(given: &[String]) -> Result<BTreeSet<&'static str>, SettingError> {
+    given.iter().map(|text| capability::parse(text)).collect()
 }
 
 #[cfg(test)]

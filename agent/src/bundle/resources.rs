@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ContainerSpec, Limits, Setting};
+use model::{ContainerSpec, Limits, Setting, format_cpus};
 use oci_spec::runtime::{
     LinuxCpuBuilder, LinuxDeviceCgroup, LinuxMemoryBuilder, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
     PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
@@ -112,34 +112,11 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
             return Err(Error::Spec { key: Setting::Cpus, value, reason });
         }
 
-        if period.is_some() || quota.is_some_and(|quota| quota > 0) {
-            return Err(invalid_spec(
-                Setting::Cpus,
-                format_cpus(nano_cpus),
-                "cpus conflicts with cpu_period and cpu_quota: set only one of them",
-            ));
-        }
-
         let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
-        let quota = i64::try_from(quota).ok().filter(|quota| *quota >= 1000);
-        let quota =
-            quota.ok_or_else(|| invalid_spec(Setting::Cpus, format_cpus(nano_cpus), "the minimum is 0.01 CPUs"))?;
-        return Ok(Some((Some(quota), CPU_PERIOD)));
+        return Ok(Some((Some(i64::try_from(quota).unwrap_or(i64::MAX)), CPU_PERIOD)));
     }
 
-    if let Some(period) = period.filter(|period| !(1000..=1_000_000).contains(period)) {
-        return Err(invalid_spec(Setting::CpuPeriod, period, "expected a value from 1000 to 1000000 microseconds"));
-    }
-    if let Some(quota) = quota.filter(|quota| *quota != -1 && *quota < 1000) {
-        return Err(invalid_spec(Setting::CpuQuota, quota, "the minimum is 1000 microseconds, or -1 for no limit"));
-    }
     Ok((period.is_some() || quota.is_some()).then(|| (quota, period.unwrap_or(CPU_PERIOD))))
-}
-
-/// Formats nano-CPUs as a decimal CPU count, such as `1.5`.
-fn format_cpus(nano_cpus: u64) -> String {
-    let fraction = format!("{:09}", nano_cpus % 1_000_000_000);
-    format!("{}.{fraction}", nano_cpus / 1_000_000_000).trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Checks that `text` is a list such as `0-2,4` and that all its members are in `online`.
@@ -199,16 +176,10 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
         let only_reserved = LinuxMemoryBuilder::default().reservation(i64::try_from(reserved).unwrap_or(i64::MAX));
         return Ok(if reserved == 0 { None } else { Some(only_reserved.build()?) });
     };
-    if limit < Limits::MEMORY_MIN {
-        return Err(invalid_spec(Setting::Memory, limit, "the minimum is 6 MiB"));
-    }
 
     let bytes =
         i64::try_from(limit).map_err(|_| invalid_spec(Setting::Memory, limit, "the memory limit is too large"))?;
     let mut memory = LinuxMemoryBuilder::default().limit(bytes);
-    if reserved > limit {
-        return Err(invalid_spec(Setting::MemoryReservation, reserved, "the reservation exceeds the memory limit"));
-    }
     if reserved > 0 {
         memory = memory.reservation(i64::try_from(reserved).unwrap_or(bytes));
     }
@@ -233,17 +204,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
 pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
         let kind = kind(name).ok_or_else(|| invalid_spec(Setting::Ulimit, name, "unknown ulimit name"))?;
-        let bound = |value: i64| match value {
-            -1 => Ok(u64::MAX),
-            value => u64::try_from(value)
-                .map_err(|_| invalid_spec(Setting::Ulimit, name, "a limit must be non-negative, or -1 for unlimited")),
-        };
-
-        let soft = bound(limit.soft)?;
-        let hard = bound(limit.hard)?;
-        if soft > hard {
-            return Err(invalid_spec(Setting::Ulimit, name, "the soft limit exceeds the hard limit"));
-        }
+        let (soft, hard) = limit.bounds();
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };
 

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{
-    CgroupnsMode, ContainerSpec, Healthcheck, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile, Setting,
-};
+use model::{CgroupnsMode, ContainerSpec, IpcMode, NetworkMode, PidMode, SeccompProfile, Setting};
 
 use super::{EffectiveSpec, HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
 use crate::{Error, Result};
@@ -19,48 +17,29 @@ pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into
 /// Returns an error that names the invalid option and its value.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
     let spec = &EffectiveSpec::new(spec, host).spec;
+    spec.validate(network)?;
     capabilities::resolve(spec, &host.capabilities)?;
-    resources::rlimits(spec)?;
     resources::resources(spec, &[], host, &block_io::placeholder_numbers(spec))?;
     oom_score(spec, host)?;
     logging::check(&spec.log)?;
-    spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
-    namespaces(spec)?;
     userns::check(spec, network, host)?;
-    sysctls(spec, network)?;
     security(spec, host)?;
     systemd(spec, host)?;
     for rule in &spec.device_cgroup_rules {
         devices::parse_rule(rule)?;
     }
 
-    if let Some(parent) = &spec.cgroup_parent {
-        cgroup_parent(parent)?;
-    }
     if let Some(runtime) = &spec.runtime {
         self::runtime(runtime, host)?;
-    }
-    if let Some(signal) = &spec.stop_signal {
-        crate::signal::parse(signal)?;
-    }
-
-    for mount in &spec.mounts {
-        let inherits = matches!(mount.source, model::MountSource::VolumesOf { .. });
-        if !mount.target.starts_with('/') && !inherits {
-            return Err(invalid_spec(Setting::MountTarget, &mount.target, "the target must be an absolute path"));
-        }
     }
     Ok(())
 }
 
-/// Checks that `oom_score_adj` is in range. A value below the daemon's own requires `CAP_SYS_RESOURCE`.
+/// Checks that `oom_score_adj` can be set. A value below the daemon's own requires `CAP_SYS_RESOURCE`.
 pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     match spec.oom_score_adj {
         Some(wanted) if wanted < host.oom_score_adj && !host.capabilities.contains("SYS_RESOURCE") => {
             Err(Error::OomScore { wanted, current: host.oom_score_adj })
-        }
-        Some(wanted) if !(-1000..=1000).contains(&wanted) => {
-            Err(invalid_spec(Setting::OomScoreAdj, wanted, "expected a value from -1000 to 1000"))
         }
         _ => Ok(()),
     }
@@ -71,77 +50,6 @@ pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     if super::systemd::has_delegated_cgroup(spec) && !host.unified_cgroups && userns::id_map(spec, host).is_some() {
         let reason = "on cgroup v1, a container with remapped users gets no cgroups: run it with --userns host";
         return Err(invalid_spec(Setting::InitProcess, "systemd", reason));
-    }
-    Ok(())
-}
-
-fn healthcheck(check: &Healthcheck) -> Result<()> {
-    let durations = [
-        (Setting::HealthCheckInterval, check.interval),
-        (Setting::HealthCheckTimeout, check.timeout),
-        (Setting::HealthCheckStartPeriod, check.start_period),
-        (Setting::HealthCheckStartInterval, check.start_interval),
-    ];
-
-    for (key, duration) in durations {
-        if let Some(nanos @ 1..1_000_000) = duration.map(|duration| duration.as_nanos()) {
-            return Err(invalid_spec(key, format!("{nanos}ns"), "the minimum is 1ms"));
-        }
-    }
-    Ok(())
-}
-
-fn namespaces(spec: &ContainerSpec) -> Result<()> {
-    if spec.uts == NamespaceMode::Host {
-        for (key, value) in [(Setting::Hostname, &spec.hostname), (Setting::Domainname, &spec.domainname)] {
-            if let Some(value) = value {
-                return Err(invalid_spec(key, value, "this option cannot be combined with the host's UTS namespace"));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// The sysctls that belong to the IPC namespace, which a container may set without affecting the host.
-const IPC_SYSCTLS: [&str; 8] = [
-    "kernel.msgmax",
-    "kernel.msgmnb",
-    "kernel.msgmni",
-    "kernel.sem",
-    "kernel.shmall",
-    "kernel.shmmax",
-    "kernel.shmmni",
-    "kernel.shm_rmid_forced",
-];
-
-fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
-    for name in spec.sysctls.keys() {
-        let dotted = name.replace('/', ".");
-        let is_ipc = IPC_SYSCTLS.contains(&dotted.as_str()) || dotted.starts_with("fs.mqueue.");
-        let is_net = dotted.starts_with("net.");
-        if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
-            return Err(invalid_spec(
-                Setting::Sysctl,
-                name,
-                format!("with ipc {} this sysctl would change a shared IPC namespace", spec.ipc),
-            ));
-        }
-
-        if is_net && *network == NetworkMode::Host {
-            return Err(invalid_spec(
-                Setting::Sysctl,
-                name,
-                "with host networking this sysctl would change the host's setting",
-            ));
-        }
-
-        if !is_ipc && !is_net {
-            return Err(invalid_spec(
-                Setting::Sysctl,
-                name,
-                "this sysctl is not namespaced and would affect the whole host",
-            ));
-        }
     }
     Ok(())
 }
@@ -181,14 +89,6 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
         let target =
             seccomp::Target { capabilities: &capabilities, architecture: &host.architecture, kernel: host.kernel };
         seccomp::filter(profile, target)?;
-    }
-    Ok(())
-}
-
-/// Checks that `parent` has no `.` or `..` components.
-fn cgroup_parent(parent: &str) -> Result<()> {
-    if parent.split('/').any(|part| matches!(part, "." | "..")) {
-        return Err(invalid_spec(Setting::CgroupParent, parent, "expected a cgroup path without . or .. components"));
     }
     Ok(())
 }

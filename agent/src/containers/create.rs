@@ -51,7 +51,6 @@ impl ContainerManagerInner {
         }
 
         let image = self.executor.image(&spec.image).await?;
-        check_hostname_and_workdir(&spec)?;
         check_exposed(&spec)?;
         spec.exposed.extend(image.config.config.exposed_ports.keys().map(|port| with_protocol(port)));
         spec.exposed.sort();
@@ -186,9 +185,8 @@ impl ContainerManagerInner {
         let id = ContainerId::from_random(random::bits256()?);
         let mut spec = task.spec.container.clone();
         check_labels(&spec.labels)?;
-        check_hostname_and_workdir(&spec)?;
         unset_empty_settings(&mut spec);
-        spec.stop_signal.as_deref().map(signal::parse).transpose()?;
+        bundle::EffectiveSpec::new(&spec, self.executor.host()).spec.validate(&task.spec.network)?;
         spec.log = spec.log.with_defaults(self.executor.default_log());
 
         let mut record = ContainerRecord {
@@ -415,9 +413,6 @@ pub(super) fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
     Some((number.parse().ok().filter(|number| *number > 0)?, protocol))
 }
 
-/// The maximum hostname length on Linux, in bytes (sethostname(2)).
-const HOST_NAME_MAX: usize = 64;
-
 /// Treats empty settings as absent, as Docker does. An unset variable in `--user "$USER"` must select the image's
 /// user, and never root.
 fn unset_empty_settings(spec: &mut ContainerSpec) {
@@ -435,25 +430,6 @@ pub(super) fn check_auto_remove(auto_remove: bool, restart: &RestartPolicy) -> R
 
     let reason = "a container that is removed on exit cannot be restarted".into();
     Err(Error::Spec { key: Setting::RestartPolicy, value: "with --rm".into(), reason })
-}
-
-/// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
-/// kernel error.
-pub fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
-    let names = [(Setting::Hostname, &spec.hostname), (Setting::Domainname, &spec.domainname)];
-    let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
-    if let Some((key, name)) = given.find(|(_, name)| name.len() > HOST_NAME_MAX) {
-        let reason = format!("it has {} bytes, but Linux allows at most {HOST_NAME_MAX}", name.len());
-        return Err(Error::Spec { key, value: name.chars().take(HOST_NAME_MAX).collect(), reason });
-    }
-
-    match &spec.working_dir {
-        Some(path) if !path.is_empty() && !path.starts_with('/') => {
-            let reason = "it needs to be an absolute path".into();
-            Err(Error::Spec { key: Setting::WorkingDirectory, value: path.clone(), reason })
-        }
-        _ => Ok(()),
-    }
 }
 
 fn check_exposed(spec: &ContainerSpec) -> Result<()> {

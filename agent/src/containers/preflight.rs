@@ -17,7 +17,6 @@ impl ContainerManager {
         let spec = ContainerSpec { log, ..service.container.clone() };
         executor.check(&spec, &service.network).await?;
         create::check_shared_network(&service.network, &spec)?;
-        create::check_hostname_and_workdir(&spec)?;
         create::check_labels(&spec.labels)?;
         self.check_name(service)?;
         self.check_static_addresses(service)?;

@@ -66,8 +66,7 @@ pub fn error_finding(setting: Setting, value: &str, reason: String) -> SettingFi
 fn invalid_setting(error: &Error) -> SettingFinding {
     let (setting, value) = match error {
         Error::Spec { key, value, .. } => (*key, value.as_str()),
-        Error::Signal { text } => (Setting::StopSignal, text.as_str()),
-        Error::Capability { name, .. } => (Setting::Capability, name.as_str()),
+        Error::Setting(invalid) => (invalid.setting, invalid.value.as_str()),
         Error::NameInUse { .. } => (Setting::ContainerName, ""),
         Error::Volume { name, .. } => (Setting::Volume, name.as_str()),
         Error::OomScore { .. } => (Setting::OomScoreAdj, ""),

@@ -102,6 +102,7 @@ fn attributes(setting: Setting) -> &'static [&'static str] {
         Setting::ShmSize => &["shm_size"],
         Setting::StopSignal => &["stop_signal"],
         Setting::Sysctl => &["sysctls"],
+        Setting::TmpfsTarget => &["tmpfs"],
         Setting::Ulimit => &["ulimits"],
         Setting::User => &["user"],
         Setting::Userns => &["userns_mode"],

@@ -246,6 +246,14 @@ pub struct Ulimit {
     pub hard: i64,
 }
 
+impl Ulimit {
+    /// Returns the soft and hard limits as the kernel takes them, where `u64::MAX` means unlimited.
+    pub fn bounds(&self) -> (u64, u64) {
+        let bound = |value: i64| u64::try_from(value).unwrap_or(u64::MAX);
+        (bound(self.soft), bound(self.hard))
+    }
+}
+
 /// A secret mounted as an in-memory file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretFile {

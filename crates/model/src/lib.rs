@@ -35,6 +35,7 @@ pub mod compose_label;
 mod condition;
 pub mod confinement;
 mod container;
+mod container_validation;
 pub mod csv;
 mod device;
 mod diff;

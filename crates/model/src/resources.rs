@@ -178,3 +178,9 @@ pub enum RestartCondition {
     /// Restart after any exit, unless a user stopped the container.
     UnlessStopped,
 }
+
+/// Formats nano-CPUs as a decimal CPU count, such as `1.5`.
+pub fn format_cpus(nano_cpus: u64) -> String {
+    let fraction = format!("{:09}", nano_cpus % 1_000_000_000);
+    format!("{}.{fraction}", nano_cpus / 1_000_000_000).trim_end_matches('0').trim_end_matches('.').to_owned()
+}

@@ -95,6 +95,7 @@ settings! {
     ShmSize => "shm_size",
     StopSignal => "stop signal",
     Sysctl => "sysctl",
+    TmpfsTarget => "tmpfs target",
     Ulimit => "ulimit",
     User => "user",
     Userns => "userns",
@@ -111,3 +112,34 @@ impl std::fmt::Display for Setting {
         f.write_str(self.name())
     }
 }
+
+/// A setting whose value cannot be applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SettingError {
+    /// The invalid setting.
+    pub setting: Setting,
+    /// The value, or the invalid entry if the setting is a list.
+    pub value: String,
+    /// Why the value is invalid.
+    pub reason: String,
+}
+
+impl SettingError {
+    /// Creates an error about the `value` of `setting`.
+    pub fn new(setting: Setting, value: impl std::fmt::Display, reason: impl Into<String>) -> Self {
+        Self { setting, value: value.to_string(), reason: reason.into() }
+    }
+}
+
+impl std::fmt::Display for SettingError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { setting, value, reason } = self;
+        match setting {
+            Setting::Capability => write!(f, "capability {value}: {reason}"),
+            Setting::StopSignal => write!(f, "invalid signal {value:?}: {reason}"),
+            _ => write!(f, "invalid {setting} {value:?}: {reason}"),
+        }
+    }
+}
+
+impl std::error::Error for SettingError {}

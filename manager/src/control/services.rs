@@ -6,7 +6,7 @@ use api::control::{
     CreateServiceRequest, CreateServiceResponse, RemoveServiceRequest, RemoveServiceResponse, UpdateServiceRequest,
     UpdateServiceResponse,
 };
-use model::{ContainerSpec, Limits, MountSource, ServiceSpec};
+use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status, wait_until};
@@ -33,28 +33,17 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
         schedule.validate().map_err(|error| invalid(error.to_string()))?;
     }
 
-    match invalid_setting(&spec.container).filter(|_| spec.is_swarm()) {
-        Some(reason) => Err(invalid(reason)),
-        None => Ok(()),
+    // A Compose project is checked by its node, which reports positions in the file.
+    if !spec.is_swarm() {
+        return Ok(());
     }
+
+    spec.container.validate_unexpanded(&spec.network).map_err(|error| invalid(error.to_string()))?;
+    conflicting_targets(&spec.container).map_or(Ok(()), |reason| Err(invalid(reason)))
 }
 
-/// Describes a setting that no node could apply, so that an update fails before it stops a task.
-fn invalid_setting(container: &ContainerSpec) -> Option<String> {
-    let limits = &container.resources.limits;
-    if limits.memory.is_some_and(|bytes| (1..Limits::MEMORY_MIN).contains(&bytes)) {
-        return Some("the memory limit must be at least 6 MiB".into());
-    }
-    if limits.nano_cpus.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
-        return Some("the CPU limit must be at least 0.001".into());
-    }
-
-    let periods =
-        container.healthcheck.iter().flat_map(|it| [it.interval, it.timeout, it.start_period, it.start_interval]);
-    if periods.flatten().any(|period| !period.is_zero() && period.as_millis() == 0) {
-        return Some("the durations of a health check must be at least 1ms".into());
-    }
-
+/// Describes a target that is used twice. Swarm is stricter about this than Docker is with containers.
+fn conflicting_targets(container: &ContainerSpec) -> Option<String> {
     let mounts = container.mounts.iter().filter(|mount| !matches!(mount.source, MountSource::VolumesOf { .. }));
     duplicate_target("mounts", mounts.map(|mount| &mount.target))
         .or_else(|| duplicate_target("secrets", container.secrets.iter().map(|secret| &secret.file.path)))
@@ -63,7 +52,7 @@ fn invalid_setting(container: &ContainerSpec) -> Option<String> {
 
 fn duplicate_target<'a>(kind: &str, mut targets: impl Iterator<Item = &'a String>) -> Option<String> {
     let mut seen = std::collections::BTreeSet::new();
-    let target = targets.find(|target| !seen.insert(*target))?;
+    let target = targets.find(|target| !seen.insert(model::clean_container_path(target)))?;
     Some(format!("two {kind} have the target {target}: remove one, or change its target"))
 }
 
@@ -132,7 +121,7 @@ mod tests {
         };
 
         rejects("6 MiB", |it| it.resources.limits.memory = Some(512));
-        rejects("0.001", |it| it.resources.limits.nano_cpus = Some(999_999));
+        rejects("0.01 CPUs", |it| it.resources.limits.nano_cpus = Some(999_999));
         rejects("1ms", |it| it.healthcheck.get_or_insert_default().timeout = Some(std::time::Duration::from_micros(9)));
         rejects("two secrets", |it| it.secrets = vec![secret_file("a"), secret_file("b")]);
         rejects("two configs", |it| it.configs = vec![config_file("a"), config_file("b")]);

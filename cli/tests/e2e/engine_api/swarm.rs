@@ -82,6 +82,22 @@ fn bad_input_gets_the_same_error_as_in_the_cli_and_creates_nothing() {
         compare(&format!("service create -d {flags} busybox"), "POST /services/create", &body, expected);
     }
 
+    let long = "x".repeat(65);
+    let hostname = format!("--hostname {long}");
+    for (flags, mut container, expected) in [
+        ("-w relative", json!({"Dir": "relative"}), "absolute path"),
+        ("--cap-add CAP_FLY", json!({"CapabilityAdd": ["CAP_FLY"]}), "unknown capability"),
+        ("--stop-signal NOPE", json!({"StopSignal": "NOPE"}), "invalid signal"),
+        ("--sysctl vm.swappiness=1", json!({"Sysctls": {"vm.swappiness": "1"}}), "not namespaced"),
+        ("--ulimit nofile=9:1", json!({"Ulimits": [{"Name": "nofile", "Soft": 9, "Hard": 1}]}), "soft limit"),
+        ("--oom-score-adj 2000", json!({"OomScoreAdj": 2000}), "-1000 to 1000"),
+        (hostname.as_str(), json!({"Hostname": long}), "at most 64"),
+    ] {
+        container["Image"] = "busybox".into();
+        let body = json!({"Name": "web", "TaskTemplate": {"ContainerSpec": container}});
+        compare(&format!("service create -d --name web {flags} busybox"), "POST /services/create", &body, expected);
+    }
+
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
     assert_eq!(node.ok(&["service", "ls", "-q"]), "");

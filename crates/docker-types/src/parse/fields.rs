@@ -69,7 +69,7 @@ pub fn healthcheck(config: HealthConfig) -> Result<Option<Healthcheck>, ValueErr
     }))
 }
 
-/// Converts ulimits to a map by name. The node validates the names and values.
+/// Converts ulimits to a map by name. The daemon validates the names and values.
 pub fn ulimits(limits: Vec<Ulimit>) -> BTreeMap<String, model::Ulimit> {
     limits
         .into_iter()

@@ -1,0 +1,282 @@
+//! The rules for a container spec that hold on every host. Managers and agents both apply them.
+
+use crate::{
+    ContainerSpec, Healthcheck, IpcMode, Limits, MountSource, NamespaceMode, NetworkMode, Resources, Setting,
+    SettingError, Ulimit, capability, clean_container_path, format_cpus, signal,
+};
+
+type Result<T> = std::result::Result<T, SettingError>;
+
+/// The maximum hostname length on Linux, in bytes (sethostname(2)).
+const HOST_NAME_MAX: usize = 64;
+
+/// The resources of setrlimit(2).
+const ULIMITS: [&str; 16] = [
+    "as",
+    "core",
+    "cpu",
+    "data",
+    "fsize",
+    "locks",
+    "memlock",
+    "msgqueue",
+    "nice",
+    "nofile",
+    "nproc",
+    "rss",
+    "rtprio",
+    "rttime",
+    "sigpending",
+    "stack",
+];
+
+impl ContainerSpec {
+    /// Checks the settings whose validity does not depend on the host. Empty strings count as unset.
+    ///
+    /// # Errors
+    /// Returns the first setting that no node could apply.
+    pub fn validate(&self, network: &NetworkMode) -> Result<()> {
+        for name in self.cap_add.iter().chain(&self.cap_drop) {
+            capability::parse(name)?;
+        }
+        for (name, limit) in &self.ulimits {
+            ulimit(name, limit)?;
+        }
+
+        memory(&self.resources)?;
+        cpu(&self.resources.limits)?;
+        process(self)?;
+        self.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
+        host_names(self)?;
+        sysctls(self, network)?;
+        self.cgroup_parent.as_deref().map_or(Ok(()), cgroup_parent)?;
+        targets(self)
+    }
+
+    /// Checks a service's spec like [`validate`](Self::validate), but skips values with templates, which only the node
+    /// can expand.
+    ///
+    /// # Errors
+    /// Returns the first setting that no node could apply.
+    pub fn validate_unexpanded(&self, network: &NetworkMode) -> Result<()> {
+        let mut literal = self.clone();
+        literal.hostname.take_if(|name| name.contains("{{"));
+        literal.mounts.retain(|mount| !mount.target.contains("{{"));
+        literal.validate(network)
+    }
+}
+
+fn ulimit(name: &str, limit: &Ulimit) -> Result<()> {
+    let (soft, hard) = limit.bounds();
+    let reason = if !ULIMITS.contains(&name) {
+        "unknown ulimit name"
+    } else if limit.soft.min(limit.hard) < -1 {
+        "a limit must be non-negative, or -1 for unlimited"
+    } else if soft > hard {
+        "the soft limit exceeds the hard limit"
+    } else {
+        return Ok(());
+    };
+    Err(SettingError::new(Setting::Ulimit, name, reason))
+}
+
+fn memory(resources: &Resources) -> Result<()> {
+    let Some(limit) = resources.limits.memory.filter(|limit| *limit > 0) else { return Ok(()) };
+    if limit < Limits::MEMORY_MIN {
+        return Err(SettingError::new(Setting::Memory, limit, "the minimum is 6 MiB"));
+    }
+
+    let reserved = resources.reservations.memory;
+    if reserved > limit {
+        let reason = "the reservation exceeds the memory limit";
+        return Err(SettingError::new(Setting::MemoryReservation, reserved, reason));
+    }
+    Ok(())
+}
+
+fn cpu(limits: &Limits) -> Result<()> {
+    let period = limits.cpu_period.filter(|period| *period > 0);
+    let quota = limits.cpu_quota.filter(|quota| *quota > 0);
+    if let Some(nano_cpus) = limits.nano_cpus.filter(|nano_cpus| *nano_cpus > 0) {
+        if period.is_some() || quota.is_some() {
+            let reason = "cpus conflicts with cpu_period and cpu_quota: set only one of them";
+            return Err(SettingError::new(Setting::Cpus, format_cpus(nano_cpus), reason));
+        }
+        if nano_cpus < 10_000_000 {
+            return Err(SettingError::new(Setting::Cpus, format_cpus(nano_cpus), "the minimum is 0.01 CPUs"));
+        }
+    }
+
+    if let Some(period) = period.filter(|period| !(1000..=1_000_000).contains(period)) {
+        let reason = "expected a value from 1000 to 1000000 microseconds";
+        return Err(SettingError::new(Setting::CpuPeriod, period, reason));
+    }
+    if let Some(quota) = quota.filter(|quota| *quota < 1000) {
+        let reason = "the minimum is 1000 microseconds, or -1 for no limit";
+        return Err(SettingError::new(Setting::CpuQuota, quota, reason));
+    }
+    Ok(())
+}
+
+fn process(spec: &ContainerSpec) -> Result<()> {
+    if let Some(path) = spec.working_dir.as_deref().filter(|path| !path.is_empty() && !path.starts_with('/')) {
+        return Err(SettingError::new(Setting::WorkingDirectory, path, "it needs to be an absolute path"));
+    }
+
+    if let Some(text) = spec.stop_signal.as_deref().filter(|text| !text.is_empty() && signal::parse(text).is_none()) {
+        let reason = "use a name such as SIGTERM or a number from 1 to 64";
+        return Err(SettingError::new(Setting::StopSignal, format!("{text:.40}"), reason));
+    }
+
+    if let Some(score) = spec.oom_score_adj.filter(|score| !(-1000..=1000).contains(score)) {
+        return Err(SettingError::new(Setting::OomScoreAdj, score, "expected a value from -1000 to 1000"));
+    }
+    Ok(())
+}
+
+fn host_names(spec: &ContainerSpec) -> Result<()> {
+    for (setting, name) in [(Setting::Hostname, &spec.hostname), (Setting::Domainname, &spec.domainname)] {
+        let Some(name) = name.as_deref().filter(|name| !name.is_empty()) else { continue };
+        if spec.uts == NamespaceMode::Host {
+            let reason = "this option cannot be combined with the host's UTS namespace";
+            return Err(SettingError::new(setting, name, reason));
+        }
+
+        if name.len() > HOST_NAME_MAX {
+            let reason = format!("it has {} bytes, but Linux allows at most {HOST_NAME_MAX}", name.len());
+            return Err(SettingError::new(setting, name.chars().take(HOST_NAME_MAX).collect::<String>(), reason));
+        }
+    }
+    Ok(())
+}
+
+fn healthcheck(check: &Healthcheck) -> Result<()> {
+    let durations = [
+        (Setting::HealthCheckInterval, check.interval),
+        (Setting::HealthCheckTimeout, check.timeout),
+        (Setting::HealthCheckStartPeriod, check.start_period),
+        (Setting::HealthCheckStartInterval, check.start_interval),
+    ];
+
+    for (key, duration) in durations {
+        if let Some(nanos @ 1..1_000_000) = duration.map(|duration| duration.as_nanos()) {
+            return Err(SettingError::new(key, format!("{nanos}ns"), "the minimum is 1ms"));
+        }
+    }
+    Ok(())
+}
+
+/// The sysctls that belong to the IPC namespace, which a container may set without affecting the host.
+const IPC_SYSCTLS: [&str; 8] = [
+    "kernel.msgmax",
+    "kernel.msgmnb",
+    "kernel.msgmni",
+    "kernel.sem",
+    "kernel.shmall",
+    "kernel.shmmax",
+    "kernel.shmmni",
+    "kernel.shm_rmid_forced",
+];
+
+fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
+    for name in spec.sysctls.keys() {
+        let dotted = name.replace('/', ".");
+        let is_ipc = IPC_SYSCTLS.contains(&dotted.as_str()) || dotted.starts_with("fs.mqueue.");
+        let is_net = dotted.starts_with("net.");
+        if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
+            return Err(SettingError::new(
+                Setting::Sysctl,
+                name,
+                format!("with ipc {} this sysctl would change a shared IPC namespace", spec.ipc),
+            ));
+        }
+
+        if is_net && *network == NetworkMode::Host {
+            return Err(SettingError::new(
+                Setting::Sysctl,
+                name,
+                "with host networking this sysctl would change the host's setting",
+            ));
+        }
+
+        if !is_ipc && !is_net && name != "kernel.domainname" {
+            return Err(SettingError::new(
+                Setting::Sysctl,
+                name,
+                "this sysctl is not namespaced and would affect the whole host",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `parent` has no `.` or `..` components.
+fn cgroup_parent(parent: &str) -> Result<()> {
+    if parent.split('/').any(|part| matches!(part, "." | "..")) {
+        return Err(SettingError::new(
+            Setting::CgroupParent,
+            parent,
+            "expected a cgroup path without . or .. components",
+        ));
+    }
+    Ok(())
+}
+
+fn targets(spec: &ContainerSpec) -> Result<()> {
+    let mounts = spec.mounts.iter().filter_map(|mount| match mount.source {
+        MountSource::VolumesOf { .. } => None,
+        MountSource::Tmpfs { long_syntax: false, .. } => Some((Setting::TmpfsTarget, &mount.target)),
+        _ => Some((Setting::MountTarget, &mount.target)),
+    });
+    let secrets = spec.secrets.iter().map(|secret| (Setting::Secrets, &secret.file.path));
+    let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file.path));
+
+    for (setting, target) in mounts.chain(secrets).chain(configs) {
+        if !target.starts_with('/') {
+            return Err(SettingError::new(setting, target, "the target must be an absolute path"));
+        }
+        if clean_container_path(target) == "/" {
+            return Err(SettingError::new(setting, target, "the target must not be the root directory (/)"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ConfigFile, FileTarget, Mount};
+
+    fn tmpfs(target: &str) -> Mount {
+        let source = MountSource::Tmpfs { size: None, mode: None, options: Vec::new(), long_syntax: false };
+        Mount { target: target.into(), read_only: false, source }
+    }
+
+    fn rejected(change: impl FnOnce(&mut ContainerSpec)) -> Option<Setting> {
+        let mut spec = ContainerSpec::default();
+        change(&mut spec);
+        spec.validate_unexpanded(&NetworkMode::None).err().map(|error| error.setting)
+    }
+
+    #[test]
+    fn settings_that_no_node_could_apply_are_rejected() {
+        assert_eq!(rejected(|spec| spec.working_dir = Some("a".into())), Some(Setting::WorkingDirectory));
+        assert_eq!(rejected(|spec| spec.cap_drop.push("FLY".into())), Some(Setting::Capability));
+        assert_eq!(rejected(|spec| spec.resources.limits.nano_cpus = Some(9_999_999)), Some(Setting::Cpus));
+        assert_eq!(rejected(|spec| spec.mounts.push(tmpfs("/a/.."))), Some(Setting::TmpfsTarget));
+
+        let file = FileTarget { path: "/".into(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
+        let config = ConfigFile { config: "motd".into(), id: None, template: false, file };
+        assert_eq!(rejected(|spec| spec.configs.push(config)), Some(Setting::Configs));
+    }
+
+    #[test]
+    fn values_that_the_node_interprets_are_accepted() {
+        assert_eq!(rejected(|spec| spec.sysctls = [("kernel.domainname".into(), "a".into())].into()), None);
+        assert_eq!(rejected(|spec| spec.working_dir = Some(String::new())), None);
+        assert_eq!(rejected(|spec| spec.stop_signal = Some(String::new())), None);
+        assert_eq!(rejected(|spec| spec.ulimits = [("core".into(), Ulimit { soft: 1, hard: -1 })].into()), None);
+        assert_eq!(rejected(|spec| spec.hostname = Some("{{.Task.Slot}}".repeat(5))), None);
+        assert_eq!(rejected(|spec| spec.mounts.push(tmpfs("{{.Service.Labels.path}}"))), None);
+    }
+}
