@@ -61,7 +61,7 @@ impl ContainerManager {
         let (name, state) = (service.container_name_of(1), self.shared.state.lock());
         let Some(holder) = state.by_name(&name) else { return Ok(()) };
         let project = service.stack.as_ref().map(|member| member.stack.as_str());
-        match state.get(holder)?.record.project() == project {
+        match state.get(holder)?.record.project_or_stack() == project {
             true => Ok(()),
             false => Err(Error::NameInUse { name, holder: holder.short() }),
         }

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::compose_label::{DEPENDS_ON, PROJECT, SERVICE};
+use model::compose_label::{DEPENDS_ON, SERVICE};
 use model::{Assignments, ContainerId, ContainerSpec, MountSource, Task, TaskState};
 
 use super::{ContainerManagerInner, State};
-use crate::record::ContainerRecord;
+use crate::record::{ContainerRecord, project_or_stack};
 
 /// The longest wait for other containers, whose image or file server may be slow.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,11 +52,11 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
     let volumes: BTreeSet<&str> = named_volumes(&record.spec).collect();
     let sources: Vec<&str> = volume_sources(&record.spec).collect();
     let shares_nothing = if sharers == Sharers::Sources { sources.is_empty() } else { volumes.is_empty() };
-    let Some((own, project)) = record.task.zip(record.project()).filter(|_| !shares_nothing) else {
+    let Some((own, project)) = record.task.zip(record.project_or_stack()).filter(|_| !shares_nothing) else {
         return Vec::new();
     };
     let mut tasks: Vec<&Task> = assignments.tasks.values().map(AsRef::as_ref).collect();
-    tasks.retain(|task| task.id != own.task && label(&task.spec.container, PROJECT) == project);
+    tasks.retain(|task| task.id != own.task && project_or_stack(&task.spec.container) == Some(project));
 
     if sharers == Sharers::Dependencies {
         let mut services: BTreeSet<String> = BTreeSet::new();

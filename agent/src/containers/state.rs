@@ -275,13 +275,15 @@ impl State {
         }
     }
 
-    /// Returns the containers of service `key` in the same project as `record`.
+    /// Returns the containers of service `key` in the same project or stack as `record`.
     pub fn service_containers<'a, 'b>(
         &'a self,
         record: &'b ContainerRecord,
         key: &'b str,
     ) -> impl Iterator<Item = &'a Entry> {
-        let is_of = move |other: &ContainerRecord| other.project() == record.project() && other.service() == Some(key);
+        let is_of = move |other: &ContainerRecord| {
+            other.project_or_stack() == record.project_or_stack() && other.service() == Some(key)
+        };
         self.entries.values().filter(move |entry| is_of(&entry.record))
     }
 

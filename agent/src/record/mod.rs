@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::compose_label::{self, ONE_OFF, PROJECT, SERVICE};
 use model::{
     AttachConfig, Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, NetworkMode, PortSpec,
-    RunRequest, ServiceId, Task, TaskId, TaskStatus, Timestamp,
+    RunRequest, STACK_LABEL, ServiceId, Task, TaskId, TaskStatus, Timestamp,
 };
 
 use crate::task::{ContainerState, DesiredState, Exit, HookPhase, PersistedState, StateMachine};
@@ -63,6 +63,11 @@ pub struct ContainerRecord {
     pub status: TaskStatus,
 }
 
+/// Returns the name of the project or stack that a container with this spec belongs to.
+pub fn project_or_stack(spec: &ContainerSpec) -> Option<&str> {
+    spec.labels.get(PROJECT).or(spec.labels.get(STACK_LABEL)).map(String::as_str)
+}
+
 impl ContainerRecord {
     /// Returns the Compose project that the container belongs to.
     ///
@@ -75,6 +80,11 @@ impl ContainerRecord {
     /// Returns the Compose service that the container belongs to.
     pub fn service(&self) -> Option<&str> {
         self.spec.labels.get(SERVICE).map(String::as_str)
+    }
+
+    /// Returns the name of the container's project or stack.
+    pub fn project_or_stack(&self) -> Option<&str> {
+        project_or_stack(&self.spec)
     }
 
     /// Returns the labels of the spec. For a container of a Compose project, adds the labels that differ between the

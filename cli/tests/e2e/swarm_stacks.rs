@@ -51,6 +51,11 @@ fn swarm_stack_file_runs_unchanged() {
         assert_eq!(labelled(label).lines().count(), 3, "{label}");
     }
 
+    // Docker Compose removes whatever has the label of its project.
+    for kind in ["container", "network", "volume"] {
+        assert_eq!(node.ok(&[kind, "ls", "-q", "-f", "label=com.docker.compose.project"]), "", "{kind}");
+    }
+
     let edge = labelled("swarm.service.name=MyShop_edge");
     assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.NetworkMode}}", edge.trim()]), "host\n");
     node.ok(&["stack", "rm", "MyShop"]);

@@ -10,6 +10,12 @@ use crate::node::Node;
 use crate::project::Project;
 use crate::service::Service;
 
+/// The environment variable of a stack's `pre_start` step that holds the config hash of its service.
+const SERVICE_HASH_VARIABLE: &str = "ORCA_SERVICE_HASH";
+
+/// The labels by which a node finds the related containers of a stack. Compose claims no object because of them.
+const KEPT_IN_STACK: [&str; 2] = [label::SERVICE, label::DEPENDS_ON];
+
 /// Adds the labels that all containers of a service share. The node adds those of the individual container.
 pub fn add_to_service(project: &Project, service: Service, options: &TranslateOptions, spec: &mut ServiceSpec) {
     let entry = |(name, node): (&str, &Node)| {
@@ -30,9 +36,7 @@ pub fn add_to_service(project: &Project, service: Service, options: &TranslateOp
     put(label::WORKING_DIR, path_string(&project.directory));
     put(label::CONFIG_FILES, project.files.join(","));
     put(label::DEPENDS_ON, dependencies.join(","));
-    if !options.is_stack {
-        put(label::VERSION, label::IMPLEMENTED_VERSION.into());
-    }
+    put(label::VERSION, label::IMPLEMENTED_VERSION.into());
     if !options.env_files.is_empty() {
         put(label::ENVIRONMENT_FILE, options.env_files.join(","));
     }
@@ -51,10 +55,18 @@ pub fn add_to_resources(project: &Project, stack: &mut Stack) {
     }
 }
 
-/// Labels the objects of a stack with its name, as `docker stack deploy` does.
+/// Labels the objects of a stack with its name, as `docker stack deploy` does. Removes the labels by which Docker
+/// Compose would take them for those of a project, and delete them.
 pub fn add_stack_namespace(stack: &mut Stack) {
     let mut all = Vec::new();
     for service in &mut stack.services {
+        // A step must run again when its service changes. As a label, the hash would make Compose claim the container
+        // if the image has a project label.
+        if service.step_of.is_some() {
+            let hash = service.container.labels.remove(label::CONFIG_HASH);
+            service.container.env.extend(hash.map(|hash| (SERVICE_HASH_VARIABLE.to_owned(), hash)));
+        }
+
         all.extend([&mut service.labels, &mut service.container.labels]);
         all.extend(service.container.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
             MountSource::Volume { name: Some(_), spec, .. } if !spec.external => Some(&mut spec.labels),
@@ -66,6 +78,7 @@ pub fn add_stack_namespace(stack: &mut Stack) {
     all.extend(stack.secrets.iter_mut().map(|secret| &mut secret.labels));
     all.extend(stack.configs.iter_mut().map(|config| &mut config.labels));
     for labels in all {
+        labels.retain(|key, _| !key.starts_with(label::PREFIX) || KEPT_IN_STACK.contains(&key.as_str()));
         labels.insert(model::STACK_LABEL.into(), stack.name.clone());
     }
 }

@@ -144,7 +144,7 @@ fn translates_mounts_secrets_and_configs() {
     assert!(data.read_only);
 
     let MountSource::Volume { name, spec, .. } = &data.source else { panic!("{data:?}") };
-    assert_eq!((name.as_deref(), spec.labels["com.docker.compose.volume"].as_str()), (Some("shop_data"), "data"));
+    assert_eq!((name.as_deref(), spec.labels[STACK_LABEL].as_str()), (Some("shop_data"), "shop"));
     assert_eq!(
         conf.source,
         MountSource::Bind {

@@ -45,6 +45,38 @@ fn inapplicable_setting_is_dropped_with_one_warning() {
 }
 
 #[test]
+fn objects_of_a_stack_lack_the_labels_of_a_project() {
+    let text = "name: p
+services: {a: {image: x, volumes: ['data:/v'], secrets: [s], configs: [c], pre_start: [{command: one}]}}
+volumes: {data: {}}
+secrets: {s: {file: key.txt}}
+configs: {c: {content: one}}
+";
+    let stack = stack_of(text, &as_stack()).unwrap();
+    let mut all = vec![&stack.networks[0].labels, &stack.secrets[0].labels, &stack.configs[0].labels];
+    for service in &stack.services {
+        let MountSource::Volume { spec, .. } = &service.container.mounts[0].source else { panic!("{service:?}") };
+        all.extend([&service.labels, &service.container.labels, &spec.labels]);
+    }
+
+    assert_eq!(all.len(), 9);
+    for labels in all {
+        assert_eq!(labels[STACK_LABEL], "p");
+        assert!(!labels.contains_key("com.docker.compose.project"));
+        assert!(!labels.contains_key("com.docker.compose.config-hash"));
+    }
+}
+
+#[test]
+fn step_of_a_stack_changes_with_its_service() {
+    let step = |text: &'static str| stack_of(text, &as_stack()).unwrap().services.remove(0).container;
+    assert_ne!(
+        step("services: {a: {image: old, pre_start: [{image: tool}]}}"),
+        step("services: {a: {image: new, pre_start: [{image: tool}]}}")
+    );
+}
+
+#[test]
 fn conditions_and_security_options_stay_strict() {
     let healthy = |other| format!("depends_on: {{{other}: {{condition: service_healthy}}}}");
     assert!(!deploy("", "depends_on: [a]").unwrap().0.depends_on["a"].required);
