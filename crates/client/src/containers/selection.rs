@@ -75,6 +75,8 @@ impl Selection {
         let before = self.reference_time("before", &containers)?;
         let since = self.reference_time("since", &containers)?;
         let ancestors = self.ancestors(images);
+        let is_unique = |prefix: &str| containers.iter().filter(|it| it.id.starts_with(prefix)).count() == 1;
+        let ids: Vec<&str> = self.filters.values("id").filter(|id| !id.is_empty() && is_unique(id)).collect();
         let shows_all = self.all || self.last.is_some() || self.filters.has("status");
 
         containers.retain(|container| {
@@ -82,6 +84,7 @@ impl Selection {
                 && before.is_none_or(|time| container.created_at < time)
                 && since.is_none_or(|time| container.created_at > time)
                 && (!self.filters.has("ancestor") || ancestors.contains(container.image_id.as_str()))
+                && (!self.filters.has("id") || ids.iter().any(|id| container.id.starts_with(*id)))
                 && self.matches(container)
         });
 
@@ -128,8 +131,7 @@ impl Selection {
         // A container has ports only while it runs.
         let is_up = summary::is_up(container);
         let is_task = container.task.is_some();
-        filters.matches("id", &container.id)
-            && (filters.matches("name", &container.name) || filters.matches("name", &format!("/{}", container.name)))
+        (filters.matches("name", &container.name) || filters.matches("name", &format!("/{}", container.name)))
             && filters.matches_labels(&container.labels)
             && filters.any("status", |expected| expected == summary::state(&status))
             && filters.any("health", |expected| expected == health)
@@ -240,6 +242,8 @@ mod tests {
         assert_eq!(names(false, Some(2), &[]), ["new", "web"]);
         assert_eq!(names(false, None, &["status=exited", "status=created"]), ["new", "old"]);
         assert_eq!(names(true, None, &["exited=3"]), ["old"]);
+        assert_eq!(names(true, None, &["id=", "id=.", "id=0", "id=2"]), [""; 0]);
+        assert_eq!(names(true, None, &[&format!("id={:064x}", 2)]), ["web"]);
         assert_eq!(names(true, None, &["name=e"]), ["new", "web"]);
         assert_eq!(names(true, None, &["name=^/web$"]), ["web"]);
         assert_eq!(names(true, None, &["label=tier=web"]), ["web"]);
