@@ -120,11 +120,13 @@ fn exec_keeps_its_id_and_exit_code() {
     let id = create_exec(&api, "box", config.clone());
     assert_eq!(api.call("GET /containers/box/json").json(200)["ExecIDs"], json!([id]));
     let mut session = start(&id);
+    assert!(output(start(&id))[0].contains("is already running"));
     assert_eq!(exit_code(&id), Value::Null);
     send_and_close(&mut session, b"in");
     assert_eq!(output(session), ["in", ""]);
     assert_eq!(exit_code(&id), 7);
-    start(&id).error(409);
+    assert!(output(start(&id))[0].contains("has already run"));
+    api.call_json(&format!("POST /exec/{id}/start"), &json!({"Detach": true})).error(409);
     for action in ["exec_create: sh -c", "exec_start: sh -c", "exec_die"] {
         let event = next_json(&mut events);
         assert!(event["status"].as_str().unwrap().starts_with(action), "{event}");

@@ -10,7 +10,7 @@ use docker_types::types::{ExecConfig, ExecCreateResponse, ExecInspect, ExecStart
 use super::exec_process::Process;
 use super::exec_table::{Exec, ExecTable};
 use super::params;
-use super::stdio::Framing;
+use super::stdio::{Channel, Chunk, Framing, Stdio};
 use crate::http::{ApiError, ApiVersion, Engine, Hijack, Json, Name, Query, Result};
 
 pub async fn create(
@@ -78,12 +78,20 @@ pub async fn start(
     let container = exec.state.lock().container_id.clone();
     let (engine, container) = engine.locate(&container).await?;
     params::require_running(&container, "exec")?;
-    let process = Process::claim(engine, exec, console_size(&config.console_size))?;
+    let process = Process::claim(engine, exec, console_size(&config.console_size));
     if config.detach {
-        return Ok(process.start_detached().await.into_response());
+        return Ok(process.map_err(ApiError::conflict)?.start_detached().await.into_response());
     }
+
+    // As in Docker, a second start is refused in the stream and not by the status. Compose starts its execs twice.
+    let refuse = |message: String| {
+        let chunk: Chunk = (Channel::Stdout, format!("{message}\r\n").into());
+        Stdio { stdin: None, detach_keys: None, output: Box::pin(futures::stream::iter([chunk])) }
+    };
     let framing = Framing::of(config.tty);
-    Ok(hijack.stream(framing.content_type(version), move |connection| process.start().serve(connection, framing)))
+    Ok(hijack.stream(framing.content_type(version), move |connection| {
+        process.map_or_else(refuse, Process::start).serve(connection, framing)
+    }))
 }
 
 pub async fn resize(

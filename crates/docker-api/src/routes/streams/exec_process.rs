@@ -36,12 +36,12 @@ impl Drop for Process {
 }
 
 impl Process {
-    /// Marks an exec as running. Returns status 409 if it has been started before.
-    pub fn claim(engine: Engine, exec: Arc<Exec>, size: Option<TerminalSize>) -> Result<Self> {
+    /// Marks an exec as running. Returns an error message if it has been started before.
+    pub fn claim(engine: Engine, exec: Arc<Exec>, size: Option<TerminalSize>) -> Result<Self, String> {
         let mut state = exec.state.lock();
         let Some(mut request) = exec.request.lock().take() else {
             let problem = if state.running { "is already running" } else { "has already run" };
-            return Err(ApiError::conflict(format!("exec command {} {problem}", state.id)));
+            return Err(format!("exec command {} {problem}", state.id));
         };
         state.running = true;
         drop(state);
