@@ -98,7 +98,10 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
 /// Runs a process in a container and attaches to it, unless it is detached. The command exits with the process's exit
 /// code.
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
-    let env = flags::environment(&exec.process.env, |key| std::env::var(key).ok())?;
+    let mut entries = flags::env_entries(&[], &exec.process.env, |key| std::env::var(key).ok());
+    // As in Docker, a bare name does not cancel a value that precedes it.
+    entries.retain(|entry| entry.contains('='));
+    let (env, _) = docker_types::parse::environment(&entries)?;
 
     let detach = Some(stdio::detach_keys(exec.keys.detach_keys.as_deref())?);
     let offer = if exec.tty || exec.detach { None } else { client.exec_pipes().await };

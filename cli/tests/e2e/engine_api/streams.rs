@@ -133,6 +133,10 @@ fn exec_keeps_its_id_and_exit_code() {
         assert_eq!(event["Actor"]["Attributes"]["execID"], id);
     }
 
+    let echo = json!({"Cmd": ["sh", "-c", "echo $A"], "Env": ["A=1", "A"], "AttachStdout": true});
+    assert_eq!(output(start(&create_exec(&api, "box", echo))), ["1\n", ""]);
+    assert_eq!(node.ok(&["exec", "-e", "A=1", "-e", "A", "box", "sh", "-c", "echo $A"]), "1\n");
+
     let abandoned = create_exec(&api, "box", config);
     drop(start(&abandoned));
     node.wait_for("the exec without a client has exited", || exit_code(&abandoned) == 7);
