@@ -90,9 +90,14 @@ fn to_words(args: &[OsString]) -> Vec<String> {
 /// value.
 const SINGLE_USE_FLAGS: [&str; 2] = ["external_ca", "host"];
 
-/// Gives every flag Docker's syntax: boolean flags accept `--flag=false`, and the last occurrence of a flag wins.
+/// Gives every flag Docker's syntax: boolean flags accept `--flag=false`, a value may start with a dash, and the last
+/// occurrence of a flag wins.
 pub fn with_docker_flag_syntax(command: Command) -> Command {
-    let command = command.mut_args(|arg| {
+    let command = command.mut_args(|mut arg| {
+        if !arg.is_positional() && takes_value(&arg) {
+            arg = arg.allow_hyphen_values(true);
+        }
+
         let id = arg.get_id().clone();
         match arg.get_action() {
             ArgAction::SetTrue => bool_flag(arg).overrides_with(id),

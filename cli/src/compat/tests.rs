@@ -144,6 +144,7 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
     assert_eq!(error_of("no-such-command"), (String::new(), 1));
     assert_eq!(error_of("rm").1, 1);
 
+    assert!(parse_error(&root, "create -l -x image").is_none());
     for valid in ["run -it x --rm -Y", "run -e A=b --name=x -- x", "exec -it x sh -c --y", "ps -aq --no-trunc=false"] {
         assert!(parse_error(&root, valid).is_none(), "{valid}");
     }
