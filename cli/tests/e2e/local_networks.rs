@@ -370,6 +370,7 @@ fn local_and_overlay_networks_never_overlap() {
     assert_eq!([subnet(&node, "after"), subnet(&node, "near_default")], ["172.20.0.0/16", "172.21.0.0/16"]);
     assert!(node.fails(1, &["network", "create", "--subnet", "172.19.0.0/16", "other"]).contains("network far"));
 
+    node.ok(&["network", "create", "--subnet", "", "automatic"]);
     let overlay = ["network", "create", "-d", "overlay", "--subnet", "172.18.7.0/24", "other"];
     assert!(node.fails(1, &overlay).contains("network before"));
 }

@@ -53,9 +53,14 @@ pub struct Args {
 }
 
 /// Creates a network and prints its ID.
-pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
+pub async fn create(host: &DaemonTarget, mut args: Args) -> Result<()> {
     if let Some(text) = args.aux_address.iter().find(|text| !text.contains('=')) {
         return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
+    }
+
+    // Docker reads an empty value as an empty list.
+    for list in [&mut args.subnet, &mut args.ip_range, &mut args.gateway] {
+        list.retain(|item| !item.is_empty());
     }
 
     let mut client = Client::connect_or_start(host).await?;
