@@ -66,6 +66,8 @@ fn detached_container_supports_full_lifecycle() {
     });
     let error = node.fails(1, &["rm", "sleeper"]);
     assert!(error.contains("running"), "{error}");
+    assert_eq!(error.matches("cannot remove").count(), 1, "{error}");
+    assert!(node.fails(1, &["rm", "-f", ""]).contains("container name cannot be empty"));
     node.ok(&["rm", "-f", "sleeper"]);
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     node.fails(1, &["inspect", "sleeper"]);

@@ -45,12 +45,15 @@ where
         let container = inspect(&mut client, name).await?;
         action(&mut client, container).await
     });
-    report_results(verb, stream::iter(names).zip(results.buffered(concurrency))).await
+    report_results(Some(verb), stream::iter(names).zip(results.buffered(concurrency))).await
 }
 
 /// Prints the container name for each success and an error message for each failure. Returns exit code 1 if any
-/// operation failed.
-pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a String, Result<()>)>) -> Result<()> {
+/// operation failed. Without a `verb`, each error must itself say what failed.
+pub async fn report_results<'a>(
+    verb: Option<&str>,
+    results: impl Stream<Item = (&'a String, Result<()>)>,
+) -> Result<()> {
     let mut results = std::pin::pin!(results);
     let mut failures = 0;
     while let Some((name, result)) = results.next().await {
@@ -58,7 +61,10 @@ pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a Str
             Ok(()) => drop(format::write(&format!("{name}\n"))),
             Err(error) => {
                 failures += 1;
-                eprintln!("orca: cannot {verb} {name}: {error}");
+                match verb {
+                    Some(verb) => eprintln!("orca: cannot {verb} {name}: {error}"),
+                    None => eprintln!("orca: {error}"),
+                }
             }
         }
     }

@@ -35,7 +35,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         let removals = stream::iter(&args.containers).map(|link| async move {
             (link, containers::remove_link(client, link.clone()).await.map_err(Error::from))
         });
-        return report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
+        return report_results(Some("remove"), removals.buffered(MAX_CONCURRENT)).await;
     }
 
     let mut found = Vec::new();
@@ -45,6 +45,11 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         eprintln!("orca: cannot remove {name}: {error}");
     };
     for name in &args.containers {
+        if name.trim_matches('/').is_empty() {
+            failed(&format!("{name:?}"), Error::Usage("container name cannot be empty".into()));
+            continue;
+        }
+
         match inspect(&mut client, name).await {
             Ok(container) => found.push((name, container)),
             // As in Docker, `rm --force` succeeds if the container does not exist.
@@ -68,6 +73,6 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
         (name, containers::remove(client, container.id, args.force, args.volumes).await.map_err(Error::from))
     });
-    let removed = report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
+    let removed = report_results(None, removals.buffered(MAX_CONCURRENT)).await;
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
 }
