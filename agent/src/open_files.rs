@@ -35,3 +35,8 @@ pub(crate) fn original() -> Option<model::Ulimit> {
     let value = |limit: Option<u64>| limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
     ORIGINAL.get().map(|limit| model::Ulimit { soft: value(limit.current), hard: value(limit.maximum) })
 }
+
+/// Returns the highest limit that any process can have (`fs.nr_open`, proc_sys_fs(5)).
+pub(crate) fn kernel_max() -> Option<u64> {
+    std::fs::read_to_string("/proc/sys/fs/nr_open").ok()?.trim().parse().ok()
+}

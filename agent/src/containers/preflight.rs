@@ -1,10 +1,10 @@
 //! Validates a service as creating and starting its containers would, without changing anything.
 
-use model::{ContainerSpec, MountSource, ServiceSpec};
+use model::{ContainerSpec, MountSource, ServiceSpec, Setting, SettingError};
 
 use super::{ContainerManager, create};
 use crate::mounts::Volumes;
-use crate::{Error, Result};
+use crate::{Error, Result, open_files};
 
 impl ContainerManager {
     /// Validates a service against the node, and against its image if the node has it.
@@ -18,6 +18,7 @@ impl ContainerManager {
         executor.check(&spec, &service.network).await?;
         create::check_shared_network(&service.network, &spec)?;
         create::check_labels(&spec.labels)?;
+        check_open_files(&spec)?;
         self.check_name(service)?;
         self.check_static_addresses(service)?;
 
@@ -66,4 +67,13 @@ impl ContainerManager {
             false => Err(Error::NameInUse { name, holder: holder.short() }),
         }
     }
+}
+
+/// Fails if the kernel would refuse the limit on open files. Unlike the other ulimits, it cannot be unlimited.
+fn check_open_files(spec: &ContainerSpec) -> Result<()> {
+    let Some((_, hard)) = spec.ulimits.get("nofile").map(model::Ulimit::bounds) else { return Ok(()) };
+    let Some(max) = open_files::kernel_max().filter(|max| hard > *max) else { return Ok(()) };
+
+    let reason = format!("the kernel allows at most {max} open files: lower the limit, or raise fs.nr_open");
+    Err(SettingError::new(Setting::Ulimit, "nofile", reason).into())
 }

@@ -52,6 +52,8 @@ fn node_findings_name_the_file_line_and_key_once() {
 
     let error = "5:22: services.a.cap_add[1]: capability FLY: unknown capability";
     assert_eq!(up("cap_add: [CHOWN, FLY]"), (false, error.into()));
+    let (_, error) = up("ulimits: {nofile: -1}");
+    assert!(error.contains("fs.nr_open"), "{error}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     let warning = "5:5: services.a.shm_size has no effect: a container with ipc none has no private /dev/shm";
     assert_eq!(up("shm_size: 1g"), (true, warning.into()));
