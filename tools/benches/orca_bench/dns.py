@@ -27,8 +27,9 @@ def measure(orca, docker, load):
         return json.loads(run(clients[engine], load, "dns", "127.0.0.11:53", "web", pace, SECONDS))
 
     def sample(engine):
-        paced = query(engine, f"{RATE}/s")
         rates = {"one_at_a_time": query(engine, 1)["per_s"], "sixteen_at_a_time": query(engine, 16)["per_s"]}
+        # This can leave a backlog, so it comes last.
+        paced = query(engine, f"{RATE}/s")
         return rates | {"p50_us": paced["p50_us"], "p99_us": paced["p99_us"]}
 
     results = compare(clients, sample, ROUNDS)

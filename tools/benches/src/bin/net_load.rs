@@ -91,9 +91,10 @@ impl DnsClient<'_> {
         }
     }
 
-    fn wait(&self, time: Duration) {
+    /// Waits for a response, and returns whether one has arrived.
+    fn wait(&self, time: Duration) -> bool {
         let time = Timespec { tv_sec: time.as_secs() as i64, tv_nsec: i64::from(time.subsec_nanos()) };
-        let _ = poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&time));
+        poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&time)) == Ok(1)
     }
 }
 
@@ -112,12 +113,17 @@ fn run_dns_load(server: SocketAddr, name: &str, pace: &Pace, time: Duration) {
                     client.send_query();
                     sent += 1;
                 }
-                client.wait(Duration::from_millis(100));
+
+                // An overloaded server drops queries. Without new ones, the measurement would end here.
+                if !client.wait(Duration::from_millis(100)) {
+                    client.sent_at.fill(None);
+                    client.in_flight = 0;
+                }
             }
             Pace::PerSecond(rate) => {
                 let due = Duration::from_secs_f64(f64::from(sent) / rate);
                 match due.checked_sub(start.elapsed()) {
-                    Some(early) => client.wait(early),
+                    Some(early) => _ = client.wait(early),
                     None => {
                         client.send_query();
                         sent += 1;
