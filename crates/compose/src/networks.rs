@@ -257,7 +257,7 @@ pub(crate) async fn remove_one(session: &Session, name: &str, force: bool) -> Re
     wait_for_overlay(session, name, false).await
 }
 
-/// Fails unless the change reaches the node. Other clients can go on without that, but a project's next step cannot.
+/// Fails unless the change reaches the node, because the project's next step depends on it.
 async fn wait_for_overlay(session: &Session, name: &str, exists: bool) -> Result<(), Status> {
     let deadline = tokio::time::Instant::now() + OVERLAY_TIMEOUT;
     while list(session).await?.iter().any(|(network, _)| network.name == name) != exists {

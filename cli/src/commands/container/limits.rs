@@ -71,7 +71,7 @@ impl LimitArgs {
         }
     }
 
-    /// Makes `request` remove each limit whose flag is 0. Docker's format cannot tell 0 from an absent flag.
+    /// Makes `request` remove each limit whose flag is 0. In Docker's format, 0 means unchanged.
     pub fn remove_zero_limits(&self, request: &mut UpdateContainerRequest) {
         let limits = request.limits.get_or_insert_default();
         limits.nano_cpus = limits.nano_cpus.or(self.cpus);

@@ -1,5 +1,5 @@
 //! Changes containers through their node alone. [`lifecycle`](super::lifecycle) and
-//! [`compose_owned`](super::compose_owned) also tell the managers of a service's container.
+//! [`compose_owned`](super::compose_owned) also notify the managers if the container belongs to a service.
 
 use std::time::Duration;
 
