@@ -54,6 +54,8 @@ fn node_findings_name_the_file_line_and_key_once() {
     assert_eq!(up("cap_add: [CHOWN, FLY]"), (false, error.into()));
     let (_, error) = up("ulimits: {nofile: -1}");
     assert!(error.contains("fs.nr_open"), "{error}");
+    let (_, error) = up("tmpfs: [/proc/x]");
+    assert!(error.contains("inside /proc"), "{error}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     let warning = "5:5: services.a.shm_size has no effect: a container with ipc none has no private /dev/shm";
     assert_eq!(up("shm_size: 1g"), (true, warning.into()));

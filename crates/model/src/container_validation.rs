@@ -30,6 +30,21 @@ const ULIMITS: [&str; 16] = [
     "stack",
 ];
 
+/// The files in `/proc` that may be replaced, as in runc. lxcfs emulates most of them.
+pub const REPLACEABLE_PROC_FILES: [&str; 11] = [
+    "/proc/cpuinfo",
+    "/proc/diskstats",
+    "/proc/loadavg",
+    "/proc/meminfo",
+    "/proc/net/dev",
+    "/proc/slabinfo",
+    "/proc/stat",
+    "/proc/swaps",
+    "/proc/sys/crypto/fips_enabled",
+    "/proc/sys/kernel/ns_last_pid",
+    "/proc/uptime",
+];
+
 impl ContainerSpec {
     /// Checks the settings whose validity does not depend on the host. Empty strings count as unset.
     ///
@@ -62,7 +77,23 @@ impl ContainerSpec {
         let mut literal = self.clone();
         literal.hostname.take_if(|name| name.contains("{{"));
         literal.mounts.retain(|mount| !mount.target.contains("{{"));
-        literal.validate(network)
+        literal.validate(network)?;
+        literal.validate_proc_mounts()
+    }
+
+    /// Checks that nothing is mounted inside `/proc`. The shim enforces this at the start, as runc does, but by then an
+    /// update has stopped the previous container.
+    ///
+    /// # Errors
+    /// Returns the first such target that is not in [`REPLACEABLE_PROC_FILES`].
+    pub fn validate_proc_mounts(&self) -> Result<()> {
+        for (setting, target) in mount_targets(self) {
+            let path = clean_container_path(target);
+            if path.starts_with("/proc/") && !REPLACEABLE_PROC_FILES.contains(&path.as_str()) {
+                return Err(SettingError::new(setting, target, "the target must not be inside /proc"));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -222,7 +253,7 @@ fn cgroup_parent(parent: &str) -> Result<()> {
     Ok(())
 }
 
-fn targets(spec: &ContainerSpec) -> Result<()> {
+fn mount_targets(spec: &ContainerSpec) -> impl Iterator<Item = (Setting, &String)> {
     let mounts = spec.mounts.iter().filter_map(|mount| match mount.source {
         MountSource::VolumesOf { .. } => None,
         MountSource::Tmpfs { long_syntax: false, .. } => Some((Setting::TmpfsTarget, &mount.target)),
@@ -230,8 +261,11 @@ fn targets(spec: &ContainerSpec) -> Result<()> {
     });
     let secrets = spec.secrets.iter().map(|secret| (Setting::Secrets, &secret.file.path));
     let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file.path));
+    mounts.chain(secrets).chain(configs)
+}
 
-    for (setting, target) in mounts.chain(secrets).chain(configs) {
+fn targets(spec: &ContainerSpec) -> Result<()> {
+    for (setting, target) in mount_targets(spec) {
         if !target.starts_with('/') {
             return Err(SettingError::new(setting, target, "the target must be an absolute path"));
         }
@@ -264,6 +298,7 @@ mod tests {
         assert_eq!(rejected(|spec| spec.cap_drop.push("FLY".into())), Some(Setting::Capability));
         assert_eq!(rejected(|spec| spec.resources.limits.nano_cpus = Some(9_999_999)), Some(Setting::Cpus));
         assert_eq!(rejected(|spec| spec.mounts.push(tmpfs("/a/.."))), Some(Setting::TmpfsTarget));
+        assert_eq!(rejected(|spec| spec.mounts.push(tmpfs("/a/../proc/x"))), Some(Setting::TmpfsTarget));
 
         let file = FileTarget { path: "/".into(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
         let config = ConfigFile { config: "motd".into(), id: None, template: false, file };

@@ -105,6 +105,7 @@ pub use certificate::*;
 pub use cluster::*;
 pub use condition::*;
 pub use container::*;
+pub use container_validation::REPLACEABLE_PROC_FILES;
 pub use device::*;
 pub use diff::*;
 pub use dns::*;

@@ -6,8 +6,8 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use model::clean_container_path;
 use model::shim::ShimSpec;
+use model::{REPLACEABLE_PROC_FILES, clean_container_path};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::config::{ConfigView, MountView};
@@ -17,21 +17,6 @@ use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within};
 
 /// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
 pub const STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
-
-/// The files in `/proc` that may be replaced, as in runc. lxcfs emulates most of them.
-const REPLACEABLE_PROC_FILES: [&str; 11] = [
-    "/proc/cpuinfo",
-    "/proc/diskstats",
-    "/proc/loadavg",
-    "/proc/meminfo",
-    "/proc/net/dev",
-    "/proc/slabinfo",
-    "/proc/stat",
-    "/proc/swaps",
-    "/proc/sys/crypto/fips_enabled",
-    "/proc/sys/kernel/ns_last_pid",
-    "/proc/uptime",
-];
 
 /// Replaces each mount destination with its resolved path and registers it in `root` as a planned mount. As with runc,
 /// a tmpfs without a mode gets that of the directory that it covers. Also checks that masked and read-only paths
