@@ -77,7 +77,8 @@ mod tests {
         let mut service = rolling("web", |_| ());
         (service.name, service.network) = (format!("{stack}_web"), NetworkMode::None);
         service.stack = Some(StackMember { stack: stack.into(), key: "web".into() });
-        service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        // With the same target, the state machine would refuse a renamed service as soon as the first one has a task.
+        service.container.mounts = vec![Mount { target: format!("/{stack}"), read_only: false, source }];
         let declared = Stack { name: stack.into(), services: vec![service], ..Stack::default() };
         let mut request = Request::new(ApplyStackRequest { stack: Some(declared.into()), ..Default::default() });
         request.extensions_mut().insert(Scope([stack.into()].into()));
