@@ -42,3 +42,9 @@ new_containers() {
 
 # plain_log FILE: prints the output of an attached command without line erasing and without the padding of its prefixes.
 plain_log() { sed -E 's/\r|\x1b\[K//g; s/ +\|/ |/' "$1"; }
+
+# until_shown WORD FILE: prints a command with which a container waits until an attached `up` has written WORD to FILE.
+# Docker Compose reports an exit, and ends, without waiting for the container's output. Orca's client must need no help.
+until_shown() {
+  if [ "$CLIENT" = docker ]; then echo "until grep -qw \"$1\" $2; do sleep 0.1; done"; else echo true; fi
+}
