@@ -4,6 +4,7 @@
 services <<<'  db: {<<: *idle, container_name: mydb, environment: {V: "${V:-1}"}}'
 compose up -d
 status docker rename mydb old; states
+retry docker exec old pidof sleep
 docker exec old killall sleep; quiet docker wait old
 compose up -d; states
 docker compose ps --format '{{.Service}} {{.Name}}'
