@@ -96,7 +96,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test test-release test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 

@@ -6,8 +6,8 @@ use std::thread;
 use chaos_tests::mutant::Mutant;
 use chaos_tests::{Failure, RunConfig, scale, simulate};
 
-/// The number of seeds in a normal test run. `make sim SEEDS=n` runs more.
-const SEEDS: u64 = 500;
+/// The number of seeds in a normal test run. `make sim` and `make test-all` run more.
+const SEEDS: u64 = 100;
 /// The number of seeds within which each mutant must be detected.
 const SEEDS_PER_MUTANT: u64 = 400;
 /// The node counts of the large-cluster runs. Use `sim --nodes N` for more.
