@@ -1,11 +1,13 @@
 //! The container lifecycle from start to exit record: exit codes, failures, signals, limits and cleanup.
 
 use std::fs;
+use std::io::Write;
+use std::path::Path;
 use std::time::Duration;
 
 use model::shim::*;
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::json;
-use sys::fs::{Durability, write_atomic};
 
 use crate::support::{Sandbox, WAIT};
 
@@ -230,7 +232,8 @@ fn sigpipe_terminates_writer_silently() {
 
 #[test]
 fn shim_is_single_threaded_and_outlives_its_parent() {
-    let sandbox = Sandbox::new(&["sh", "-c", "sleep 2; echo survived; exit 5"]);
+    let mut sandbox = Sandbox::new(&["sh", "-c", "cat; echo survived; exit 5"]);
+    sandbox.spec.stdin = StdinMode::Open;
     sandbox.write();
     // Simulates a daemon that starts the shim and is then killed.
     let mut daemon = std::process::Command::new("/bin/sh")
@@ -259,6 +262,8 @@ fn shim_is_single_threaded_and_outlives_its_parent() {
     // SAFETY: kill(2) takes plain integers. It targets the process group of this test's child.
     unsafe { libc::kill(-i32::try_from(daemon.id()).unwrap(), libc::SIGKILL) };
     daemon.wait().unwrap();
+
+    assert_eq!(sandbox.connect().request(&Request::CloseStdin), Reply::Ok);
     WAIT.until("the exit record is written", || sandbox.path().join(EXIT_FILE).exists());
     assert_eq!(sandbox.exit_record().exit_code, 5);
     assert_eq!(sandbox.output(), "survived\n");
@@ -271,31 +276,56 @@ fn boottime(after: Duration) -> Duration {
     Duration::new(now.tv_sec.cast_unsigned(), u32::try_from(now.tv_nsec).unwrap()) + after
 }
 
+fn create_fifo(path: &Path) {
+    mknodat(CWD, path, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+}
+
+/// Renews the lease whenever the shim reads the FIFO `file`, until the container has written to `log`. Returns the end
+/// of the last lease. The shim blocks on the FIFO, so no renewal is late, however slow the machine is.
+fn renew_until_output(file: &Path, log: &Path) -> Duration {
+    loop {
+        let mut fifo = fs::File::options().write(true).open(file).unwrap();
+        let until = boottime(Duration::from_secs(1));
+        fifo.write_all(lease_text(until).as_bytes()).unwrap();
+
+        // The shim's read ends when `fifo` is closed. Its next read gets a new file.
+        fs::remove_file(file).unwrap();
+        if fs::metadata(log).is_ok_and(|log| log.len() > 0) {
+            fs::write(file, lease_text(until)).unwrap();
+            return until;
+        }
+        create_fifo(file);
+    }
+}
+
 #[test]
 fn container_is_killed_when_node_lease_expires() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "echo began; exec sleep 100"]);
     let file = sandbox.path().join("lease");
     let grace = Duration::from_millis(300);
-    let renew = |until| {
-        write_atomic(&file, lease_text(until).as_bytes(), 0o644, Durability::Unsynced).unwrap();
-    };
     sandbox.spec.lease = Some(Lease { file: file.clone(), grace });
-    renew(boottime(Duration::from_millis(200)));
-    sandbox.start();
+    create_fifo(&file);
+    let renewals = std::thread::spawn({
+        let file = file.clone();
+        let log = sandbox.spec.log.path.clone();
+        move || renew_until_output(&file, &log)
+    });
 
     // A timely renewal keeps the container running. With no agent in this test, only the shim can kill it.
-    let until = boottime(Duration::from_secs(2));
-    renew(until);
+    sandbox.start();
     assert_eq!(sandbox.wait(), 0);
-
     let end = boottime(Duration::ZERO);
+
+    WAIT.until("the shim has read a renewal", || renewals.is_finished());
+    let until = renewals.join().unwrap();
     assert_eq!((sandbox.exit_record().exit_code, sandbox.output().as_str()), (137, "began\n"));
     assert!(end >= until + grace, "the container was killed {:?} too early", until + grace - end);
 
-    // Without a lease, the container does not start.
-    fs::remove_file(&file).unwrap();
+    // Without a lease, the container does not start. It is created with one, or the shim could kill it first.
+    fs::write(&file, lease_text(boottime(Duration::from_secs(3600)))).unwrap();
     sandbox.spec.start_immediately = false;
     sandbox.launch();
+    fs::remove_file(&file).unwrap();
     let reply = sandbox.connect().request(&Request::Start);
     assert!(matches!(&reply, Reply::Error(failure) if failure.message.contains("no lease")), "{reply:?}");
 

@@ -197,9 +197,8 @@ fn paused_container_can_be_resumed_or_killed() {
 fn kill_request_with_all_flag_signals_every_process() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "trap 'exit 7' TERM; sleep 1000 & sleep 1000 & wait"]);
     sandbox.start();
-    std::thread::sleep(Duration::from_millis(300));
+    WAIT.until("the shell has started both children", || sandbox.cgroup_value("pids.current") == Some(3));
     let mut client = sandbox.connect();
-    assert_eq!(sandbox.cgroup_value("pids.current"), Some(3));
     assert_eq!(client.request(&Request::Kill { signal: 15, all: true }), Reply::Ok);
     sandbox.wait();
     assert_eq!(sandbox.exit_record().exit_code, 7);

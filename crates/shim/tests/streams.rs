@@ -66,7 +66,7 @@ fn standard_input_reaches_the_container() {
     sandbox.start();
     let mut client = sandbox.connect();
     assert_eq!(
-        client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: false }),
+        client.request(&Request::Attach { stdin: true, stdout: true, stderr: true, lossless: true }),
         Reply::Attached
     );
 
@@ -94,13 +94,16 @@ fn standard_input_reaches_the_container() {
 
 #[test]
 fn stalled_client_does_not_block_container() {
-    let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 0.5; seq 1 500000; exit 4"]);
-    sandbox.start();
+    let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 500000; exit 4"]);
+    sandbox.spec.start_immediately = false;
+    sandbox.launch();
     let mut stuck = sandbox.connect();
     assert_eq!(
         stuck.request(&Request::Attach { stdin: false, stdout: true, stderr: true, lossless: false }),
         Reply::Attached
     );
+
+    assert!(matches!(sandbox.connect().request(&Request::Start), Reply::Started { .. }));
     assert_eq!(sandbox.wait(), 0);
     assert_eq!(sandbox.exit_record().exit_code, 4);
     assert_eq!(sandbox.log().len(), 500_000);
@@ -108,11 +111,13 @@ fn stalled_client_does_not_block_container() {
 
 #[test]
 fn slow_client_in_lossless_mode_receives_all_output() {
-    let mut sandbox = Sandbox::new(&["sh", "-c", "sleep 0.5; seq 1 500000; exit 4"]);
-    sandbox.start();
+    let mut sandbox = Sandbox::new(&["sh", "-c", "seq 1 500000; exit 4"]);
+    sandbox.spec.start_immediately = false;
+    sandbox.launch();
     let mut client = sandbox.connect();
     let attach = Request::Attach { stdin: false, stdout: true, stderr: true, lossless: true };
     assert_eq!(client.request(&attach), Reply::Attached);
+    assert!(matches!(sandbox.connect().request(&Request::Start), Reply::Started { .. }));
 
     // Long enough for the container to write everything if there were no backpressure.
     std::thread::sleep(Duration::from_millis(1500));
@@ -169,14 +174,14 @@ fn idle_shim_uses_little_memory() {
     WAIT.until("the output is logged", || {
         fs::read_to_string(&sandbox.spec.log.path).unwrap().contains(r#""100000\n""#)
     });
-    std::thread::sleep(Duration::from_secs(1));
 
-    let rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", sandbox.shim_pid())).unwrap();
-    let private = |name: &str| -> u64 {
-        rollup.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok()).unwrap()
-    };
-
-    // All shims share the executable's pages, so only private memory counts.
-    let private_kib = private("Private_Dirty:");
-    assert!(private_kib <= 1024, "the shim uses {private_kib} KiB of private memory: {rollup}");
+    // The shim frees its buffers once it is idle. All shims share the executable's pages, so those do not count.
+    let mut rollup = String::new();
+    let is_small = WAIT.poll(|| {
+        rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", sandbox.shim_pid())).unwrap();
+        let private_kib =
+            rollup.lines().find_map(|line| line.strip_prefix("Private_Dirty:")?.split_whitespace().next());
+        private_kib.unwrap().parse::<u64>().unwrap() <= 1024
+    });
+    assert!(is_small, "the shim uses more than 1 MiB of private memory: {rollup}");
 }
