@@ -413,7 +413,8 @@ async fn network(agent: &Agent) {
     containers.start(server.id).await.unwrap();
 
     let address = containers.get(server.id).unwrap().attachments[0].addresses[0];
-    let script = format!("for i in 1 2 3 4 5 6 7 8 9; do nc {address} 80 < /dev/null && break; sleep 0.1; done");
+    let script =
+        format!("for i in $(busybox seq 200); do nc {address} 80 </dev/null 2>/dev/null && break; sleep 0.1; done");
     assert_eq!(run(agent, request(&script)).await.1, "hello\n");
     let mut alone = request("ip -o link | cat");
     alone.network = NetworkMode::None;
@@ -437,9 +438,10 @@ async fn restart_and_stop(agent: &Agent) {
     assert_eq!(output(&containers.log_path(created.id)).lines().count(), 6);
     containers.remove(created.id, false, true).await.unwrap();
 
-    let created = containers.create(request("trap 'exit 5' TERM; while true; do sleep 0.05; done")).await.unwrap();
+    let trapping = request("trap 'exit 5' TERM; echo ready; while true; do sleep 0.05; done");
+    let created = containers.create(trapping).await.unwrap();
     containers.start(created.id).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    wait_until("the trap is set", || output(&containers.log_path(created.id)) == "ready\n").await;
     containers.stop(created.id, None, None).await.unwrap();
     assert_eq!(containers.get(created.id).unwrap().status.exit_code, Some(5));
     containers.restart(created.id, None, None).await.unwrap();
@@ -480,7 +482,9 @@ async fn health(agent: &Agent) {
 
 async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     let containers = agent.node().containers.clone();
-    let mut kept = request("i=0; while test $i -lt 40; do i=$((i+1)); echo $i; sleep 0.05; done; exit 37");
+    let mut kept = request(
+        "trap 'exit 37' USR1; for i in $(busybox seq 40); do echo $i; sleep 0.05; done; while sleep 0.05; do :; done",
+    );
     kept.name = Some("kept".into());
     let kept = containers.create(kept).await.unwrap();
     containers.start(kept.id).await.unwrap();
@@ -493,6 +497,8 @@ async fn daemon_restart(node: &Node, agent: Agent) -> Agent {
     let containers = &agent.node().containers;
     assert_eq!(containers.pid(kept.id), pid);
 
+    wait_until("the last line", || output(&containers.log_path(kept.id)).ends_with("40\n")).await;
+    containers.kill(kept.id, "USR1").await.unwrap();
     let waited = containers.wait(kept.id, WaitCondition::NotRunning).await.unwrap();
     assert_eq!(waited.exit_code, 37);
     assert_eq!(output(&containers.log_path(kept.id)).lines().count(), 40);

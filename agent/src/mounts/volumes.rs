@@ -364,6 +364,7 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use model::ServiceId;
+    use rustix::fs::{Mode, OFlags};
 
     use super::*;
 
@@ -406,17 +407,21 @@ mod tests {
         create("plain", BTreeMap::new());
         create("memory", [("type".to_owned(), "tmpfs".to_owned())].into());
 
+        let (entered, has_entered) = std::sync::mpsc::channel();
         let uses = |holder: &'static str| {
             let volumes = volumes.clone();
-            std::thread::spawn(move || {
-                volumes.with_source("silent", holder, |path, _| Ok(fs::read_dir(path).is_ok())).is_ok()
-            })
+            let entered = entered.clone();
+            let list = move |path: &Path| {
+                // This does not contact the server, and still refers to it if the volume is unmounted before the read.
+                let mount = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+                entered.send(()).unwrap();
+                rustix::fs::openat(mount, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
+            };
+            std::thread::spawn(move || volumes.with_source("silent", holder, |path, _| Ok(list(path).is_ok())).is_ok())
         };
 
         let waiting = [uses("one"), uses("two")];
-        while !super::super::refcount::is_mounted(&silent.point).unwrap() {
-            std::thread::yield_now();
-        }
+        has_entered.recv_timeout(std::time::Duration::from_secs(30)).unwrap();
 
         let (done, others) = std::sync::mpsc::channel();
         let free = volumes.clone();
