@@ -307,7 +307,8 @@ mod tests {
         // The server decides the validity period.
         let life = issued.expires_at.since(now);
         assert!(life > Duration::from_secs(7100), "{life:?}");
-        assert!(life <= Duration::from_secs(7201), "{life:?}");
+        let remaining = issued.expires_at.since(crate::store::now());
+        assert!(remaining <= Duration::from_secs(7201), "{remaining:?}");
 
         let tampers: [(Tamper, &str); 3] = [
             (|fields| fields.key = NodeKey::generate().unwrap().public, "is for another key"),
