@@ -110,7 +110,8 @@ fn serve_with_faults(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fa
         let length = body.len();
         let response_head =
             format!("HTTP/1.1 {status} X\r\nContent-Length: {length}\r\nContent-Type: {MEDIA_MANIFEST}\r\n\r\n");
-        stream.write_all(response_head.as_bytes()).and_then(|()| stream.write_all(&body[..sent])).ok()?;
+        // A pause between two writes would look like a stall.
+        stream.write_all(&[response_head.as_bytes(), &body[..sent]].concat()).ok()?;
         match fault {
             Some(Fault::Disconnect) => return None,
             // Stall until the client times out.
@@ -125,9 +126,14 @@ fn settings() -> Settings {
         mirrors: Vec::new(),
         insecure: Vec::new(),
         certificates: Vec::new(),
-        timeout: Duration::from_millis(300),
+        timeout: Duration::from_secs(20),
         proxies: Proxies::default(),
     }
+}
+
+/// Returns the settings for a client that has to wait out a [`Fault::Stall`].
+fn impatient_settings() -> Settings {
+    Settings { timeout: Duration::from_millis(300), ..settings() }
 }
 
 fn entry_count(dir: &Path) -> usize {
@@ -142,7 +148,8 @@ async fn pull_falls_back_to_next_node() {
     let node = |faults: &[Fault]| {
         let base = Url::parse(&format!("http://{}/", faulty_server(&image, faults))).unwrap();
         let endpoint = Endpoint { base, insecure: true, mirror: true };
-        Arc::new(Repository::new(Arc::new(HttpClient::new(Arc::new(settings()))), endpoint, reference.clone(), None))
+        let settings = if faults.contains(&Fault::Stall) { impatient_settings() } else { settings() };
+        Arc::new(Repository::new(Arc::new(HttpClient::new(Arc::new(settings))), endpoint, reference.clone(), None))
     };
 
     let request = PullRequest {
@@ -222,12 +229,13 @@ async fn copy_survives_faults_and_preserves_digest() {
     let error = registries.copy(&from(&[]), &directory, Some(&other)).await.unwrap_err().to_string();
     assert!(error.contains("no image for platform linux/s390x"), "{error}");
     let faults = [Fault::Stall, Fault::Disconnect, Fault::Status(503)];
-    assert_eq!(registries.copy(&from(&faults), &directory, None).await.unwrap().digest, digest);
+    let impatient = Registries::new(impatient_settings());
+    assert_eq!(impatient.copy(&from(&faults), &directory, None).await.unwrap().digest, digest);
     // Copy into a registry from a directory and from another registry, then back into a directory.
     let first = end(format!("{address}/app:1"));
     let second = end(format!("{address}/app:2"));
     assert_eq!(registries.copy(&directory, &first, Some(&Platform::host())).await.unwrap().digest, digest);
-    assert_eq!(registries.copy(&from(&faults), &second, None).await.unwrap().digest, digest);
+    assert_eq!(impatient.copy(&from(&faults), &second, None).await.unwrap().digest, digest);
     let again = Arc::new(Layout::temporary(dir.path()).unwrap());
     for from in [&second, &directory] {
         assert_eq!(
@@ -292,7 +300,7 @@ fn store_with_large_image(dir: &Path) -> Arc<Store> {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_layer_is_downloaded_from_several_nodes() {
     let dir = tempfile::tempdir().unwrap();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let name = "app:1".parse::<Reference>().unwrap();
     let mut nodes = Vec::new();
     let mut connections = Vec::new();
@@ -321,7 +329,7 @@ async fn large_layer_is_downloaded_from_several_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pull_succeeds_if_one_node_has_corrupt_layer() {
     let dir = tempfile::tempdir().unwrap();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let name = "app:1".parse::<Reference>().unwrap();
     let nodes = ["damaged", "sound"].map(|own| {
         registries.node_client(&store_dialer(&store_with_large_image(&dir.path().join(own))), &name).unwrap()
@@ -383,7 +391,7 @@ fn counting_dialer(dialer: TunnelDialer, at: u64) -> (TunnelDialer, Arc<[AtomicU
 #[tokio::test(flavor = "multi_thread")]
 async fn node_serves_partially_downloaded_layer() {
     let dir = tempfile::tempdir().unwrap();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let first = store_with_large_image(&dir.path().join("first"));
     let second = Arc::new(Store::open(&dir.path().join("second")).unwrap());
     let layer = first.get("app:1").unwrap().manifest.layers[0].clone();
@@ -410,7 +418,7 @@ async fn node_serves_partially_downloaded_layer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_or_slow_node_is_skipped_for_all_layers() {
     let dir = tempfile::tempdir().unwrap();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let from = store_with_large_image(&dir.path().join("first"));
     let tries = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&tries);
@@ -438,7 +446,7 @@ async fn unreachable_or_slow_node_is_skipped_for_all_layers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_to_node_resumes_after_disconnect() {
     let dir = tempfile::tempdir().unwrap();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let from = store_with_large_image(&dir.path().join("first"));
     let to = Arc::new(Store::open(&dir.path().join("second")).unwrap());
     let name = "app:1".parse::<Reference>().unwrap();
@@ -519,7 +527,7 @@ async fn blob_upload_refreshes_expired_token() {
 async fn copy_keeps_all_platforms_and_pull_keeps_one() {
     let dir = tempfile::tempdir().unwrap();
     let own = Platform::host();
-    let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
+    let registries = Registries::new(settings());
     let other: Platform = if own.architecture == "arm64" { "linux/amd64" } else { "linux/arm64" }.parse().unwrap();
     let (archive, top) = two_platform_archive(&dir.path().join("made"), [&other, &own]);
     let archive = CopyEndpoint::Layout(Arc::new(Layout::from_archive(&archive[..], dir.path()).unwrap()), None);
@@ -560,8 +568,7 @@ async fn copy_keeps_all_platforms_and_pull_keeps_one() {
         (top, top)
     );
     // Inspecting an image in the cluster registry goes through a node, which has all platforms.
-    let by_node =
-        Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() }).with_cluster(Arc::clone(&dialer));
+    let by_node = Registries::new(settings()).with_cluster(Arc::clone(&dialer));
     let found = by_node.remote_image(&RemoteRef { reference: name.clone(), credentials: None }, &other).await.unwrap();
     assert_eq!((found.digest, Digest::sha256(&found.config)), (top, first.image_for(&name, &top, &other).unwrap().id));
     assert!(first.image_for(&name, &top, &"linux/s390x".parse().unwrap()).is_err());
