@@ -100,16 +100,16 @@ fn deny_rule_blocks_an_established_connection() {
     let outside = t.path("outside");
     let connect = || Ok(TcpStream::connect(SocketAddr::new(HOST.into(), 8081)).unwrap());
     let mut stream = net::netlink::netns::within(&outside, connect).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
-    let mut echo = || {
+    let mut echo = |timeout_secs| {
+        stream.set_read_timeout(Some(Duration::from_secs(timeout_secs))).unwrap();
         stream.write_all(b"x").unwrap();
         stream.read_exact(&mut [0]).is_ok()
     };
-    assert!(echo());
+    assert!(echo(30));
 
     plan.firewall = firewall(&["deny 192.0.2.2/32 8081"]);
     t.on_host(|| network.apply(&plan).unwrap());
-    assert!(!echo(), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
+    assert!(!echo(2), "{OUTSIDE} and {OUTSIDE6} must be blocked immediately");
     plan.firewall = firewall(&[]);
     t.on_host(|| network.apply(&plan).unwrap());
 }

@@ -27,7 +27,7 @@ fn udp_flow_moves_off_a_removed_backend() {
 
     // Use one client socket throughout, like a DNS resolver or a game does.
     let client = t.on_host(|| UdpSocket::bind((HOST, 0)).unwrap());
-    client.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let request = || {
         let mut buffer = [0; 100];
         client.send_to(b"x", (HOST, 8080)).unwrap();

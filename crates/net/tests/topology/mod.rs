@@ -42,7 +42,8 @@ fn send_request(kind: &str, to: SocketAddr) -> std::io::Result<String> {
     let mut response = [0; 100];
     let length = if kind == "tcp" {
         let mut stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        // The kernel completes the handshake, but the response has to wait until the server is scheduled.
+        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
         stream.read(&mut response)?
     } else {
         let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
