@@ -23,7 +23,7 @@ pub fn pull_request(image: &str, platform: Option<String>) -> Result<PullRequest
 /// Returns the current digest of `image` in its registry, without pulling it.
 pub async fn resolve_digest(client: &mut Client, image: &str) -> Result<String> {
     let credentials = credentials(&parse(image)?)?;
-    let request = ResolveRequest { reference: image.to_owned(), credentials, cluster: false, current: None };
+    let request = ResolveRequest { reference: image.to_owned(), credentials };
     Ok(client.images.resolve(request).await?.into_inner().digest)
 }
 

@@ -287,6 +287,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.image.v1.Images/History",
     "orca.image.v1.Images/Save",
     "orca.image.v1.Images/Resolve",
+    "orca.image.v1.Images/Pin",
     "orca.image.v1.Images/InspectDistribution",
     "orca.image.v1.Images/Search",
     "orca.image.v1.Images/GetRegistries",

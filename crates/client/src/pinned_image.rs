@@ -1,55 +1,52 @@
 //! Pins the image of a service to a digest, by which every node can fetch it.
 
+use std::collections::BTreeMap;
+
 use api::client::Connection;
-use api::image::{Credentials, ResolveRequest, ResolveResponse};
+use api::image::{Credentials, PinMode, PinRequest, PinResponse};
+use futures::{StreamExt, TryStreamExt, stream};
 use model::ServiceSpec;
-use oci::{Digest, Reference};
-use tonic::Status;
+use oci::Reference;
+use tonic::{Response, Status};
 
-/// An image reference resolved for the whole cluster.
-#[derive(Clone)]
-pub struct PinnedImage {
-    /// The image reference, including its digest. An image ID has no digest and is kept unchanged.
-    pub image: String,
-    /// The platforms that the image supports.
-    pub platforms: Vec<String>,
-}
+/// Maximum number of images to resolve concurrently.
+const MAX_CONCURRENT: usize = 8;
 
-impl PinnedImage {
-    /// Asks the daemon what `image` refers to. The service's `current` digest is kept if it names the same content.
-    ///
-    /// # Errors
-    /// Fails if neither a manager nor the registry has the image.
-    pub async fn resolve(
-        client: &mut Connection,
-        image: &str,
-        current: Option<String>,
-        credentials: Option<Credentials>,
-    ) -> Result<Self, Status> {
-        let Ok(name) = image.parse::<Reference>() else {
-            return Ok(Self { image: image.to_owned(), platforms: Vec::new() });
-        };
+/// Sets the images and platforms of `services` to those that the daemon chooses, and returns its warnings. `deployed`
+/// holds the current specs, which are matched by name.
+///
+/// # Errors
+/// Fails if `credentials` does, or if a tag does not resolve and the mode is not [`PinMode::BestEffort`].
+pub async fn pin<E: From<Status>>(
+    client: &Connection,
+    services: &mut [ServiceSpec],
+    deployed: &[ServiceSpec],
+    mode: PinMode,
+    credentials: impl Fn(&Reference) -> Result<Option<Credentials>, E>,
+) -> Result<Vec<String>, E> {
+    // Services with the same image share a request.
+    let mut groups = BTreeMap::<_, Vec<usize>>::new();
+    for (index, service) in services.iter().enumerate() {
+        let current = deployed.iter().find(|it| it.name == service.name);
+        let current = current.map(|it| (it.container.image.clone(), it.placement.platforms.clone()));
+        groups.entry((service.container.image.clone(), current.unwrap_or_default())).or_default().push(index);
+    }
 
-        let request = ResolveRequest { reference: image.to_owned(), credentials, cluster: true, current };
-        let ResolveResponse { digest, platforms } = client.images.resolve(request).await?.into_inner();
-        if name.digest().is_some() {
-            return Ok(Self { image: image.to_owned(), platforms });
+    let mut calls = Vec::new();
+    for (image, (deployed_image, deployed_platforms)) in groups.keys().cloned() {
+        let tagged = image.parse::<Reference>().ok().filter(|name| name.digest().is_none());
+        let credentials = tagged.as_ref().map(&credentials).transpose()?.flatten();
+        let request = PinRequest { image, credentials, mode: mode.into(), deployed_image, deployed_platforms };
+        let mut images = client.images.clone();
+        calls.push(async move { images.pin(request).await.map(Response::into_inner) });
+    }
+    let replies: Vec<PinResponse> = stream::iter(calls).buffered(MAX_CONCURRENT).try_collect().await?;
+
+    for (indices, reply) in groups.into_values().zip(&replies) {
+        for index in indices {
+            services[index].container.image.clone_from(&reply.image);
+            services[index].placement.platforms.clone_from(&reply.platforms);
         }
-
-        let digest = digest.parse::<Digest>().map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Self { image: format!("{}@{digest}", name.with_default_tag().familiar()), platforms })
     }
-
-    /// Sets the image and the platforms of `service`.
-    pub fn apply_to(self, service: &mut ServiceSpec) {
-        service.container.image = self.image;
-        service.placement.platforms = self.platforms;
-    }
-}
-
-/// Returns whether `pinned` is the reference `written` with a digest appended.
-pub fn is_pinned_form_of(pinned: &str, written: &str) -> bool {
-    let name = |text: &str| text.parse::<Reference>().map(|name| name.with_default_tag().to_string());
-    let (Some((before, _)), Ok(written)) = (pinned.split_once('@'), name(written)) else { return false };
-    name(before).is_ok_and(|before| before == written)
+    Ok(replies.into_iter().filter_map(|reply| reply.warning).collect())
 }

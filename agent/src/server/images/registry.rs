@@ -125,19 +125,61 @@ pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> R
 }
 
 pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Status> {
-    let wire::ResolveRequest { reference, credentials, cluster, current } = request;
-    let reference = reference.parse::<Reference>().map_err(Error::from)?;
-    let current = current.map(|text| text.parse::<Digest>()).transpose().map_err(Error::from)?;
-    let credentials = credentials.map(self::credentials);
-    let name = reference.clone();
-    let found = match reference.digest() {
-        Some(digest) if cluster => Resolved::from(*digest),
-        _ if cluster => resolve_for_cluster(service, reference.with_default_tag(), credentials.as_ref()).await?,
-        _ => service.registries().resolve(&reference, credentials.as_ref()).await.map_err(Error::from)?,
+    let reference = request.reference.parse::<Reference>().map_err(Error::from)?;
+    let credentials = request.credentials.map(self::credentials);
+    let found = service.registries().resolve(&reference, credentials.as_ref()).await.map_err(Error::from)?;
+    Ok(wire::ResolveResponse { digest: found.digest.to_string() })
+}
+
+/// Returns the reference and the platforms that a service should store for an image. An image ID is left unchanged.
+pub async fn pin(service: &ImagesService, request: wire::PinRequest) -> Result<wire::PinResponse, Status> {
+    let mode = request.mode();
+    let wire::PinRequest { image, credentials, mode: _, deployed_image, deployed_platforms } = request;
+    let written = wire::PinResponse { image, platforms: Vec::new(), warning: None };
+    let Ok(name) = written.image.parse::<Reference>() else { return Ok(written) };
+
+    let current = deployed_digest(&deployed_image, &name);
+    let unchanged = match current {
+        Some(_) => wire::PinResponse { image: deployed_image, platforms: deployed_platforms, warning: None },
+        None => written,
+    };
+    if current.is_some() && mode == wire::PinMode::Changed {
+        return Ok(unchanged);
+    }
+
+    match digest_and_platforms(service, name.clone(), current, credentials.map(self::credentials)).await {
+        Ok((_, platforms)) if name.digest().is_some() => Ok(wire::PinResponse { platforms, ..unchanged }),
+        Ok((digest, platforms)) => {
+            let image = format!("{}@{digest}", name.with_default_tag().familiar());
+            Ok(wire::PinResponse { image, platforms, warning: None })
+        }
+        Err(status) if mode == wire::PinMode::BestEffort => {
+            Ok(wire::PinResponse { warning: Some(status.message().to_owned()), ..unchanged })
+        }
+        Err(status) => Err(status),
+    }
+}
+
+/// Returns the digest of `deployed` if that is the reference `written` with a digest appended.
+fn deployed_digest(deployed: &str, written: &Reference) -> Option<Digest> {
+    let (name, digest) = deployed.split_once('@')?;
+    let name = name.parse::<Reference>().ok()?.with_default_tag();
+    digest.parse().ok().filter(|_| name == written.clone().with_default_tag())
+}
+
+async fn digest_and_platforms(
+    service: &ImagesService,
+    name: Reference,
+    current: Option<Digest>,
+    credentials: Option<Credentials>,
+) -> Result<(Digest, Vec<String>), Status> {
+    let found = match name.digest() {
+        Some(digest) => Resolved::from(*digest),
+        None => resolve_for_cluster(service, name.clone().with_default_tag(), credentials.as_ref()).await?,
     };
 
     let store = service.node().images.clone();
-    let remote = match current.filter(|current| cluster && *current != found.digest) {
+    let remote = match current.filter(|current| *current != found.digest) {
         Some(current) => service.node().image_sources.resolve_on_peers(&name.at_digest(current)).await,
         None => None,
     };
@@ -154,7 +196,7 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
     let (digest, platforms) = lookup.await?;
     let platforms = platforms.iter().filter(|platform| !platform.architecture.is_empty());
     let platforms = platforms.map(|platform| format!("{}/{}", platform.os, platform.architecture)).collect();
-    Ok(wire::ResolveResponse { digest: digest.to_string(), platforms })
+    Ok((digest, platforms))
 }
 
 /// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).
@@ -292,5 +334,22 @@ fn layer_state(state: LayerState) -> wire::LayerState {
         LayerState::Pushed => wire::LayerState::Pushed,
         LayerState::Mounted => wire::LayerState::Mounted,
         LayerState::Retrying => wire::LayerState::Retrying,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deployed_digest_belongs_only_to_the_same_tag() {
+        let pinned = format!("shop:latest@sha256:{}", "a".repeat(64));
+        let digest = |deployed: &str, written: &str| deployed_digest(deployed, &written.parse().unwrap());
+
+        assert!(digest(&pinned, "shop").is_some());
+        assert!(digest(&pinned, "docker.io/library/shop:latest").is_some());
+        assert!(digest(&pinned, "shop:2").is_none());
+        assert!(digest(&pinned, &pinned).is_none());
+        assert!(digest("shop:latest", "shop").is_none());
     }
 }

@@ -77,6 +77,7 @@ delegate! {
     registry::login(wire::LoginRequest) -> wire::LoginResponse;
     registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
     registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
+    registry::pin(wire::PinRequest) -> wire::PinResponse;
     remote::inspect_distribution(wire::InspectDistributionRequest) -> wire::InspectDistributionResponse;
     remote::search(wire::SearchRequest) -> wire::SearchResponse;
     registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsResponse;

@@ -9,7 +9,7 @@ use super::wait::change_failed;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, reporter};
-use crate::registry::{pin_image, pull_private};
+use crate::registry::{ResolveImage, pin_images, pull_private};
 
 /// Creates a service and waits for it to converge.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
@@ -25,7 +25,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let mut spec = args.spec(name)?;
     compose::routes::check_proxy_ports(&reporter::session(&client), None, std::slice::from_ref(&spec)).await?;
     if resolves {
-        pin_image(&mut client, &mut spec).await?;
+        pin_images(&mut client, std::slice::from_mut(&mut spec), &[], ResolveImage::Always).await?;
     }
     if with_registry_auth {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;

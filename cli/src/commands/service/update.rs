@@ -15,7 +15,7 @@ use super::wait::change_failed;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, options, reporter, terminal};
-use crate::registry::{pin_image, pull_private};
+use crate::registry::{ResolveImage, pin_images, pull_private};
 
 /// Applies `edit` to the spec of a service, and retries on a version conflict. Returns the service as it was before the
 /// change, and the state version that includes the change.
@@ -78,7 +78,9 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     if let Some(wanted) = &args.image {
         image.container.image.clone_from(wanted);
         if !args.common.no_resolve_image {
-            pin_image(&mut client, &mut image).await?;
+            let deployed = fetch_in_swarm(&mut client, &args.service).await?.spec;
+            image.name.clone_from(&deployed.name);
+            pin_images(&mut client, std::slice::from_mut(&mut image), &[deployed], ResolveImage::Always).await?;
         }
     }
 

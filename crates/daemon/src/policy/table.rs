@@ -137,6 +137,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.image.v1.Images/GetRegistries", VIEWER.redact::<image::GetRegistriesResponse>()),
     ("/orca.image.v1.Images/Pull", DEPLOYER.restrict::<image::PullRequest>().audited()),
     ("/orca.image.v1.Images/Resolve", DEPLOYER),
+    ("/orca.image.v1.Images/Pin", DEPLOYER),
     ("/orca.image.v1.Images/InspectDistribution", DEPLOYER),
     ("/orca.image.v1.Images/Tag", ADMIN.audited()),
     ("/orca.image.v1.Images/Save", ADMIN),

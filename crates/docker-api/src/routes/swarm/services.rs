@@ -64,7 +64,7 @@ pub async fn create(
     }
 
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
-    warnings.extend(prepare_image(&mut engine, &mut spec, None, &headers).await);
+    warnings.extend(prepare_image(&mut engine, &mut spec, &[], &headers).await);
     let created = client::services::create(&mut engine, spec).await.map_err(rejected)?;
     warnings.extend(created.warnings);
 
@@ -117,7 +117,7 @@ pub async fn update(
         None | Some("none") => {
             let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
             check_immutable(&current.spec, &spec)?;
-            warnings.extend(prepare_image(&mut engine, &mut spec, Some(&current.spec.container.image), &headers).await);
+            warnings.extend(prepare_image(&mut engine, &mut spec, std::slice::from_ref(&current.spec), &headers).await);
             (update_request(&current, spec), warnings)
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
