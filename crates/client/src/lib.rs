@@ -3,8 +3,7 @@
 //! An operation belongs here if it takes more than one RPC, or if the daemon leaves it to its clients. It takes an
 //! [`api::client::Connection`] and prints nothing.
 //!
-//! An RPC that changes something is sent by one crate only, so it moves here when a second front end needs it.
-//! `tools/tidy/src/rpcs.rs` checks this.
+//! Front ends send no RPC that changes something themselves. `tools/tidy/src/rpcs.rs` checks this.
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -28,6 +27,7 @@ pub mod swarm_events;
 pub mod system;
 pub mod tasks;
 pub mod upload;
+pub mod users;
 pub mod volume_moves;
 pub mod volumes;
 

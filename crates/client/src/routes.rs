@@ -1,14 +1,23 @@
-//! Reads the status of HTTP routes.
+//! Reads the status of HTTP routes, and manages their certificates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::client::Connection;
-use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, RouteBackend, ServiceRoutes};
+use api::control::{
+    GetCertificateRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure, RenewCertificateRequest, RouteBackend,
+    ServiceRoutes, UpdateAcmeRequest,
+};
+use api::swarm::GetSwarmRequest;
+use api::types::NodeRole;
 use model::proxy::ProxyPorts;
 use model::{CertificateStatus, RouteSpec};
+use tonic::Status;
 
 use crate::error::Result;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Routes, sorted by host and path, and the nodes whose proxy does not serve them.
 #[derive(Debug, Default)]
@@ -80,5 +89,33 @@ impl RouteTable {
         });
         let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
         failed.chain(proxies).collect()
+    }
+}
+
+/// Changes the ACME settings of the swarm and of the node's projects. Returns a warning for the user if there is one.
+pub async fn update_acme(client: &mut Connection, request: UpdateAcmeRequest) -> Result<Option<&'static str>, Status> {
+    let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
+    let role = (!swarm.cluster.is_empty()).then(|| swarm.role());
+    if role == Some(NodeRole::Manager) {
+        client.control.update_acme(request.clone()).await?;
+    }
+
+    client.for_projects().control.update_acme(request).await?;
+    Ok((role == Some(NodeRole::Worker)).then_some("this node is a worker, so the settings apply only to its projects"))
+}
+
+/// Requests a new certificate for `host`.
+pub async fn renew_certificate(client: &mut Connection, host: &str) -> Result<(), Status> {
+    client.control.renew_certificate(RenewCertificateRequest { host: host.to_owned() }).await.map(drop)
+}
+
+/// Waits for the result of the first attempt after [`renew_certificate`].
+pub async fn wait_for_renewal(client: &mut Connection, host: &str) -> Result<CertificateStatus> {
+    loop {
+        let reply = client.control.get_certificate(GetCertificateRequest { host: host.to_owned() }).await?.into_inner();
+        if !reply.is_renewing {
+            return Ok(CertificateStatus::try_from(reply.status.unwrap_or_default())?);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Finds, creates and removes secrets and configs.
+//! Finds, creates, updates and removes secrets and configs.
 
 use std::collections::BTreeMap;
 
@@ -129,4 +129,16 @@ pub async fn remove(client: &mut Connection, kind: Kind, all: &[SecretOrConfig],
         }
         expected_version = find(kind, &list_all(client, kind).await?, &found.id)?.meta.version;
     }
+}
+
+/// Replaces the spec of this version of a secret.
+pub async fn update_secret(client: &mut Connection, id: String, version: u64, spec: SecretSpec) -> Result<(), Status> {
+    let request = control::UpdateSecretRequest { secret: id, spec: Some(spec.into()), expected_version: version };
+    client.control.update_secret(request).await.map(drop)
+}
+
+/// Replaces the spec of this version of a config.
+pub async fn update_config(client: &mut Connection, id: String, version: u64, spec: ConfigSpec) -> Result<(), Status> {
+    let request = control::UpdateConfigRequest { config: id, spec: Some(spec.into()), expected_version: version };
+    client.control.update_config(request).await.map(drop)
 }

@@ -2,9 +2,10 @@
 
 use api::client::Connection;
 use api::control::{
-    ApplyStackRequest, ControlTasksRequest, CreateServiceRequest, CreateServiceResponse, IntentAction,
-    ListServicesRequest, PauseScheduleRequest, RemoveServiceRequest, RemoveStackRequest, RollbackStackRequest,
-    RollbackStackResponse, RunJobRequest, RunJobResponse, UpdateServiceRequest, UpdateServiceResponse,
+    ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ControlTasksRequest, CreateServiceRequest,
+    CreateServiceResponse, IntentAction, ListServicesRequest, PauseScheduleRequest, RebalanceRequest,
+    RebalanceResponse, RemoveServiceRequest, RemoveStackRequest, RollbackStackRequest, RollbackStackResponse,
+    RunJobRequest, RunJobResponse, UpdateServiceRequest, UpdateServiceResponse,
 };
 use docker_types::select::{self, LookupError};
 use model::{Service, ServiceSpec};
@@ -171,4 +172,14 @@ pub async fn rollback_stack(
 pub async fn remove_stack(client: &Connection, stack: &str, services: Vec<String>) -> Result<u64, Status> {
     let request = RemoveStackRequest { stack: stack.to_owned(), services };
     Ok(client.control.clone().remove_stack(request).await?.into_inner().version)
+}
+
+/// Makes exactly the changes of a saved plan, or none.
+pub async fn apply_plan(client: &mut Connection, saved: Vec<u8>) -> Result<ApplyPlanResponse, Status> {
+    Ok(client.control.apply_plan(ApplyPlanRequest { saved }).await?.into_inner())
+}
+
+/// Starts moving tasks of the services with these IDs, or of all, to less loaded nodes. `plan` only lists the moves.
+pub async fn rebalance(client: &mut Connection, ids: Vec<String>, plan: bool) -> Result<RebalanceResponse, Status> {
+    Ok(client.control.rebalance(RebalanceRequest { services: ids, plan }).await?.into_inner())
 }

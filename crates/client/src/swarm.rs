@@ -2,13 +2,13 @@
 
 use api::client::Connection;
 use api::control::{
-    JoinTokenRequest, RemoveNodeRequest, RotateCaRequest, UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest,
-    UpdateNodeRequest,
+    BackupChunk, BackupRequest, JoinTokenRequest, RemoveNodeRequest, RotateCaRequest, SetFirewallRuleRequest,
+    UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest, UpdateNodeRequest,
 };
 use api::swarm::{InitRequest, InitResponse, JoinRequest, LeaveRequest, UnlockRequest};
 use api::types::NodeRole;
-use model::{Node, NodeSpec};
-use tonic::Status;
+use model::{FirewallAction, FirewallMatch, FirewallRule, Node, NodeSpec, UnlockKey};
+use tonic::{Status, Streaming};
 
 use crate::error::{Error, Result};
 
@@ -71,4 +71,20 @@ pub async fn update_node(client: &mut Connection, request: UpdateNodeRequest) ->
 /// Removes a node from the swarm.
 pub async fn remove_node(client: &mut Connection, request: RemoveNodeRequest) -> Result<(), Status> {
     client.control.remove_node(request).await.map(drop)
+}
+
+/// Streams a backup of the swarm's state, encrypted with `key`.
+pub async fn backup(client: &mut Connection, key: &UnlockKey) -> Result<Streaming<BackupChunk>, Status> {
+    Ok(client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner())
+}
+
+/// Sets the firewall rule for `clients`, or removes it if `access` is `None`. Returns whether anything changed.
+pub async fn set_firewall_rule(
+    client: &mut Connection,
+    clients: FirewallMatch,
+    access: Option<FirewallAction>,
+) -> Result<bool, Status> {
+    let rule = FirewallRule { clients, access: access.unwrap_or(FirewallAction::Deny) };
+    let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };
+    Ok(client.control.set_firewall_rule(request).await?.into_inner().changed)
 }

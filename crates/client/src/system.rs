@@ -1,12 +1,20 @@
-//! Describes a node's membership in a swarm.
+//! Describes a node's membership in a swarm, and resets a node.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use api::client::Connection;
+use api::control::ListServicesRequest;
+use api::node::{ListContainersRequest, ResetRequest};
 use api::swarm::GetSwarmRequest;
 use docker_types::convert;
 use docker_types::types::SwarmInfo;
 use tonic::{Code, Status};
+
+use crate::error::{Error, Result};
+
+/// How long services may take to stop before their containers are killed. A `pre_stop` hook may never finish.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for fetching the node count from the managers. If the cluster has no leader, the managers would
 /// otherwise keep retrying the request.
@@ -32,4 +40,47 @@ pub async fn swarm_info(client: &mut Connection) -> Result<SwarmInfo, Status> {
         Err(_) => {}
     }
     Ok(info)
+}
+
+/// Removes all of Orca's data from a node and stops its daemon. Returns what could not be removed.
+///
+/// The node must have left its swarm, or the swarm's services are removed too.
+pub async fn reset(client: &mut Connection) -> Result<Vec<String>> {
+    remove_services(client).await?;
+    Ok(client.node.reset(ResetRequest {}).await?.into_inner().left_behind)
+}
+
+/// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the
+/// containers that the reset removes.
+async fn remove_services(client: &mut Connection) -> Result<()> {
+    let started = Instant::now();
+    loop {
+        let services = client.control.services(ListServicesRequest::default()).await?;
+        if services.is_empty() {
+            return Ok(());
+        }
+
+        let mut stacks = BTreeSet::new();
+        for service in services.into_iter().filter(|service| !service.removing) {
+            match service.spec.stack {
+                Some(member) => _ = stacks.insert(member.stack),
+                None => match crate::services::remove(client, &service).await {
+                    // The service is already gone, or the next round removes it.
+                    Err(Error::Lookup(_)) => {}
+                    Err(Error::Request(status)) if matches!(status.code(), Code::Aborted | Code::NotFound) => {}
+                    removed => removed?,
+                },
+            }
+        }
+
+        for stack in stacks {
+            crate::services::remove_stack(client, &stack, Vec::new()).await?;
+        }
+
+        if started.elapsed() >= STOP_TIMEOUT {
+            let running = client.node.list_containers(ListContainersRequest::default()).await?.into_inner().containers;
+            crate::containers::kill_all(client, running.into_iter().map(|container| container.id).collect()).await?;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }

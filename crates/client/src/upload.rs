@@ -1,16 +1,18 @@
-//! Streams tar archives to a node.
+//! Streams tar archives, backups and binaries to a node.
 
 use std::sync::mpsc;
 
 use api::client::Connection;
+use api::daemon::UpgradeRequest;
 use api::files::{CopyToHeader, CopyToRequest, CopyToResponse};
 use api::node::{
     ImportHeader, ImportImageRequest, ImportVolumeRequest, LoadHeader, LoadImageRequest, ReplaceVolumeResponse,
 };
+use api::swarm::{RestoreHeader, RestoreRequest, RestoreResponse};
 use futures::{Stream, StreamExt, TryStream, TryStreamExt, stream};
 use tonic::{Response, Status};
 
-/// The chunks of a tar archive.
+/// The chunks of a file.
 pub trait Archive: TryStream<Ok: Into<Vec<u8>>, Error: Send> + Send + 'static {}
 
 impl<S: TryStream<Ok: Into<Vec<u8>>, Error: Send> + Send + 'static> Archive for S {}
@@ -74,6 +76,27 @@ pub async fn copy_to<S: Archive>(
     use api::files::copy_to_request::Part;
     let (parts, errors) = messages(Part::Header(header), tar, Part::Chunk, |part| CopyToRequest { part });
     let reply = client.files.clone().copy_to(parts).await.map(Response::into_inner);
+    Upload { reply, read_error: errors.try_recv().ok() }
+}
+
+/// Restores a swarm from a backup, with the node as its only manager.
+pub async fn restore<S: Archive>(
+    client: &Connection,
+    header: RestoreHeader,
+    backup: S,
+) -> Upload<RestoreResponse, S::Error> {
+    use api::swarm::restore_request::Part;
+    let (parts, errors) = messages(Part::Header(header), backup, Part::Chunk, |part| RestoreRequest { part });
+    let reply = client.swarm.clone().restore(parts).await.map(Response::into_inner);
+    Upload { reply, read_error: errors.try_recv().ok() }
+}
+
+/// Sends the daemon a new binary, which it tries out before it switches. Returns the binary's release.
+pub async fn upgrade<S: Archive>(client: &Connection, binary: S) -> Upload<String, S::Error> {
+    let message = |chunk: Option<Vec<u8>>| UpgradeRequest { chunk: chunk.unwrap_or_default() };
+    let (parts, errors) = messages(Vec::new(), binary, |chunk| chunk, message);
+    // This RPC has no header.
+    let reply = client.daemon.clone().upgrade(parts.skip(1)).await.map(|reply| reply.into_inner().release);
     Upload { reply, read_error: errors.try_recv().ok() }
 }
 

@@ -1,14 +1,15 @@
-//! Creates, filters and removes the volumes of a node.
+//! Creates, filters and removes the volumes of a node, and their snapshots.
 
 use api::client::Connection;
-use api::control::ListServicesRequest;
+use api::control::{AbandonVolumeRequest, ListServicesRequest};
 use api::node::{
-    CreateVolumeRequest, ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse, RemoveVolumeRequest, Volume,
-    VolumeSlots,
+    CreateVolumeRequest, ExportVolumeRequest, ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse,
+    RecreateVolumeRequest, RemoveVolumeRequest, ReplaceVolumeResponse, Volume, VolumeChunk, VolumeSlots,
+    VolumeSnapshotRequest,
 };
 use api::types::VolumeSpec;
 use docker_types::filters::Filters;
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 /// The filter keys of a volume list.
 pub const FILTERS: &[&str] = &["dangling", "driver", "label", "name"];
@@ -64,4 +65,38 @@ fn volume_slots(service: model::Service) -> VolumeSlots {
     // A global service has no slots and runs one task per node.
     let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
     VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since }
+}
+
+/// Replaces a volume with an empty one. Its users must be stopped.
+pub async fn recreate(client: &Connection, volume: String, spec: VolumeSpec) -> Result<(), Status> {
+    client.node.clone().recreate_volume(RecreateVolumeRequest { volume, spec: Some(spec) }).await.map(drop)
+}
+
+/// Makes the cluster forget a node's copy of a volume. Its files stay on the node.
+pub async fn abandon(client: &mut Connection, name: String, node: model::NodeId) -> Result<(), Status> {
+    client.control.abandon_volume(AbandonVolumeRequest { name, node: node.to_string() }).await.map(drop)
+}
+
+/// Streams a volume or a snapshot as a tar archive. This may pause the volume's containers.
+pub async fn export(client: &mut Connection, request: ExportVolumeRequest) -> Result<Streaming<VolumeChunk>, Status> {
+    Ok(client.node.export_volume(request).await?.into_inner())
+}
+
+/// Takes a snapshot and returns its name, which the node generates if `name` is empty.
+pub async fn create_snapshot(client: &mut Connection, volume: String, name: String) -> Result<String, Status> {
+    Ok(client.node.create_volume_snapshot(VolumeSnapshotRequest { volume, name }).await?.into_inner().name)
+}
+
+/// Replaces the files of a volume with a snapshot, and keeps the current files as a new snapshot.
+pub async fn restore_snapshot(
+    client: &mut Connection,
+    volume: String,
+    name: String,
+) -> Result<ReplaceVolumeResponse, Status> {
+    Ok(client.node.restore_volume_snapshot(VolumeSnapshotRequest { volume, name }).await?.into_inner())
+}
+
+/// Removes a snapshot of a volume.
+pub async fn remove_snapshot(client: &mut Connection, volume: String, name: String) -> Result<(), Status> {
+    client.node.remove_volume_snapshot(VolumeSnapshotRequest { volume, name }).await.map(drop)
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, PlanAction, Recreate};
 use api::node::Container;
+use client::containers::Holds;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
@@ -15,7 +16,6 @@ use crate::deployment::Deployment;
 use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
-use crate::holds::Holds;
 use crate::hooks::{Hooks, PendingImages};
 use crate::lifecycle::Lifecycle;
 use crate::networks::{self, NetworkChanges};
@@ -339,7 +339,7 @@ async fn submit(
     }
 
     if no_start {
-        holds.keep_stopped(session).await?;
+        holds.keep_stopped(session.connection()).await?;
     }
     Ok(Deployment { stack, submitted_at, progress, since, baseline, startup, removed: removed_ids, _holds: holds })
 }

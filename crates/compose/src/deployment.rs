@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use client::containers::Holds;
 use client::projects::removal;
 use model::{Dependency, Stack, Timestamp};
 
 use crate::converge::{WaitCondition, WaitStatus, evaluate};
 use crate::error::Result;
-use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::{Baseline, Progress};
 use crate::routes;

@@ -5,6 +5,7 @@
 
 use api::node::{Container, UpdateContainerRequest};
 use client::containers;
+use client::containers::Holds;
 use client::projects::ProjectState;
 use client::projects::containers::{is_foreign, service};
 use futures::future::try_join_all;
@@ -14,7 +15,6 @@ use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSp
 use crate::down;
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
-use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
@@ -103,7 +103,8 @@ impl ForeignReplicas {
         for level in self.levels().into_iter().rev() {
             let mut progress = Progress::new(lifecycle.session);
             level.iter().for_each(|container| progress.working(&container.name, "Stopping"));
-            holds.add(lifecycle.session, level.iter().map(|it| it.id.clone()).collect(), lifecycle.timeout).await?;
+            let ids = level.iter().map(|it| it.id.clone()).collect();
+            holds.add(lifecycle.session.connection(), ids, lifecycle.timeout).await?;
             level.iter().for_each(|container| progress.done(&container.name, "Stopped"));
         }
         Ok(())

@@ -39,7 +39,6 @@ mod findings;
 pub mod foreign;
 mod frontend;
 mod graph;
-mod holds;
 mod hooks;
 mod inherited_mounts;
 pub mod lifecycle;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction};
+use client::containers::Holds;
 use client::projects::ProjectState;
 use client::services::{control_tasks, set_paused};
 use model::{ContainerPhase, Service, Task, TaskState};
@@ -12,7 +13,6 @@ use model::{ContainerPhase, Service, Task, TaskState};
 use crate::converge::{WaitCondition, WaitStatus};
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
-use crate::holds::Holds;
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::startup::{self, Startup};
@@ -215,7 +215,7 @@ impl<'a> Lifecycle<'a> {
         }
 
         tasks.iter().for_each(|task| progress.working(&task.name, "Stopping"));
-        holds.add(self.session, unfinished_containers(&tasks), self.timeout).await?;
+        holds.add(self.session.connection(), unfinished_containers(&tasks), self.timeout).await?;
 
         // Another client may start a container again before the managers hear of its exit.
         let reported = self.wait(0, |view| {
@@ -233,7 +233,7 @@ impl<'a> Lifecycle<'a> {
         if self.timeout.is_none() {
             return Ok(());
         }
-        holds.add(self.session, unfinished_containers(tasks), self.timeout).await
+        Ok(holds.add(self.session.connection(), unfinished_containers(tasks), self.timeout).await?)
     }
 
     /// If there is a timeout, stops the containers of these tasks through the node. The managers know only each

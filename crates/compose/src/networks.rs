@@ -9,6 +9,7 @@ use std::time::Duration;
 use api::network::{CreateRequest, ListRequest, Network, ReplaceRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
+use client::containers::Holds;
 use client::networks::{OVERLAY, create_overlay, remove_overlay};
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
@@ -17,7 +18,6 @@ use tonic::Status;
 
 use crate::error::{Error, Result};
 use crate::findings::{at_attribute, at_resource};
-use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -189,7 +189,7 @@ impl NetworkChanges {
         let users = session.state(lifecycle.project).await?.tasks.into_iter().filter(Task::is_live).filter(is_user);
         lifecycle.hold_tasks(&Vec::from_iter(users), holds, &mut Progress::new(session)).await?;
 
-        let warnings = session.networks().replace_networks(request.clone()).await?.into_inner().warnings;
+        let warnings = client::networks::replace(session.connection(), request.clone()).await?;
         warnings.iter().for_each(|warning| session.reporter().warn(warning));
         self.diverged.iter().for_each(|spec| session.reporter().done("Network", &spec.name, "Removed"));
         request.networks.iter().for_each(|network| session.reporter().done("Network", &network.name, "Created"));

@@ -4,13 +4,13 @@
 use api::control::ApplyStackRequest;
 use api::node::Container;
 use api::types::ContainerPhase;
+use client::containers::Holds;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 
 use crate::down;
 use crate::error::Result;
 use crate::graph::ServiceGraph;
-use crate::holds::Holds;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;

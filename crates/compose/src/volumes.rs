@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::node::{Container, InspectVolumeRequest, ListVolumesRequest, RecreateVolumeRequest, Volume};
+use api::node::{Container, InspectVolumeRequest, ListVolumesRequest, Volume};
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
@@ -106,10 +106,7 @@ impl VolumeChanges {
         }
 
         for (name, spec) in self.diverged {
-            session
-                .node()
-                .recreate_volume(RecreateVolumeRequest { volume: name.clone(), spec: Some(spec.into()) })
-                .await?;
+            client::volumes::recreate(session.connection(), name.clone(), spec.into()).await?;
             session.reporter().done("Volume", &name, "Removed");
             session.reporter().done("Volume", &name, "Created");
         }

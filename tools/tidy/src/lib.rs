@@ -55,7 +55,7 @@ fn top_level_modules_form_no_cycles() {
 }
 
 #[test]
-fn each_changing_rpc_is_sent_by_one_crate() {
+fn front_ends_send_no_changing_rpc() {
     assert_no_violations(&rpcs::violations());
 }
 

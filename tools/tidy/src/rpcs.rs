@@ -1,11 +1,10 @@
-//! Each RPC that changes something is sent by at most one client crate, so that front ends cannot disagree.
+//! Front ends leave every RPC that changes something to `crates/client`, so that they cannot disagree.
 
 use std::fs;
 
 use super::source::{code, files, root, without_tests};
 
-const CRATES: &[&str] =
-    &["crates/client", "cli", "crates/compose", "crates/docker-api", "crates/dashboard", "crates/builder"];
+const FRONT_ENDS: &[&str] = &["cli", "crates/compose", "crates/docker-api", "crates/dashboard"];
 
 pub fn violations() -> Vec<String> {
     let client = fs::read_to_string(root().join("crates/api/src/client.rs")).unwrap();
@@ -14,13 +13,11 @@ pub fn violations() -> Vec<String> {
     let rpcs = Vec::from_iter(protos.iter().flat_map(|path| changing_rpcs(&code(path), read_only)));
     assert!(rpcs.len() >= 50, "expected at least 50 changing RPCs");
 
-    let sources = Vec::from_iter(CRATES.iter().map(|name| (*name, product_code(name))));
     let mut found = Vec::new();
-    for rpc in rpcs {
-        let senders = Vec::from_iter(sources.iter().filter(|(_, code)| sends(code, &rpc)).map(|(name, _)| *name));
-        if senders.len() > 1 {
-            found.push(format!("{rpc} is sent by {}: share one function in crates/client", senders.join(" and ")));
-        }
+    for name in FRONT_ENDS {
+        let code = product_code(name);
+        let sent = rpcs.iter().filter(|rpc| sends(&code, rpc));
+        found.extend(sent.map(|rpc| format!("{name} sends {rpc}: call an operation in crates/client instead")));
     }
     found
 }

@@ -3,16 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::daemon::{GetDaemonRequest, GetDaemonResponse, UpgradeRequest};
+use api::daemon::{GetDaemonRequest, GetDaemonResponse};
 use api::swarm::GetSwarmRequest;
-use tokio::io::AsyncRead;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Client, DaemonTarget};
+use crate::commands::image::upload::Source;
 use crate::error::{Error, Result};
 use crate::output::format;
-use crate::stdio::read_chunk;
 
 /// How long to wait for the daemon to respond after an upgrade. This is longer than the daemon takes to roll back a new
 /// binary that fails to start.
@@ -32,14 +29,10 @@ pub struct UpgradeArgs {
 /// Sends a new binary to a running daemon and waits for the result of the upgrade.
 pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     let path = args.file.as_deref().unwrap_or(Path::new("/proc/self/exe"));
-    let failed = |source| Error::File { action: "read", path: path.into(), source };
-    let program = tokio::fs::File::open(path).await.map_err(failed)?;
-    let mut client = Client::connect(host).await?.daemon.clone();
-    let before = client.get_daemon(GetDaemonRequest {}).await?.into_inner();
-    let (chunks, stream) = mpsc::channel(4);
-    let (sent, accepted) = tokio::join!(send(program, chunks), client.upgrade(ReceiverStream::new(stream)));
-    let release = accepted?.into_inner().release;
-    sent.map_err(failed)?;
+    let binary = Source::open(path).await?;
+    let mut client = Client::connect(host).await?;
+    let before = client.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
+    let release = client::upload::upgrade(&client, binary.chunks()).await.into_result()?;
 
     let now = wait_for_restart(host, &before).await?;
     if !now.rollback_reason.is_empty() {
@@ -59,16 +52,6 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
 fn success_message(before: &str, now: &str, is_locked: bool) -> String {
     let more = if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() };
     format!("Upgraded from orca {before} to {now}.\n{more}")
-}
-
-async fn send(mut program: impl AsyncRead + Unpin + Send, chunks: mpsc::Sender<UpgradeRequest>) -> std::io::Result<()> {
-    while let Some(chunk) = read_chunk(&mut program).await? {
-        if chunks.send(UpgradeRequest { chunk }).await.is_err() {
-            // The daemon has stopped reading, and its response contains the reason.
-            return Ok(());
-        }
-    }
-    Ok(())
 }
 
 /// Waits until the daemon responds with the same PID as `before` and a new start time. Responses with another PID come

@@ -1,8 +1,7 @@
 //! The arguments and the request that `orca firewall allow`, `deny` and `rm` share.
 
-use api::control::SetFirewallRuleRequest;
 use api::swarm::GetSwarmRequest;
-use model::{FirewallAction, FirewallMatch, FirewallRule, IpSubnet, Protocol};
+use model::{FirewallAction, FirewallMatch, IpSubnet, Protocol};
 
 use super::nodes;
 use crate::client::{Client, DaemonTarget};
@@ -61,11 +60,8 @@ pub async fn set(host: &DaemonTarget, rule: RuleArgs, access: Option<FirewallAct
         None => None,
     };
 
-    let rule =
-        FirewallRule { clients: FirewallMatch { source, port, node }, access: access.unwrap_or(FirewallAction::Deny) };
-    let request = SetFirewallRuleRequest { rule: Some(rule.into()), remove: access.is_none() };
-    let reply = client.control.set_firewall_rule(request).await?.into_inner();
-    if access.is_none() && !reply.changed {
+    let changed = client::swarm::set_firewall_rule(&mut client, FirewallMatch { source, port, node }, access).await?;
+    if access.is_none() && !changed {
         return Err(Error::Precondition("no such firewall rule: run `orca firewall ls` to list the rules".into()));
     }
     Ok(())

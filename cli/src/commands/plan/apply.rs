@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::control::{ApplyPlanRequest, PlanResponse};
+use api::control::PlanResponse;
 use compose::{Plan, networks};
 use model::Service;
 
@@ -29,14 +29,14 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let session = reporter::session(&client);
     let created = networks::create(&session, None, saved.networks).await?;
-    let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
+    let reply = client::services::apply_plan(&mut client, saved.encrypted).await;
 
     // After a lost connection, the managers may have applied the plan.
     if reply.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
         networks::discard(&session, created).await;
     }
 
-    let reply = reply.map_err(service::change_failed)?.into_inner();
+    let reply = reply.map_err(service::change_failed)?;
     let plan = Plan {
         name: reply.stack.clone(),
         reply: PlanResponse { services: reply.services, ..PlanResponse::default() },

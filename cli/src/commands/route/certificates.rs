@@ -1,15 +1,11 @@
 //! `orca route ca` and `orca route renew`.
 
-use std::time::Duration;
-
-use api::control::{GetCertificateRequest, GetLocalCaRequest, RenewCertificateRequest};
+use api::control::GetLocalCaRequest;
 use model::{CertificateStatus, Timestamp};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
 use crate::output::format;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `orca route renew`.
 #[derive(Debug, clap::Args)]
@@ -45,18 +41,13 @@ pub async fn print_ca(daemon: &DaemonTarget) -> Result<()> {
 pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
     let host = args.name.trim_end_matches('.').to_ascii_lowercase();
     let mut client = services::connect_to_owner(daemon, &host).await?;
-    client.control.renew_certificate(RenewCertificateRequest { host: host.clone() }).await?;
+    client::routes::renew_certificate(&mut client, &host).await?;
     if args.detach {
         return format::write(&format!("{host}\n"));
     }
 
-    let CertificateStatus { issuer, expires_at, error, next_attempt, .. } = loop {
-        let reply = client.control.get_certificate(GetCertificateRequest { host: host.clone() }).await?.into_inner();
-        if !reply.is_renewing {
-            break CertificateStatus::try_from(reply.status.unwrap_or_default())?;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    let CertificateStatus { issuer, expires_at, error, next_attempt, .. } =
+        client::routes::wait_for_renewal(&mut client, &host).await?;
 
     let time = |at: Timestamp| at.to_utc().strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
     if !error.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::control::{RebalanceRequest, RebalanceResponse};
+use api::control::RebalanceResponse;
 
 use super::wait::{WaitFlags, change_failed};
 use crate::client::services::{find, list_all};
@@ -28,9 +28,9 @@ pub async fn rebalance(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let all_services = list_all(&mut client, None).await?;
     let found = args.services.iter().map(|name| find(&all_services, name).map(|service| service.id.to_string()));
-    let request = RebalanceRequest { services: found.collect::<Result<_>>()?, plan: args.plan };
+    let ids = found.collect::<Result<_>>()?;
     let RebalanceResponse { moves, skipped: stays } =
-        client.control.rebalance(request).await.map_err(change_failed)?.into_inner();
+        client::services::rebalance(&mut client, ids, args.plan).await.map_err(change_failed)?;
     for found in &moves {
         format::write(&format!("{}: {} -> {} ({})\n", found.task, found.from, found.to, found.reason))?;
     }

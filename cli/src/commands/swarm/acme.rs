@@ -3,8 +3,6 @@
 use std::path::Path;
 
 use api::control::UpdateAcmeRequest;
-use api::swarm::GetSwarmRequest;
-use api::types::NodeRole;
 
 use crate::client::{Client, read_pem};
 use crate::error::{Error, Result};
@@ -33,14 +31,9 @@ impl AcmeFlags {
             return Ok(());
         }
 
-        let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-        if !swarm.cluster.is_empty() {
-            match swarm.role() {
-                NodeRole::Manager => _ = client.control.update_acme(request.clone()).await?,
-                NodeRole::Worker => options::warn("this node is a worker, so the settings apply only to its projects"),
-            }
+        if let Some(warning) = client::routes::update_acme(client, request).await? {
+            options::warn(warning);
         }
-        client.for_projects().control.update_acme(request).await?;
         Ok(())
     }
 }

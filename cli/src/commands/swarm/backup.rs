@@ -4,7 +4,6 @@ use std::fs::File;
 use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
 
-use api::control::BackupRequest;
 use daemon::backup::{BackupSummary, new_key, verify};
 use model::UnlockKey;
 use sys::fs::{AtomicFile, Durability};
@@ -54,7 +53,7 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         }
     };
     let mut client = Client::connect(host).await?;
-    let mut chunks = client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner();
+    let mut chunks = client::swarm::backup(&mut client, &key).await?;
 
     let failed = |source| Error::File { action: "write", path: args.file.clone(), source };
     let mut file = AtomicFile::create_concurrent(&args.file, 0o600, Durability::Synced).map_err(failed)?;

@@ -2,17 +2,15 @@
 
 use std::path::PathBuf;
 
-use api::swarm::{RestoreHeader, RestoreRequest, restore_request};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use api::swarm::RestoreHeader;
 
 use super::backup::{KEY_PROMPT, read};
 use super::read_key;
 use crate::client::{Client, DaemonTarget};
+use crate::commands::image::upload::Source;
 use crate::error::{Error, Result};
 use crate::opts::address_flags::AddressFlags;
 use crate::output::format;
-use crate::stdio::read_chunk;
 
 /// What the managers cannot compare with the backup.
 const UNCHECKED: &str = "Node labels are as in the backup. Former managers and nodes that joined after the backup were \
@@ -58,26 +56,9 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
         activate: args.activate,
         keep_availability: args.keep_availability,
     };
-    let (parts, requests) = mpsc::channel(4);
-    let upload = async {
-        let wrap = |part| RestoreRequest { part: Some(part) };
-        let failed = |source| Error::File { action: "read", path: args.file.clone(), source };
-        let mut file = tokio::fs::File::open(&args.file).await.map_err(failed)?;
-        let mut next = Some(wrap(restore_request::Part::Header(header)));
-        while let Some(part) = next {
-            if parts.send(part).await.is_err() {
-                break;
-            }
-            next = read_chunk(&mut file).await.map_err(failed)?.map(|chunk| wrap(restore_request::Part::Chunk(chunk)));
-        }
 
-        drop(parts);
-        Ok(())
-    };
-    let (reply, sent) = tokio::join!(client.swarm.restore(ReceiverStream::new(requests)), upload);
-    let sent: Result<()> = sent;
-    sent?;
-    let reply = reply?.into_inner();
+    let backup = Source::open(&args.file).await?;
+    let reply = client::upload::restore(&client, header, backup.chunks()).await.into_result()?;
     if !reply.users.is_empty() {
         crate::output::options::warn(&format!(
             "these users have access, even if they were revoked after the backup: {}. To revoke one again, run \

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::client::{Endpoint, TLS_PORT};
-use api::control::{CreateUserRequest, RevokeUserRequest};
+use api::control::CreateUserRequest;
 use api::daemon::GetDaemonRequest;
 use api::identity::NodeKey;
 
@@ -55,7 +55,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     if let Err(source) = archive::write_bundle(&context, &dir) {
         // Report the original error even if the cleanup fails.
         let _ = std::fs::remove_dir_all(&dir);
-        let _ = client.control.revoke_user(RevokeUserRequest { name, all: false }).await;
+        let _ = client::users::revoke(&mut client, name, false).await;
         return Err(Error::File { action: "write the bundle to", path: dir, source });
     }
 
@@ -83,7 +83,7 @@ async fn issue(client: &mut Client, host: &DaemonTarget, args: CreateArgs) -> Re
     let key = NodeKey::generate()?;
     let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX);
     let request = CreateUserRequest { name, role, stacks, ttl, public_key: key.public, server_name };
-    let reply = client.control.create_user(request).await?.into_inner();
+    let reply = client::users::create(client, request).await?;
     let cert = reply.user.ok_or(api::Error::Missing("user"))?.certificate;
     Ok(Context { description, tls: Some(Tls { ca: reply.ca + &daemon.tcp_ca, cert, key: key.pem }), ..context })
 }

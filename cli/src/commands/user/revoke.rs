@@ -1,7 +1,5 @@
 //! `orca user revoke`.
 
-use api::control::RevokeUserRequest;
-
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -22,8 +20,8 @@ pub async fn revoke(host: &DaemonTarget, RevokeArgs { names, all }: RevokeArgs) 
     let mut client = Client::connect(host).await?;
     let mut failures = Vec::new();
     for name in names.into_iter().chain(all.then(String::new)) {
-        match client.control.revoke_user(RevokeUserRequest { name, all }).await {
-            Ok(reply) => reply.get_ref().revoked.iter().try_for_each(|name| format::write(&format!("{name}\n")))?,
+        match client::users::revoke(&mut client, name, all).await {
+            Ok(revoked) => revoked.iter().try_for_each(|name| format::write(&format!("{name}\n")))?,
             Err(status) => failures.push(Error::from(status).to_string()),
         }
     }

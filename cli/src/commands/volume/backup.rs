@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use api::node::{ExportVolumeRequest, ReplaceVolumeResponse};
 use futures::{TryFutureExt, TryStreamExt};
-use tonic::Response;
 
 use super::cluster::NodeArg;
 use crate::client::{Client, DaemonTarget};
@@ -45,8 +44,8 @@ pub struct ImportArgs {
 pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
     let ExportArgs { output, snapshot, no_pause, node, volume } = args;
     let mut client = node.locate(Client::connect(host).await?, Some(&volume)).await?;
-    let response = client.node.export_volume(ExportVolumeRequest { volume, snapshot, no_pause });
-    let chunks = response.map_ok(Response::into_inner).try_flatten_stream();
+    let response = client::volumes::export(&mut client, ExportVolumeRequest { volume, snapshot, no_pause });
+    let chunks = response.try_flatten_stream();
     archive::write(chunks.map_ok(|chunk| chunk.data), output.as_deref()).await
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::control::AbandonVolumeRequest;
 use api::node::{ListVolumesRequest, Volume};
 use docker_types::filters::Filters;
 use explain::volumes::ClusterVolumes;
@@ -158,7 +157,7 @@ pub async fn abandon(client: &mut Client, name: &str, node: Option<&str>, accept
     if !accept_data_loss {
         return Err(Error::DataLossNotAccepted { volume: copy.name, node: copy.hostname });
     }
-    client.control.abandon_volume(AbandonVolumeRequest { name: copy.name, node: copy.node.to_string() }).await?;
+    client::volumes::abandon(client, copy.name, copy.node).await?;
 
     volumes.nodes.get(&copy.node).into_iter().for_each(node::warn_of_stale_writers);
     Ok(())

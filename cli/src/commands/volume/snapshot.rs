@@ -1,6 +1,6 @@
 //! `orca volume snapshot create|ls|restore|rm`.
 
-use api::node::{ListVolumeSnapshotsRequest, VolumeSnapshot, VolumeSnapshotRequest};
+use api::node::{ListVolumeSnapshotsRequest, VolumeSnapshot};
 use model::Timestamp;
 use serde_json::json;
 use template::Value;
@@ -76,8 +76,8 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Create { volume: VolumeArgs { node, volume }, name } => {
             let mut client = node.locate(client, Some(&volume)).await?;
-            let request = VolumeSnapshotRequest { volume, name: name.unwrap_or_default() };
-            format::write(&format!("{}\n", client.node.create_volume_snapshot(request).await?.into_inner().name))
+            let name = client::volumes::create_snapshot(&mut client, volume, name.unwrap_or_default()).await?;
+            format::write(&format!("{name}\n"))
         }
         Command::Ls { node, quiet, format, volume } => {
             let mut client = node.locate(client, volume.as_deref()).await?;
@@ -87,16 +87,14 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         }
         Command::Restore { volume: VolumeArgs { node, volume }, name } => {
             let mut client = node.locate(client, Some(&volume)).await?;
-            let request = VolumeSnapshotRequest { volume: volume.clone(), name };
-            print_replaced(&volume, client.node.restore_volume_snapshot(request).await?.into_inner())
+            print_replaced(&volume, client::volumes::restore_snapshot(&mut client, volume.clone(), name).await?)
         }
         Command::Rm { volume: VolumeArgs { node, volume }, names } => {
             let mut client = node.locate(client, Some(&volume)).await?;
             let mut failures = Vec::new();
             for name in names {
-                let request = VolumeSnapshotRequest { volume: volume.clone(), name: name.clone() };
-                match client.node.remove_volume_snapshot(request).await {
-                    Ok(_) => format::write(&format!("{name}\n"))?,
+                match client::volumes::remove_snapshot(&mut client, volume.clone(), name.clone()).await {
+                    Ok(()) => format::write(&format!("{name}\n"))?,
                     Err(status) => failures.push(Error::from(status).to_string()),
                 }
             }

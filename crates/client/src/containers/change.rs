@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::node::{
-    CreateContainerRequest, CreateContainerResponse, KillContainerRequest, PauseContainerRequest,
-    RemoveContainerRequest, RemoveLinkRequest, RenameContainerRequest, RestartContainerRequest, StartContainerRequest,
-    StopContainerRequest, UnpauseContainerRequest, UpdateContainerRequest,
+    CreateContainerRequest, CreateContainerResponse, ExecStart, KillContainerRequest, PauseContainerRequest,
+    RemoveContainerRequest, RemoveLinkRequest, RenameContainerRequest, ResizeContainerRequest, RestartContainerRequest,
+    StartContainerRequest, StopContainerRequest, TerminalSize, UnpauseContainerRequest, UpdateContainerRequest,
 };
 use api::types::ContainerPhase;
 use docker_types::convert::summary::phase;
@@ -125,6 +125,16 @@ pub async fn remove_link(client: &Connection, link: String) -> Result {
 pub fn ignore_exited<T>(results: Vec<Result<T>>) -> Result {
     let mut failures = results.into_iter().filter_map(|result| result.err());
     failures.find(|status| !matches!(status.code(), Code::NotFound | Code::FailedPrecondition)).map_or(Ok(()), Err)
+}
+
+/// Creates an exec without starting it, and returns its ID.
+pub async fn create_exec(client: &mut Connection, exec: ExecStart) -> Result<String> {
+    Ok(client.node.create_exec(exec).await?.into_inner().id)
+}
+
+/// Resizes the terminal of a container's main process.
+pub async fn resize(client: &mut Connection, container: String, size: TerminalSize) -> Result {
+    client.node.resize_container(ResizeContainerRequest { container, size: Some(size) }).await.map(drop)
 }
 
 #[cfg(test)]

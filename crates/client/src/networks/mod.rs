@@ -8,6 +8,7 @@ use api::client::Connection;
 use api::control::{ListServicesRequest, RemoveNetworkRequest};
 use api::network::{
     CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
+    ReplaceRequest,
 };
 use api::types::LocalNetwork;
 use docker_types::filters::InvalidFilter;
@@ -176,4 +177,9 @@ pub fn prune_request(filters: &[String]) -> Result<PruneRequest, InvalidFilter> 
         }
     }
     Ok(request)
+}
+
+/// Creates local networks in place of those with the same names, and returns the warnings.
+pub async fn replace(client: &Connection, request: ReplaceRequest) -> Result<Vec<String>, Status> {
+    Ok(client.networks.clone().replace_networks(request).await?.into_inner().warnings)
 }

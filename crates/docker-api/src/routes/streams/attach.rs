@@ -3,7 +3,7 @@
 use std::future::ready;
 
 use api::node::stream_output::Output;
-use api::node::{AttachInput, AttachStart, Container, LogsRequest, ResizeContainerRequest, attach_input};
+use api::node::{AttachInput, AttachStart, Container, LogsRequest, attach_input};
 use api::types::ContainerPhase;
 use axum::response::Response;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -43,13 +43,13 @@ pub async fn attach_websocket(
 }
 
 pub async fn resize(engine: Engine, Name(name): Name, query: Query) -> Result<()> {
-    let size = Some(params::terminal_size(&query)?);
+    let size = params::terminal_size(&query)?;
     let (mut engine, container) = engine.locate(&name).await?;
     if params::phase(&container) != ContainerPhase::Paused {
         params::require_running(&container, "resize")?;
     }
     if params::has_terminal(&container) {
-        engine.node.resize_container(ResizeContainerRequest { container: container.id, size }).await?;
+        client::containers::resize(&mut engine, container.id, size).await?;
     }
     Ok(())
 }

@@ -27,7 +27,7 @@ pub async fn create(
     params::require_running(&container, "exec")?;
 
     let request = request(container.id.clone(), &config)?;
-    let id = engine.node.create_exec(request.clone()).await?.into_inner().id;
+    let id = client::containers::create_exec(&mut engine, request.clone()).await?;
     let user = request.user.clone().or(container.spec.and_then(|spec| spec.user)).unwrap_or_default();
     let entrypoint = entrypoint.clone();
     let arguments = arguments.to_vec();

@@ -1,6 +1,5 @@
 //! `/secrets` and `/configs`, which differ only in their types.
 
-use api::control::{UpdateConfigRequest, UpdateSecretRequest};
 use axum::http::StatusCode;
 use client::secrets::{self, Kind, SecretOrConfig};
 use docker_types::parse::swarm::{config_spec, secret_spec};
@@ -46,9 +45,9 @@ pub async fn update_secret(
     body: Json<SecretRequest>,
 ) -> Result<()> {
     let secret = secrets::find(Kind::Secret, &all(&mut engine, Kind::Secret).await?, &name)?.id.clone();
-    let spec = Some(secret_spec(body.0)?.into());
-    let request = UpdateSecretRequest { secret, spec, expected_version: state::expected_version(&query, "secret")? };
-    engine.control.update_secret(request).await.map(drop).map_err(rejected)
+    let spec = secret_spec(body.0)?;
+    let version = state::expected_version(&query, "secret")?;
+    secrets::update_secret(&mut engine, secret, version, spec).await.map_err(rejected)
 }
 
 pub async fn update_config(
@@ -58,9 +57,9 @@ pub async fn update_config(
     body: Json<SecretRequest>,
 ) -> Result<()> {
     let config = secrets::find(Kind::Config, &all(&mut engine, Kind::Config).await?, &name)?.id.clone();
-    let spec = Some(config_spec(body.0)?.into());
-    let request = UpdateConfigRequest { config, spec, expected_version: state::expected_version(&query, "config")? };
-    engine.control.update_config(request).await.map(drop).map_err(rejected)
+    let spec = config_spec(body.0)?;
+    let version = state::expected_version(&query, "config")?;
+    secrets::update_config(&mut engine, config, version, spec).await.map_err(rejected)
 }
 
 pub async fn remove(kind: Kind, mut engine: Engine, Name(name): Name) -> Result<StatusCode> {

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use api::client::Connection;
 use api::node::{HoldContainerRequest, RenewHoldsRequest};
-use client::containers::{ignore_exited, stop_all};
 use futures::future::join_all;
 use tokio::task::JoinSet;
+use tonic::Status;
 
-use crate::error::Result;
-use crate::session::Session;
+use super::change::{ignore_exited, stop_all};
 
 /// A fraction of the time for which the node keeps a hold.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,13 +26,18 @@ pub struct Holds {
 impl Holds {
     /// Stops the containers with these IDs concurrently, and waits until they have exited. `timeout` overrides their
     /// grace periods.
-    pub async fn add(&mut self, session: &Session, containers: Vec<String>, timeout: Option<Duration>) -> Result<()> {
+    pub async fn add(
+        &mut self,
+        client: &Connection,
+        containers: Vec<String>,
+        timeout: Option<Duration>,
+    ) -> Result<(), Status> {
         if containers.is_empty() {
             return Ok(());
         }
 
         self.containers.extend_from_slice(&containers);
-        let mut node = session.node();
+        let mut node = client.node.clone();
         let renewal = RenewHoldsRequest { containers: containers.clone() };
         self.renewals.spawn(async move {
             loop {
@@ -44,14 +49,14 @@ impl Holds {
 
         let timeout = timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
         let requests = containers.into_iter().map(|container| {
-            let mut node = session.node();
+            let mut node = client.node.clone();
             async move { node.hold_container(HoldContainerRequest { container, timeout }).await }
         });
-        Ok(ignore_exited(join_all(requests).await)?)
+        ignore_exited(join_all(requests).await)
     }
 
     /// Turns the holds into ordinary stops.
-    pub async fn keep_stopped(&self, session: &Session) -> Result<()> {
-        Ok(stop_all(session.connection(), self.containers.clone(), None).await?)
+    pub async fn keep_stopped(&self, client: &Connection) -> Result<(), Status> {
+        stop_all(client, self.containers.clone(), None).await
     }
 }

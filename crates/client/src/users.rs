@@ -1,0 +1,15 @@
+//! Grants and revokes access to the cluster's API.
+
+use api::client::Connection;
+use api::control::{CreateUserRequest, CreateUserResponse, RevokeUserRequest};
+use tonic::Status;
+
+/// Creates a user, and has the managers issue a certificate for its public key.
+pub async fn create(client: &mut Connection, request: CreateUserRequest) -> Result<CreateUserResponse, Status> {
+    Ok(client.control.create_user(request).await?.into_inner())
+}
+
+/// Revokes the user with this name, or `all` users. Returns their names.
+pub async fn revoke(client: &mut Connection, name: String, all: bool) -> Result<Vec<String>, Status> {
+    Ok(client.control.revoke_user(RevokeUserRequest { name, all }).await?.into_inner().revoked)
+}
