@@ -181,4 +181,5 @@ fn container_that_the_data_directory_does_not_know_is_killed_at_startup() {
 
     assert!(fs::read_link(format!("/proc/{}/exe", pid.trim())).is_err());
     node.ok(&["exec", "known", "true"]);
+    node.wait_for("the shim has exited", || crate::leak_check::processes(id.trim()).is_empty());
 }

@@ -1,11 +1,12 @@
 //! Shutdown: everything between the exit of the container's init process and the exit of the shim.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use model::shim::{EXIT_FILE, ExitRecord, Reply, SPEC_VERSION};
 
 use super::{Client, DRAIN_GRACE, Phase, Supervisor};
-use crate::error::Result;
+use crate::error::{Result, ShimError};
 
 /// Maximum time to keep reading output after the container exits, even if other processes keep writing.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,6 +131,11 @@ impl Supervisor {
         // A container that is removed on exit does not need a record that survives a host crash.
         let durable = self.spec.snapshot.as_ref().is_none_or(|snapshot| !snapshot.volatile);
         while let Err(error) = self.bundle.write_exit_record(&record, durable) {
+            // A bundle that has been deleted never accepts a file again.
+            if matches!(&error, ShimError::Io { source, .. } if source.kind() == ErrorKind::NotFound) {
+                break;
+            }
+
             // The record is not lost while the shim runs. Send it to clients and retry until the write succeeds.
             self.log_warning(&format!("{error}; retrying ({EXIT_FILE})"));
             self.accept();
