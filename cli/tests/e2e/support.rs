@@ -242,6 +242,26 @@ impl Node {
         self.ok(&["import", tar.to_str().unwrap(), "busybox", "-c", "CMD [\"sh\"]"]);
         self
     }
+
+    /// Kills the shims and containers that remain if the daemon was dead or its reset failed.
+    fn kill_containers(&self) {
+        let bundles = std::fs::read_dir(self.data_dir().join("containers")).into_iter().flatten().flatten();
+        for bundle in bundles.map(|entry| entry.path()) {
+            let shims = crate::leak_check::processes(&format!("--bundle {}", bundle.display()));
+            if shims.is_empty() {
+                continue;
+            }
+
+            for pid in shims.into_iter().filter_map(|(pid, _)| rustix::process::Pid::from_raw(pid)) {
+                let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+            }
+
+            // The cleanup fails until the dying shim has released its lock.
+            let mut cleanup = Command::new(orca_binary());
+            cleanup.args(["shim", "--cleanup", "--bundle"]).arg(&bundle);
+            Wait::every_millis(50).for_secs(10).poll(|| cleanup.output().is_ok_and(|output| output.status.success()));
+        }
+    }
 }
 
 impl Drop for Node {
@@ -263,6 +283,7 @@ impl Drop for Node {
             let _ = daemon.wait();
         }
 
+        self.kill_containers();
         for pid in self.proxy_pids().into_iter().filter_map(rustix::process::Pid::from_raw) {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
