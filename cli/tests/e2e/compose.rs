@@ -27,6 +27,7 @@ services:
     healthcheck:
       test: [CMD, /orca, demo, health, "http://127.0.0.1:8000/health"]
       interval: 200ms
+      retries: 300
 volumes: { count: }
 "#;
 

@@ -114,7 +114,8 @@ services:
     image: busybox
     command: sh -c 'rm -f /data/db; sleep 1; touch /data/db; exec sleep 1000'
     volumes: ['data:/data']
-    healthcheck: {test: test -e /data/db, interval: 100ms, retries: 600}
+    # A check for the file could find that of the previous run.
+    healthcheck: {test: grep -qx sleep /proc/1/comm, interval: 100ms, retries: 600}
     stop_signal: SIGKILL
   seed: {image: busybox, command: sh -c 'sleep 1; touch /data/seed', volumes: ['data:/data']}
 volumes: {data: {}}

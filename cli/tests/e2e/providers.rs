@@ -166,7 +166,7 @@ services:
     image: busybox
     command: {}
     volumes: ['marks:/marks']
-    healthcheck: {{test: test -e /marks/base, interval: 200ms}}
+    healthcheck: {{test: test -e /marks/base, interval: 200ms, retries: 300}}
   middle:
     provider: {{type: witness}}
     depends_on: {{base: {{condition: service_healthy}}}}

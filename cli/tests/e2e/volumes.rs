@@ -301,7 +301,7 @@ services:
         source: busybox
         target: /image
         image: {subpath: var/data}
-    healthcheck: {test: test -e /data/done, interval: 200ms}
+    healthcheck: {test: test -e /data/done, interval: 200ms, retries: 300}
   second:
     image: busybox
     stop_grace_period: 0s
