@@ -148,6 +148,7 @@ fn output_flags_and_orphans_are_handled_like_compose() {
     assert!(stderr(&["--progress", "tty", "--ansi", "never", "ps"]).contains("--progress"));
 
     node.fails(1, &["compose", "--ansi", "perhaps", "ps"]);
+    node.wait_for("a line is logged", || compose(&["logs"]).contains("speaks"));
     let mut coloured = node.orca_command(&["compose", "--ansi", "always", "logs"]);
     let coloured = stdout_and_stderr(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
     assert!(coloured.contains("\x1b["));

@@ -18,6 +18,9 @@ fn paused_container_stays_paused_until_unpaused_or_stopped() {
     let counts = "trap 'exit 5' TERM; while :; do date +%s%N > /tmp/beat; sleep 0.02 & wait $!; done";
     for name in ["one", "two", "three"] {
         node.ok(&["run", "-d", "--name", name, "busybox", "sh", "-c", counts]);
+        node.wait_for("the signal trap is set", || {
+            node.orca(&["exec", name, "test", "-e", "/tmp/beat"]).status.success()
+        });
     }
     assert_eq!(node.ok(&["pause", "one", "two", "three"]), "one\ntwo\nthree\n");
     assert_eq!(state(&node, "one"), "paused");

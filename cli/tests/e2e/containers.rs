@@ -44,7 +44,7 @@ fn detached_container_supports_full_lifecycle() {
     let error = node.fails(125, &["run", "-d", "--name", "sleeper", "busybox"]);
     assert!(error.contains("sleeper"), "{error}");
 
-    assert_eq!(node.ok(&["exec", "sleeper", "cat", "/proc/1/comm"]), "sleep\n");
+    node.wait_for("sleep is PID 1", || node.ok(&["exec", "sleeper", "cat", "/proc/1/comm"]) == "sleep\n");
     node.fails(3, &["exec", "sleeper", "sh", "-c", "exit 3"]);
     node.fails(127, &["exec", "sleeper", "no-such-program"]);
     assert_eq!(

@@ -199,6 +199,7 @@ fn killed_netd_restarts_automatically() {
     node.ok(&["network", "create", "named"]);
     let run = ["run", "-d", "--name", "web", "--network", "named", "-p", "8094:80"];
     node.ok(&[&run[..], &["busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]].concat());
+    node.wait_for_listener("web", 80);
     let first = leak_check::netd_pid(&node).unwrap();
     kill(first);
     node.wait_for("a new netd is running", || leak_check::netd_pid(&node).is_some_and(|netd| netd != first));

@@ -202,7 +202,9 @@ fn pre_start_steps_run_once_before_replicas() {
 
     compose(&["up", "-d"]);
     compose(&["up", "-d", "--scale", "app=3"]);
+    node.wait_for("the third replica has started", || order().matches("app").count() == 3);
     compose(&["restart", "app"]);
+    node.wait_for("the replicas have restarted", || order().matches("app").count() == 6);
     compose(&["stop", "app"]);
     compose(&["start", "app"]);
     node.wait_for("the replicas have started again", || order().matches("app").count() == 9);

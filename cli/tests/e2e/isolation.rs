@@ -259,7 +259,7 @@ fn unsupported_run_flags_fail_with_specific_errors() {
 #[test]
 fn compose_services_share_namespaces() {
     let node = Node::start().with_busybox();
-    let file = node.file("compose.yaml", "name: share\nservices:\n  donor:\n    image: busybox\n    ipc: shareable\n    command: sh -c 'echo hi > /dev/shm/x; exec sleep 1000'\n    stop_grace_period: 0s\n  guest:\n    image: busybox\n    pid: service:donor\n    ipc: service:donor\n    oom_score_adj: 5\n    command: sh -c 'while ! test -s /dev/shm/x; do sleep 0.1; done; cat /dev/shm/x /proc/1/comm; sleep 1000'\n");
+    let file = node.file("compose.yaml", "name: share\nservices:\n  donor:\n    image: busybox\n    ipc: shareable\n    command: sh -c 'echo hi > /dev/shm/x; exec sleep 1000'\n    stop_grace_period: 0s\n  guest:\n    image: busybox\n    pid: service:donor\n    ipc: service:donor\n    oom_score_adj: 5\n    command: sh -c 'until grep -qx sleep /proc/1/comm; do sleep 0.1; done; cat /dev/shm/x /proc/1/comm; sleep 1000'\n");
     let file = file.to_str().unwrap();
     node.ok(&["compose", "-f", file, "up", "-d"]);
     node.wait_for("the guest sees the donor's IPC and PID namespaces", || {

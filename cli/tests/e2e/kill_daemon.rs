@@ -14,6 +14,7 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
     );
     let file = file.to_str().unwrap().to_owned();
     node.ok(&["up", "-d", "-f", &file]);
+    node.wait_for_listener("steady-web-1", 80);
 
     let script = r#"awk 'BEGIN { for (i = 1; i <= 1000000; i++) { print i; if (i % 10000 == 0) { fflush(); system("sleep 0.1") } } exit 37 }'"#;
     node.ok(&["run", "-d", "--name", "counter", "busybox", "sh", "-c", script]);

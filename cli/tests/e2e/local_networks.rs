@@ -187,6 +187,7 @@ fn assert_only_second_network(node: &Node) {
 fn container_can_share_network_namespace_of_another_container() {
     let mut node = Node::start().with_busybox();
     node.ok(&["run", "-d", "--name", "web", "--hostname", "front", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
+    node.wait_for_listener("web", 80);
     let get =
         "hostname; printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | nc -w 3 127.0.0.1 80 | grep -c root; cat /etc/hosts";
     let stdout = node.ok(&["run", "--rm", "--network", "container:web", "busybox", "sh", "-c", get]);

@@ -38,6 +38,10 @@ fn compose_networks_provide_dns_isolation_and_ports() {
     let file = node.file("compose.yml", APP);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
+    for (container, port) in [("net-web-1", 80), ("net-db-1", 80), ("net-echo-1", 5000)] {
+        node.wait_for_listener(container, port);
+    }
+
     let exec = |service: &str, script: &str| {
         let output = node.orca(&["compose", "-f", file, "exec", "-T", service, "sh", "-c", script]);
         (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
@@ -84,6 +88,7 @@ fn exposed_ports_are_listed_and_published_with_publish_all() {
     assert!(ports.contains("\"80/tcp\":null"), "{ports}");
     assert!(ports.contains("\"7001/udp\":{}"), "{ports}");
     run(&["--name", "published", "-P", "-p", "8085:80", "busybox", "httpd", "-f", "-h", "/etc"]);
+    node.wait_for_listener("published", 80);
     assert!(node.get("http://127.0.0.1:8085/passwd").is_some());
     assert_eq!(node.ok(&["port", "published"]).lines().filter(|line| line.contains("/udp")).count(), 2);
     assert!(node.fails(125, &["run", "--rm", "--expose", "0", "busybox", "true"]).contains("--expose"));

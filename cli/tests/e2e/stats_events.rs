@@ -40,8 +40,9 @@ fn container_lifecycle_emits_events_in_order() {
         "busybox",
         "sh",
         "-c",
-        "trap 'exit 3' TERM; while :; do sleep 0.05 & wait $!; done",
+        "trap 'exit 3' TERM; echo ready; while :; do sleep 0.05 & wait $!; done",
     ]);
+    node.wait_for("the signal trap is set", || node.ok(&["logs", "cu"]) == "ready\n");
 
     node.ok(&["pause", "cu"]);
     node.ok(&["unpause", "cu"]);

@@ -236,6 +236,21 @@ impl Node {
         assert!(is_done, "timed out after {TIMEOUT:?} waiting until: {what}\n--- daemon\n{}", self.daemon_log());
     }
 
+    /// Waits until `container` has a TCP or UDP socket on `port`. Sends nothing, so that a test can still require the
+    /// first request to succeed.
+    pub fn wait_for_listener(&self, container: &str, port: u16) {
+        let pid = self.ok(&["inspect", "-f", "{{.State.Pid}}", container]);
+        let suffix = format!(":{port:04X}");
+        let has_port = |table: &str| {
+            let sockets = std::fs::read_to_string(format!("/proc/{}/net/{table}", pid.trim())).unwrap_or_default();
+            sockets.lines().filter_map(|line| line.split_whitespace().nth(1)).any(|local| local.ends_with(&suffix))
+        };
+
+        self.wait_for(&format!("{container} listens on port {port}"), || {
+            ["tcp", "tcp6", "udp", "udp6"].into_iter().any(has_port)
+        });
+    }
+
     /// Imports the busybox image.
     pub fn with_busybox(self) -> Self {
         let tar = busybox(&self.files());
