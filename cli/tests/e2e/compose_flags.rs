@@ -16,8 +16,31 @@ services:
     image: busybox
     init: true
     command: sh -c \"echo db speaks; exec sleep 1000\"
-  job: {image: busybox, command: 'sh -c \"echo job speaks; exit 0\"', attach: false, profiles: [jobs]}
-  bad: {image: busybox, command: 'sh -c \"sleep 0.3; exit 7\"', profiles: [jobs]}
+";
+
+/// A project whose service `bad` fails once each of the others has spoken and created its file.
+const WITH_JOBS: &str = "
+name: shop
+x-common: &common {image: busybox, volumes: ['.:/app'], working_dir: /app}
+services:
+  web:
+    <<: *common
+    init: true
+    command: sh -c 'echo web speaks; touch web; exec sleep 1000'
+    depends_on: [db]
+  db:
+    <<: *common
+    init: true
+    command: sh -c 'echo db speaks; touch db; exec sleep 1000'
+  job:
+    <<: *common
+    command: sh -c 'echo job speaks; touch job'
+    attach: false
+    profiles: [jobs]
+  bad:
+    <<: *common
+    command: sh -c 'for name in web db job; do until [ -e $$name ]; do sleep 0.05; done; done; sleep 0.3; exit 7'
+    profiles: [jobs]
 ";
 
 fn stdout_and_stderr(output: &Output) -> (String, String) {
@@ -28,12 +51,15 @@ fn stdout_and_stderr(output: &Output) -> (String, String) {
 #[test]
 fn up_honors_attach_abort_and_recreate_flags() {
     let node = Node::start().with_busybox();
-    node.file("compose.yml", FILE);
+    node.file("compose.yml", WITH_JOBS);
     // A job that succeeds does not stop the project. Only the failing job stops it, and sets the exit code.
     let up = |args: &[&str]| {
         let args = [&["compose", "--profile", "jobs", "up", "--abort-on-container-failure"], args].concat();
         let output = node.orca(&args);
         assert_eq!(output.status.code(), Some(7), "{:?}", stdout_and_stderr(&output));
+        for name in ["web", "db", "job"] {
+            std::fs::remove_file(node.files().join(name)).unwrap();
+        }
         stdout_and_stderr(&output).0
     };
 
@@ -49,9 +75,12 @@ fn up_honors_attach_abort_and_recreate_flags() {
     assert!(stdout.contains("db speaks"), "{stdout}");
     assert!(!stdout.contains("web speaks"), "{stdout}");
 
+    // `job` is not selected, so `bad` must not wait for it.
+    node.file("job", "");
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
     assert!(stdout.contains("web speaks"), "dependencies are not attached: {stdout}");
     assert!(!stdout.contains("db speaks"), "dependencies are not attached: {stdout}");
+    node.file("job", "");
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
     assert!(stdout.contains("web speaks"), "{stdout}");
     assert!(stdout.contains("db speaks"), "{stdout}");
