@@ -180,6 +180,6 @@ secrets: { word: { environment: WORD } }
     assert!(!Path::new(&format!("/run/orca-{key}")).exists());
 
     let dir = node.dir().display().to_string();
-    let left = leak_check::processes(&dir);
-    assert!(left.is_empty(), "{left:?}");
+    // netd confirms its shutdown before it exits.
+    node.wait_for("no process is left", || leak_check::processes(&dir).is_empty());
 }

@@ -175,7 +175,7 @@ fn partitioned_singleton_stops_before_replacement_starts() {
 
     // The 2 s lease is renewed, so the task runs for longer than that.
     cluster.wait_for("the task outlives its first lease", || {
-        read_ticks(dir.path()).first().is_some_and(|(_, at)| at[at.len() - 1] - at[0] > 3.5)
+        read_ticks(dir.path()).first().is_some_and(|(_, at)| at.last().is_some_and(|last| last - at[0] > 3.5))
     });
     let isolated = (2..=3).find(|number| !cluster.host(*number).ok(&["ps", "-q"]).is_empty()).unwrap();
 

@@ -313,7 +313,10 @@ fn project_with_a_static_address_follows_its_overlay_network() {
     cluster.wait_for("the network is local", || scope() == b"local\n");
     create(worker, "10.20.0.0/24");
     cluster.wait_for("the address is dynamic", || run(worker, "why app-db").contains("until it gets 10.20.200.200"));
-    run(worker, "run --rm --network=open busybox ping -c1 db");
+    // The address is recorded before the interface has it.
+    cluster.wait_for("the name works", || {
+        worker.orca(&["run", "--rm", "--network=open", "busybox", "ping", "-c1", "-W1", "db"]).status.success()
+    });
     run(worker, "swarm leave --force");
     run(worker, &format!("swarm init --advertise-addr {}", worker.address()));
 

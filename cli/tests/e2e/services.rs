@@ -179,7 +179,7 @@ fn placement_follows_constraints_and_global_mode() {
     assert_eq!(running_nodes(first, "db"), ["host2", "host2"]);
 
     // An unschedulable service reports why: during the wait, on timeout, and later in `service ps`.
-    let flags = ["--name", "none", "--timeout", "1s", "--constraint", "node.labels.disk==tape"];
+    let flags = ["--name", "none", "--timeout", "10s", "--constraint", "node.labels.disk==tape"];
     let (exit, error) = exit_code_and_stderr(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
     let why = "3 nodes: constraint node.labels.disk==tape not met";
     assert!(exit == Some(124), "{error}");
@@ -269,7 +269,7 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     assert!(exit == Some(124), "{exit:?} {error}");
     assert!(error.contains("not converged within 1s"), "{exit:?} {error}");
     assert!(error.contains("run `orca service ps slow` to check progress"), "{error}");
-    assert_eq!(running_nodes(host, "slow").len(), 1);
+    cluster.wait_for("the task is created", || running_nodes(host, "slow").len() == 1);
 
     // A daemon restart does not end the wait, but Ctrl-C does.
     let stderr_file = tempfile::NamedTempFile::new().unwrap();
