@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::support::Node;
 
 /// The fifth Monday of February, which next occurs in 2044.
-const RARELY: &str = "0 0 * 2 MON#5";
+pub const RARELY: &str = "0 0 * 2 MON#5";
 
 const PROJECT: &str = r#"
 name: app

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::http::Api;
+use crate::schedules::RARELY;
 use crate::support::Node;
 
 fn create(api: &Api, name: &str, mut body: Value) -> String {
@@ -122,7 +123,7 @@ fn each_tool_replaces_and_removes_the_replicas_of_the_other() {
 fn starting_a_run_of_a_scheduled_job_only_resumes_its_schedule() {
     let node = Node::start().with_busybox();
     let api = Api::of(&node);
-    let job = "{image: busybox, command: echo ran, deploy: {x-orca-schedule: '@yearly'}}";
+    let job = format!("{{image: busybox, command: echo ran, deploy: {{x-orca-schedule: '{RARELY}'}}}}");
     let file = node.file("compose.yaml", &format!("name: app\nservices:\n  job: {job}\n"));
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
     node.ok(&["service", "run", "app-job"]);
