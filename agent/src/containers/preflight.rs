@@ -19,7 +19,6 @@ impl ContainerManager {
         create::check_shared_network(&service.network, &spec)?;
         create::check_labels(&spec.labels)?;
         check_open_files(&spec)?;
-        spec.validate_proc_mounts()?;
         self.check_name(service)?;
         self.check_static_addresses(service)?;
 

@@ -78,11 +78,6 @@ fn effective_propagation(data_dir: &Path, source: &Path, propagation: Propagatio
 
 fn host_path(path: &str, create: bool) -> Result<PathBuf> {
     let source = Path::new(path);
-    if !source.is_absolute() {
-        let reason = "the source must be an absolute path on this node".into();
-        return Err(Error::Spec { key: Setting::BindSource, value: path.into(), reason });
-    }
-
     if create && !source.exists() {
         fs::create_dir_all(source).map_err(Error::io("create", source))?;
     }

@@ -1,5 +1,7 @@
 //! The rules for a container spec that hold on every host. Managers and agents both apply them.
 
+use std::path::Path;
+
 use crate::{
     ContainerSpec, Healthcheck, IpcMode, Limits, MountSource, NamespaceMode, NetworkMode, Resources, Setting,
     SettingError, Ulimit, capability, clean_container_path, format_cpus, signal,
@@ -31,7 +33,7 @@ const ULIMITS: [&str; 16] = [
 ];
 
 /// The files in `/proc` that may be replaced, as in runc. lxcfs emulates most of them.
-pub const REPLACEABLE_PROC_FILES: [&str; 11] = [
+const REPLACEABLE_PROC_FILES: [&str; 11] = [
     "/proc/cpuinfo",
     "/proc/diskstats",
     "/proc/loadavg",
@@ -44,6 +46,9 @@ pub const REPLACEABLE_PROC_FILES: [&str; 11] = [
     "/proc/sys/kernel/ns_last_pid",
     "/proc/uptime",
 ];
+
+/// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
+pub const MOUNT_STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
 
 impl ContainerSpec {
     /// Checks the settings whose validity does not depend on the host. Empty strings count as unset.
@@ -65,7 +70,7 @@ impl ContainerSpec {
         host_names(self)?;
         sysctls(self, network)?;
         self.cgroup_parent.as_deref().map_or(Ok(()), cgroup_parent)?;
-        targets(self)
+        mounts(self)
     }
 
     /// Checks a service's spec like [`validate`](Self::validate), but skips values with templates, which only the node
@@ -77,23 +82,8 @@ impl ContainerSpec {
         let mut literal = self.clone();
         literal.hostname.take_if(|name| name.contains("{{"));
         literal.mounts.retain(|mount| !mount.target.contains("{{"));
-        literal.validate(network)?;
-        literal.validate_proc_mounts()
-    }
-
-    /// Checks that nothing is mounted inside `/proc`. The shim enforces this at the start, as runc does, but by then an
-    /// update has stopped the previous container.
-    ///
-    /// # Errors
-    /// Returns the first such target that is not in [`REPLACEABLE_PROC_FILES`].
-    pub fn validate_proc_mounts(&self) -> Result<()> {
-        for (setting, target) in mount_targets(self) {
-            let path = clean_container_path(target);
-            if path.starts_with("/proc/") && !REPLACEABLE_PROC_FILES.contains(&path.as_str()) {
-                return Err(SettingError::new(setting, target, "the target must not be inside /proc"));
-            }
-        }
-        Ok(())
+        literal.mounts.retain(|it| !matches!(&it.source, MountSource::Bind { path, .. } if path.starts_with("{{")));
+        literal.validate(network)
     }
 }
 
@@ -253,27 +243,56 @@ fn cgroup_parent(parent: &str) -> Result<()> {
     Ok(())
 }
 
-fn mount_targets(spec: &ContainerSpec) -> impl Iterator<Item = (Setting, &String)> {
-    let mounts = spec.mounts.iter().filter_map(|mount| match mount.source {
-        MountSource::VolumesOf { .. } => None,
-        MountSource::Tmpfs { long_syntax: false, .. } => Some((Setting::TmpfsTarget, &mount.target)),
-        _ => Some((Setting::MountTarget, &mount.target)),
-    });
-    let secrets = spec.secrets.iter().map(|secret| (Setting::Secrets, &secret.file.path));
-    let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file.path));
-    mounts.chain(secrets).chain(configs)
-}
+fn mounts(spec: &ContainerSpec) -> Result<()> {
+    for mount in &spec.mounts {
+        let setting = match &mount.source {
+            MountSource::VolumesOf { .. } => continue,
+            MountSource::Bind { path, .. } if !path.starts_with('/') => {
+                return Err(SettingError::new(Setting::BindSource, path, "the source must be an absolute path"));
+            }
+            MountSource::Tmpfs { long_syntax: false, .. } => Setting::TmpfsTarget,
+            _ => Setting::MountTarget,
+        };
+        mount_target(setting, &mount.target, Some(&mount.source))?;
+    }
 
-fn targets(spec: &ContainerSpec) -> Result<()> {
-    for (setting, target) in mount_targets(spec) {
-        if !target.starts_with('/') {
-            return Err(SettingError::new(setting, target, "the target must be an absolute path"));
-        }
-        if clean_container_path(target) == "/" {
-            return Err(SettingError::new(setting, target, "the target must not be the root directory (/)"));
-        }
+    let secrets = spec.secrets.iter().map(|secret| (Setting::Secrets, &secret.file));
+    let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file));
+    for (setting, file) in secrets.chain(configs) {
+        mount_target(setting, &file.path, None)?;
     }
     Ok(())
+}
+
+fn mount_target(setting: Setting, target: &str, source: Option<&MountSource>) -> Result<()> {
+    if !target.starts_with('/') {
+        return Err(SettingError::new(setting, target, "the target must be an absolute path"));
+    }
+
+    // Only the node knows what a host path or a volume contains.
+    let is_bind = matches!(source, Some(MountSource::Bind { .. }));
+    let is_volume = matches!(source, Some(MountSource::Volume { .. }));
+    let violation = mount_target_violation(&clean_container_path(target), || is_bind || is_volume, || is_bind);
+    violation.map_or(Ok(()), |reason| Err(SettingError::new(setting, target, reason)))
+}
+
+/// Returns the rule that a mount on the clean path `target` would violate, if any. The predicates describe the mount's
+/// source. The shim calls this again after it has resolved the symlinks in the target.
+pub fn mount_target_violation(
+    target: &str,
+    is_procfs: impl FnOnce() -> bool,
+    is_null_device: impl FnOnce() -> bool,
+) -> Option<&'static str> {
+    let (allowed, rule) = match target {
+        "/" => (false, "the target must not be the root directory (/)"),
+        // CVE-2019-16884: security labels would be written to ordinary files.
+        "/proc" => (is_procfs(), "only procfs can be mounted on /proc"),
+        _ if target.starts_with("/proc/") => (REPLACEABLE_PROC_FILES.contains(&target), "it is inside /proc"),
+        // CVE-2025-31133: paths are masked by mounting /dev/null on them.
+        "/dev/null" => (is_null_device(), "only the null device can be mounted there"),
+        _ => (!Path::new(target).starts_with(MOUNT_STAGING_DIRECTORY), "the runtime reserves this path"),
+    };
+    (!allowed).then_some(rule)
 }
 
 #[cfg(test)]
@@ -303,6 +322,24 @@ mod tests {
         let file = FileTarget { path: "/".into(), uid: "0".into(), gid: "0".into(), mode: 0o444 };
         let config = ConfigFile { config: "motd".into(), id: None, template: false, file };
         assert_eq!(rejected(|spec| spec.configs.push(config)), Some(Setting::Configs));
+    }
+
+    #[test]
+    fn mounts_are_rejected_unless_their_source_may_suit_the_target() {
+        let bind = |path: &str, target: &str| {
+            let (propagation, recursive) = Default::default();
+            let source = MountSource::Bind { path: path.into(), create: false, propagation, recursive, relabel: None };
+            rejected(|spec| spec.mounts.push(Mount { source, ..tmpfs(target) }))
+        };
+
+        for target in ["/proc/", "/dev/null", "/dev/.orca-mounts/0"] {
+            assert_eq!(rejected(|spec| spec.mounts.push(tmpfs(target))), Some(Setting::TmpfsTarget), "{target}");
+        }
+        for target in ["/proc", "/proc/meminfo", "/process", "/dev/null"] {
+            assert_eq!(bind("/a", target), None, "{target}");
+        }
+        assert_eq!(bind("a", "/a"), Some(Setting::BindSource));
+        assert_eq!(bind("{{.Service.Labels.path}}", "/a"), None);
     }
 
     #[test]

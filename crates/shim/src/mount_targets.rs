@@ -7,16 +7,13 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use model::shim::ShimSpec;
-use model::{REPLACEABLE_PROC_FILES, clean_container_path};
+use model::{clean_container_path, mount_target_violation};
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::config::{ConfigView, MountView};
 use crate::error::{Result, ShimError};
 use crate::file_kind::{DEVPTS, PROCFS, is_null_device, is_on_fs};
 use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within};
-
-/// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
-pub const STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
 
 /// Replaces each mount destination with its resolved path and registers it in `root` as a planned mount. As with runc,
 /// a tmpfs without a mode gets that of the directory that it covers. Also checks that masked and read-only paths
@@ -85,20 +82,15 @@ fn is_reserved(path: &str) -> bool {
 fn violation(target: &str, mount: &MountView, spec: &ShimSpec) -> Option<&'static str> {
     let source = || open_path(&mount.source, OFlags::empty()).filter(|_| mount.is_bind());
     let source_is_on = |magic| source().is_some_and(|source| is_on_fs(source, magic));
+    let is_procfs = || mount.is_of_type("proc") || source_is_on(PROCFS);
     let (allowed, rule) = match target {
-        "/" => (false, "nothing can be mounted on the root directory"),
-        // CVE-2019-16884: security labels would be written to ordinary files.
-        "/proc" => (mount.is_of_type("proc") || source_is_on(PROCFS), "only procfs can be mounted on /proc"),
-        _ if is_within(target, "/proc") => (REPLACEABLE_PROC_FILES.contains(&target), "it is inside /proc"),
-        // CVE-2025-31133: paths are masked by mounting /dev/null on them.
-        "/dev/null" => (source().is_some_and(is_null_device), "only the null device can be mounted there"),
         "/dev" if mount.is_bind() && !mount.replaces_dev(spec) => {
             let null = open_path(&mount.source.join("null"), OFlags::NOFOLLOW);
             (null.is_some_and(is_null_device), "its source has no null device")
         }
         // CVE-2025-52565: /dev/pts/0 is mounted on /dev/console.
         _ if is_within(target, "/dev/pts") && mount.is_bind() => (source_is_on(DEVPTS), "its source is not on devpts"),
-        _ => (!is_within(target, STAGING_DIRECTORY), "the runtime reserves this path"),
+        _ => return mount_target_violation(target, is_procfs, || source().is_some_and(is_null_device)),
     };
     (!allowed).then_some(rule)
 }

@@ -10,6 +10,7 @@
 use std::io;
 use std::path::Path;
 
+use model::MOUNT_STAGING_DIRECTORY;
 use model::shim::ShimSpec;
 use rustix::fs::FileType;
 use rustix::mount::{MoveMountFlags, move_mount};
@@ -18,7 +19,6 @@ use serde_json::{Value, json};
 use super::devices::DEFAULT_DEVICES;
 use crate::config::MountView;
 use crate::error::{Result, ShimError};
-use crate::mount_targets::STAGING_DIRECTORY;
 use crate::rootfs::{Rootfs, file_type, is_within};
 
 /// The symlinks that libcontainer creates in every container. As with runc, a mount takes the place of such a symlink.
@@ -75,12 +75,12 @@ impl NestedMounts {
             move_to_target(root, &staged_path(index), target)
                 .map_err(|error| ShimError::MountTarget { target: target.clone(), reason: error.to_string() })?;
         }
-        std::fs::remove_dir(STAGING_DIRECTORY).map_err(ShimError::io("remove", STAGING_DIRECTORY))
+        std::fs::remove_dir(MOUNT_STAGING_DIRECTORY).map_err(ShimError::io("remove", MOUNT_STAGING_DIRECTORY))
     }
 }
 
 fn staged_path(index: usize) -> String {
-    format!("{STAGING_DIRECTORY}/{index}")
+    format!("{MOUNT_STAGING_DIRECTORY}/{index}")
 }
 
 /// Returns the default symlink that is `target` or one of its parents.
