@@ -1,11 +1,11 @@
 //! Device nodes and device cgroup rules.
 
-use model::{ContainerSpec, Setting};
+use model::{ContainerSpec, DeviceCgroupRule};
 use oci_spec::runtime::{
     LinuxDevice, LinuxDeviceBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType,
 };
 
-use crate::{Error, Result};
+use crate::Result;
 
 /// A host device to expose in a container, as looked up by the executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,42 +78,15 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
     }
 
     for text in &spec.device_cgroup_rules {
-        rules.push(parse_rule(text)?);
+        let DeviceCgroupRule { kind, major, minor, access } = DeviceCgroupRule::parse(text)?;
+        let kind = match kind {
+            "a" => LinuxDeviceType::A,
+            "b" => LinuxDeviceType::B,
+            _ => LinuxDeviceType::C,
+        };
+        rules.push(rule(true, kind, major, minor, access)?);
     }
     Ok(rules)
-}
-
-/// Parses a device cgroup rule in Docker's format `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
-pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
-    let invalid = || Error::Spec {
-        key: Setting::DeviceCgroupRule,
-        value: text.into(),
-        reason:
-            "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\""
-                .into(),
-    };
-
-    let mut fields = text.split(' ');
-    let (Some(kind), Some(numbers), Some(access), None) = (fields.next(), fields.next(), fields.next(), fields.next())
-    else {
-        return Err(invalid());
-    };
-    let kind = match kind {
-        "a" => LinuxDeviceType::A,
-        "b" => LinuxDeviceType::B,
-        "c" => LinuxDeviceType::C,
-        _ => return Err(invalid()),
-    };
-
-    let number = |text: &str| match text {
-        "*" => Ok(None),
-        digits => digits.parse::<u32>().map(|number| Some(i64::from(number))).map_err(|_| invalid()),
-    };
-    let (major, minor) = numbers.split_once(':').ok_or_else(invalid)?;
-    if access.is_empty() || access.len() > 3 || !access.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
-        return Err(invalid());
-    }
-    rule(true, kind, number(major)?, number(minor)?, access)
 }
 
 fn rule(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{CgroupnsMode, ContainerSpec, IpcMode, NetworkMode, PidMode, SeccompProfile, Setting};
 
-use super::{EffectiveSpec, HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
+use super::{EffectiveSpec, HostInfo, block_io, capabilities, logging, resources, seccomp, userns};
 use crate::{Error, Result};
 
 pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into<String>) -> Error {
@@ -25,9 +25,6 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     userns::check(spec, network, host)?;
     security(spec, host)?;
     systemd(spec, host)?;
-    for rule in &spec.device_cgroup_rules {
-        devices::parse_rule(rule)?;
-    }
 
     if let Some(runtime) = &spec.runtime {
         self::runtime(runtime, host)?;

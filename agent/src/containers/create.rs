@@ -39,7 +39,6 @@ impl ContainerManagerInner {
         unset_empty_settings(&mut spec);
         spec.log = spec.log.with_defaults(self.executor.default_log());
         self.executor.check(&spec, &network).await?;
-        check_shared_network(&network, &spec)?;
         let mut warnings = check_ports(&network, &mut ports)?;
         let effective = bundle::EffectiveSpec::new(&spec, self.executor.host());
         warnings.extend(effective.discarded.iter().map(ToString::to_string));
@@ -51,7 +50,6 @@ impl ContainerManagerInner {
         }
 
         let image = self.executor.image(&spec.image).await?;
-        check_exposed(&spec)?;
         spec.exposed.extend(image.config.config.exposed_ports.keys().map(|port| with_protocol(port)));
         spec.exposed.sort();
         spec.exposed.dedup();
@@ -402,17 +400,6 @@ pub(super) fn with_protocol(port: &str) -> String {
     if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
 
-pub(super) fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
-    let (number, protocol) = text.split_once('/')?;
-    let protocol = match protocol {
-        "tcp" => Protocol::Tcp,
-        "udp" => Protocol::Udp,
-        "sctp" => Protocol::Sctp,
-        _ => return None,
-    };
-    Some((number.parse().ok().filter(|number| *number > 0)?, protocol))
-}
-
 /// Treats empty settings as absent, as Docker does. An unset variable in `--user "$USER"` must select the image's
 /// user, and never root.
 fn unset_empty_settings(spec: &mut ContainerSpec) {
@@ -432,19 +419,9 @@ pub(super) fn check_auto_remove(auto_remove: bool, restart: &RestartPolicy) -> R
     Err(Error::Spec { key: Setting::RestartPolicy, value: "with --rm".into(), reason })
 }
 
-fn check_exposed(spec: &ContainerSpec) -> Result<()> {
-    match spec.exposed.iter().find(|text| parse_exposed_port(text).is_none()) {
-        None => Ok(()),
-        Some(text) => {
-            let reason = "expected PORT/PROTOCOL such as 80/tcp".into();
-            Err(Error::Spec { key: Setting::ExposedPort, value: text.clone(), reason })
-        }
-    }
-}
-
 /// Adds every exposed port that is not yet published to `ports`.
 fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
-    for (target, protocol) in all.iter().filter_map(|text| parse_exposed_port(text)) {
+    for (target, protocol) in all.iter().filter_map(|text| model::port::parse_single(text)) {
         if check_port_count(ports.len()).is_err() {
             // The caller rejects this many ports, so there is no need to add more.
             return;
@@ -452,27 +429,6 @@ fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
         if !ports.iter().any(|port| port.target == target && port.protocol == protocol) {
             let mode = model::PublishMode::Host;
             ports.push(PortSpec { target, protocol, mode, ..PortSpec::default() });
-        }
-    }
-}
-
-/// Rejects hostname, extra hosts and DNS settings on a container that shares another container's network namespace.
-pub fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
-    if !network.is_shared() {
-        return Ok(());
-    }
-
-    let own = [
-        (Setting::Hostname, spec.hostname.clone()),
-        (Setting::ExtraHosts, spec.extra_hosts.first().map(|entry| entry.host.clone())),
-        (Setting::Dns, spec.dns.first().map(ToString::to_string)),
-    ];
-
-    match own.into_iter().find_map(|(key, value)| Some((key, value?))) {
-        None => Ok(()),
-        Some((key, value)) => {
-            let reason = "a container that shares another container's network cannot set this option: this setting comes from the container whose network is shared".into();
-            Err(Error::Spec { key, value, reason })
         }
     }
 }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use model::{ContainerId, HostAddress, HostEntry, NetworkMode, Protocol};
 use oci::manifest::RunConfig;
 
-use super::create::{parse_exposed_port, with_protocol};
+use super::create::with_protocol;
 use super::state::{Entry, State};
 use super::{ContainerManager, ContainerManagerInner};
 use crate::mounts::etc_files;
@@ -187,7 +187,7 @@ fn environment(record: &ContainerRecord, image: &RunConfig) -> BTreeMap<String, 
 
 fn exposed_ports(record: &ContainerRecord, image: &RunConfig) -> BTreeSet<(Protocol, u16)> {
     let texts = record.spec.exposed.iter().chain(image.exposed_ports.keys());
-    let exposed = texts.filter_map(|text| parse_exposed_port(&with_protocol(text)));
+    let exposed = texts.filter_map(|text| model::port::parse_single(&with_protocol(text)));
     let published = record.ports.iter().map(|port| (port.target, port.protocol));
     exposed.chain(published).map(|(number, protocol)| (protocol, number)).collect()
 }

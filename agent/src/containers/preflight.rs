@@ -16,7 +16,6 @@ impl ContainerManager {
         let log = service.container.log.clone().with_defaults(executor.default_log());
         let spec = ContainerSpec { log, ..service.container.clone() };
         executor.check(&spec, &service.network).await?;
-        create::check_shared_network(&service.network, &spec)?;
         create::check_labels(&spec.labels)?;
         check_open_files(&spec)?;
         self.check_name(service)?;

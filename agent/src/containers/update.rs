@@ -57,7 +57,8 @@ impl ContainerManager {
 
         let mut spec = before.clone();
         change.apply(&mut spec);
-        executor.check(&spec, &network).await?;
+        // The exposed ports now include the image's, which need not be valid.
+        executor.check(&ContainerSpec { exposed: Vec::new(), ..spec.clone() }, &network).await?;
         if let Some(cgroup) = running {
             let host = executor.host();
             let settings = |spec: &ContainerSpec| {

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::{
-    ContainerSpec, Healthcheck, IpcMode, Limits, MountSource, NamespaceMode, NetworkMode, Resources, Setting,
-    SettingError, Ulimit, capability, clean_container_path, format_cpus, signal,
+    ContainerSpec, DeviceCgroupRule, Healthcheck, IpcMode, Limits, MountSource, NamespaceMode, NetworkMode, Resources,
+    Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port, signal, user,
 };
 
 type Result<T> = std::result::Result<T, SettingError>;
@@ -62,12 +62,19 @@ impl ContainerSpec {
         for (name, limit) in &self.ulimits {
             ulimit(name, limit)?;
         }
+        for rule in &self.device_cgroup_rules {
+            DeviceCgroupRule::parse(rule)?;
+        }
+        if let Some(text) = self.exposed.iter().find(|text| port::parse_single(text).is_none()) {
+            return Err(SettingError::new(Setting::ExposedPort, text, "expected PORT/PROTOCOL such as 80/tcp"));
+        }
 
         memory(&self.resources)?;
         cpu(&self.resources.limits)?;
         process(self)?;
         self.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
         host_names(self)?;
+        shared_network(self, network)?;
         sysctls(self, network)?;
         self.cgroup_parent.as_deref().map_or(Ok(()), cgroup_parent)?;
         mounts(self)
@@ -139,7 +146,14 @@ fn cpu(limits: &Limits) -> Result<()> {
     Ok(())
 }
 
+fn ids<'a>(setting: Setting, values: impl IntoIterator<Item = &'a String>) -> Result<()> {
+    values.into_iter().try_for_each(|id| user::check_ids(id).map_err(|reason| SettingError::new(setting, id, reason)))
+}
+
 fn process(spec: &ContainerSpec) -> Result<()> {
+    ids(Setting::User, &spec.user)?;
+    ids(Setting::Group, &spec.group_add)?;
+
     if let Some(path) = spec.working_dir.as_deref().filter(|path| !path.is_empty() && !path.starts_with('/')) {
         return Err(SettingError::new(Setting::WorkingDirectory, path, "it needs to be an absolute path"));
     }
@@ -169,6 +183,21 @@ fn host_names(spec: &ContainerSpec) -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn shared_network(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
+    let own = [
+        (Setting::Hostname, spec.hostname.clone().filter(|name| !name.is_empty())),
+        (Setting::ExtraHosts, spec.extra_hosts.first().map(|entry| entry.host.clone())),
+        (Setting::Dns, spec.dns.first().map(ToString::to_string)),
+    ];
+
+    let reason = "a container that shares another container's network cannot set this option: \
+                  this setting comes from the container whose network is shared";
+    match own.into_iter().find_map(|(setting, value)| Some((setting, value?))) {
+        Some((setting, value)) if network.is_shared() => Err(SettingError::new(setting, value, reason)),
+        _ => Ok(()),
+    }
 }
 
 fn healthcheck(check: &Healthcheck) -> Result<()> {
@@ -260,6 +289,7 @@ fn mounts(spec: &ContainerSpec) -> Result<()> {
     let configs = spec.configs.iter().map(|config| (Setting::Configs, &config.file));
     for (setting, file) in secrets.chain(configs) {
         mount_target(setting, &file.path, None)?;
+        ids(Setting::Owner, [&file.uid, &file.gid])?;
     }
     Ok(())
 }
@@ -340,6 +370,15 @@ mod tests {
         }
         assert_eq!(bind("a", "/a"), Some(Setting::BindSource));
         assert_eq!(bind("{{.Service.Labels.path}}", "/a"), None);
+    }
+
+    #[test]
+    fn malformed_ids_ports_and_device_rules_are_rejected() {
+        assert_eq!(rejected(|spec| spec.user = Some("app:2147483647".into())), None);
+        assert_eq!(rejected(|spec| spec.user = Some("app:2147483648".into())), Some(Setting::User));
+        assert_eq!(rejected(|spec| spec.group_add.push("-1".into())), Some(Setting::Group));
+        assert_eq!(rejected(|spec| spec.exposed.push("0/tcp".into())), Some(Setting::ExposedPort));
+        assert_eq!(rejected(|spec| spec.device_cgroup_rules.push("x 1:* r".into())), Some(Setting::DeviceCgroupRule));
     }
 
     #[test]

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::{Setting, SettingError};
+
 /// A host device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
@@ -47,6 +49,43 @@ impl DeviceRequest {
         };
         let valid = is_valid_part(vendor, b"_-.") && is_valid_part(class, b"_-.") && is_valid_part(name, b"_-.:");
         valid.then(|| Self { driver: CDI.into(), device_ids: vec![text.into()], ..Self::default() })
+    }
+}
+
+/// A rule that allows access to devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeviceCgroupRule<'a> {
+    /// `a` (all), `b` (block) or `c` (character).
+    pub kind: &'a str,
+    /// The major number, or `None` for any.
+    pub major: Option<i64>,
+    /// The minor number, or `None` for any.
+    pub minor: Option<i64>,
+    /// Any of `r` (read), `w` (write) and `m` (mknod).
+    pub access: &'a str,
+}
+
+impl<'a> DeviceCgroupRule<'a> {
+    /// Parses Docker's format `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
+    ///
+    /// # Errors
+    /// Fails if `text` has another form.
+    pub fn parse(text: &'a str) -> Result<Self, SettingError> {
+        let reason =
+            "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\"";
+        let invalid = || SettingError::new(Setting::DeviceCgroupRule, text, reason);
+        let number = |text: &str| match text {
+            "*" => Ok(None),
+            digits => digits.parse::<u32>().map(|number| Some(i64::from(number))).map_err(|_| invalid()),
+        };
+
+        let fields: Vec<&str> = text.split(' ').collect();
+        let [kind @ ("a" | "b" | "c"), numbers, access] = fields[..] else { return Err(invalid()) };
+        let (major, minor) = numbers.split_once(':').ok_or_else(invalid)?;
+        if access.is_empty() || access.len() > 3 || !access.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
+            return Err(invalid());
+        }
+        Ok(Self { kind, major: number(major)?, minor: number(minor)?, access })
     }
 }
 

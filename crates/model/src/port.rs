@@ -85,6 +85,12 @@ pub fn parse_exposed(text: &str) -> Result<Vec<String>, ParseError> {
     Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
+/// Parses `PORT/PROTOCOL`, the form in which a spec lists an exposed port.
+pub fn parse_single(text: &str) -> Option<(u16, Protocol)> {
+    let (number, protocol) = text.split_once('/')?;
+    Some((number.parse().ok().filter(|number| *number > 0)?, parse_protocol(protocol).ok()?))
+}
+
 /// Splits `VALUE[/PROTOCOL]` into the value and the protocol.
 ///
 /// # Errors

@@ -136,6 +136,11 @@ impl UserDatabase {
     }
 }
 
+/// Checks the range of the numbers in `name|uid[:group|gid]`, which needs no database.
+pub(crate) fn check_ids(spec: &str) -> Result<(), String> {
+    spec.splitn(2, ':').filter_map(Id::parse).try_for_each(|id| id.checked().map(drop))
+}
+
 /// A numeric user or group id, which may be out of range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Id {
