@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{HealthTest, Healthcheck, LogConfig, LogDriver, LogError, RestartCondition, RestartPolicy};
+use model::{HealthTest, Healthcheck, LogConfig, LogDriver, RestartCondition, RestartPolicy};
 
 use super::deploy::STACK_ONLY;
 use super::diagnostics::Diagnostics;
@@ -159,21 +159,6 @@ pub fn log(fields: &Fields, diagnostics: &mut Diagnostics) -> LogConfig {
         options.clear();
     }
 
-    let log = LogConfig { driver, options };
-    match log.check() {
-        Err(LogError::Option { option, .. }) => {
-            logging.unsupported(
-                &format!("options.{option}"),
-                Some("unknown option for this logging driver"),
-                diagnostics,
-            );
-        }
-        Err(LogError::Value { option, value, reason }) => {
-            logging.invalid(&format!("options.{option}"), format!("{value:?}: {reason}"), diagnostics);
-        }
-        Err(LogError::Driver(_)) | Ok(()) => {}
-    }
-
     logging.finish(diagnostics);
-    log
+    LogConfig { driver, options }
 }

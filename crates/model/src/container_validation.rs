@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::{
-    ContainerSpec, DeviceCgroupRule, Healthcheck, IpcMode, Limits, MountSource, NamespaceMode, NetworkMode, Resources,
-    Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port, signal, user,
+    ContainerSpec, DeviceCgroupRule, Healthcheck, IpcMode, Limits, LogError, MountSource, NamespaceMode, NetworkMode,
+    Resources, Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port, signal, user,
 };
 
 type Result<T> = std::result::Result<T, SettingError>;
@@ -77,6 +77,7 @@ impl ContainerSpec {
         shared_network(self, network)?;
         sysctls(self, network)?;
         self.cgroup_parent.as_deref().map_or(Ok(()), cgroup_parent)?;
+        self.log.check().map_err(|error| log_error(&error))?;
         mounts(self)
     }
 
@@ -198,6 +199,11 @@ fn shared_network(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         Some((setting, value)) if network.is_shared() => Err(SettingError::new(setting, value, reason)),
         _ => Ok(()),
     }
+}
+
+fn log_error(error: &LogError) -> SettingError {
+    let (LogError::Driver(name) | LogError::Option { option: name, .. } | LogError::Value { option: name, .. }) = error;
+    SettingError::new(Setting::LogOption, name, error.to_string())
 }
 
 fn healthcheck(check: &Healthcheck) -> Result<()> {
@@ -379,6 +385,16 @@ mod tests {
         assert_eq!(rejected(|spec| spec.group_add.push("-1".into())), Some(Setting::Group));
         assert_eq!(rejected(|spec| spec.exposed.push("0/tcp".into())), Some(Setting::ExposedPort));
         assert_eq!(rejected(|spec| spec.device_cgroup_rules.push("x 1:* r".into())), Some(Setting::DeviceCgroupRule));
+    }
+
+    #[test]
+    fn invalid_log_option_keeps_its_wording() {
+        let mut spec = ContainerSpec::default();
+        spec.log.options.insert("colour".into(), "red".into());
+
+        let error = spec.validate(&NetworkMode::None).unwrap_err();
+        assert_eq!(error.value, "colour");
+        assert_eq!(error.to_string(), spec.log.check().unwrap_err().to_string());
     }
 
     #[test]

@@ -252,7 +252,8 @@ impl LogOptions {
                 // Docker accepts the cache options with every driver.
                 _ if option.starts_with("cache-") && matches!(driver, LogDriver::JsonFile | LogDriver::Local) => {}
                 "max-size" | "cache-max-size" => {
-                    file.max_size = parse_size(value).ok_or_else(|| reject("expected a size such as 10m"))?;
+                    let reason = "expected a size such as 10m: it must be a positive number, or -1 for unlimited";
+                    file.max_size = parse_size(value).ok_or_else(|| reject(reason))?;
                 }
                 "max-file" | "cache-max-file" => {
                     let count = value.parse().ok().filter(|count| *count > 0);
@@ -326,9 +327,9 @@ pub fn parse_go_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a size into bytes. `-1` (unlimited) returns 0.
+/// Parses a positive size into bytes. `-1` (unlimited) returns 0.
 fn parse_size(text: &str) -> Option<u64> {
-    if text == "-1" { Some(0) } else { crate::size::parse(text.trim()).ok() }
+    if text == "-1" { Some(0) } else { crate::size::parse(text.trim()).ok().filter(|bytes| *bytes > 0) }
 }
 
 #[cfg(test)]

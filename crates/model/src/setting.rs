@@ -136,6 +136,7 @@ impl std::fmt::Display for SettingError {
         let Self { setting, value, reason } = self;
         match setting {
             Setting::Capability => write!(f, "capability {value}: {reason}"),
+            Setting::LogOption => f.write_str(reason),
             Setting::StopSignal => write!(f, "invalid signal {value:?}: {reason}"),
             _ => write!(f, "invalid {setting} {value:?}: {reason}"),
         }

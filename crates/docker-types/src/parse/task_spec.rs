@@ -177,9 +177,7 @@ fn security(given: &Privileges, warnings: &mut Vec<String>) -> Result<SecurityOp
 
 fn log(Driver { name, options }: Driver) -> Result<LogConfig> {
     let driver = if name.is_empty() { Ok(LogDriver::Default) } else { LogDriver::parse(&name) };
-    let log = LogConfig { driver: driver.map_err(invalid("LogDriver"))?, options };
-    log.check().map_err(invalid("LogDriver"))?;
-    Ok(log)
+    Ok(LogConfig { driver: driver.map_err(invalid("LogDriver"))?, options })
 }
 
 pub(crate) fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> model::Resources {

@@ -52,6 +52,7 @@ fn invalid_log_option_error_names_the_option() {
     use LogDriver::{Fluentd, Gelf, Journald, JsonFile, Syslog};
     for (driver, options, expected) in [
         (JsonFile, &[("max-size", "big")][..], "max-size=big: expected a size"),
+        (JsonFile, &[("max-size", "0")], "must be a positive number"),
         (JsonFile, &[("compress", "true")], "requires max-size, and a max-file"),
         (JsonFile, &[("compress", "perhaps")], "expected true or false"),
         (JsonFile, &[("max-buffer-size", "1m")], "requires mode=non-blocking"),
