@@ -18,6 +18,9 @@ impl ContainerManager {
         executor.check(&spec, &service.network).await?;
         create::check_labels(&spec.labels)?;
         check_open_files(&spec)?;
+        if !executor.host().capabilities.contains("SYS_RESOURCE") {
+            check_hard_limits(&spec, &std::fs::read_to_string("/proc/self/limits").unwrap_or_default())?;
+        }
         self.check_name(service)?;
         self.check_static_addresses(service)?;
 
@@ -75,4 +78,38 @@ fn check_open_files(spec: &ContainerSpec) -> Result<()> {
 
     let reason = format!("the kernel allows at most {max} open files: lower the limit, or raise fs.nr_open");
     Err(SettingError::new(Setting::Ulimit, "nofile", reason).into())
+}
+
+/// Fails if a ulimit exceeds the daemon's hard limit. `table` has the format of proc_pid_limits(5).
+fn check_hard_limits(spec: &ContainerSpec, table: &str) -> Result<()> {
+    const HARD_LIMIT_COLUMNS: std::ops::Range<usize> = 47..67;
+
+    for (name, row) in model::ULIMITS.into_iter().zip(table.lines().skip(1)) {
+        let Some(max) = row.get(HARD_LIMIT_COLUMNS).and_then(|text| text.trim().parse::<u64>().ok()) else { continue };
+        if spec.ulimits.get(name).is_some_and(|limit| limit.bounds().1 > max) {
+            let reason = format!("the daemon is not permitted to exceed its own hard limit: use at most {max}");
+            return Err(SettingError::new(Setting::Ulimit, name, reason).into());
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ulimit_above_the_hard_limit_of_the_daemon_is_rejected() {
+        let table = "Limit                     Soft Limit           Hard Limit           Units\n\
+                     Max cpu time              unlimited            unlimited            seconds\n\
+                     Max file size             10                   20                   bytes\n";
+
+        for (name, hard, allowed) in
+            [("cpu", -1, true), ("fsize", 20, true), ("fsize", 21, false), ("fsize", -1, false)]
+        {
+            let ulimits = [(name.to_owned(), model::Ulimit { soft: 1, hard })].into();
+            let spec = ContainerSpec { ulimits, ..ContainerSpec::default() };
+            assert_eq!(check_hard_limits(&spec, table).is_ok(), allowed, "{name}={hard}");
+        }
+    }
 }

@@ -12,25 +12,28 @@ type Result<T> = std::result::Result<T, SettingError>;
 /// The maximum hostname length on Linux, in bytes (sethostname(2)).
 const HOST_NAME_MAX: usize = 64;
 
-/// The resources of setrlimit(2).
-const ULIMITS: [&str; 16] = [
-    "as",
-    "core",
+/// The resources of setrlimit(2), in the order of their numbers on x86_64 and aarch64.
+pub const ULIMITS: [&str; 16] = [
     "cpu",
-    "data",
     "fsize",
-    "locks",
+    "data",
+    "stack",
+    "core",
+    "rss",
+    "nproc",
+    "nofile",
     "memlock",
+    "as",
+    "locks",
+    "sigpending",
     "msgqueue",
     "nice",
-    "nofile",
-    "nproc",
-    "rss",
     "rtprio",
     "rttime",
-    "sigpending",
-    "stack",
 ];
+
+/// The highest value that Linux accepts for `fs.nr_open`.
+const NR_OPEN_MAX: u64 = 2_147_483_584;
 
 /// The files in `/proc` that may be replaced, as in runc. lxcfs emulates most of them.
 const REPLACEABLE_PROC_FILES: [&str; 11] = [
@@ -103,6 +106,8 @@ fn ulimit(name: &str, limit: &Ulimit) -> Result<()> {
         "a limit must be non-negative, or -1 for unlimited"
     } else if soft > hard {
         "the soft limit exceeds the hard limit"
+    } else if name == "nofile" && hard > NR_OPEN_MAX {
+        "a limit above fs.nr_open is not permitted: use a number such as 1048576"
     } else {
         return Ok(());
     };
@@ -395,6 +400,14 @@ mod tests {
         let error = spec.validate(&NetworkMode::None).unwrap_err();
         assert_eq!(error.value, "colour");
         assert_eq!(error.to_string(), spec.log.check().unwrap_err().to_string());
+    }
+
+    #[test]
+    fn open_files_cannot_be_unlimited() {
+        let nofile = |hard| rejected(|spec| spec.ulimits = [("nofile".into(), Ulimit { soft: 1, hard })].into());
+        assert_eq!(nofile(1 << 30), None);
+        assert_eq!(nofile(1 << 31), Some(Setting::Ulimit));
+        assert_eq!(nofile(-1), Some(Setting::Ulimit));
     }
 
     #[test]
