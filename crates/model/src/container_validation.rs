@@ -4,7 +4,8 @@ use std::path::Path;
 
 use crate::{
     ContainerSpec, DeviceCgroupRule, Healthcheck, IpcMode, Limits, LogError, MountSource, NamespaceMode, NetworkMode,
-    Resources, Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port, signal, user,
+    Resources, SeccompProfile, Setting, SettingError, Ulimit, capability, clean_container_path, format_cpus, port,
+    signal, user,
 };
 
 type Result<T> = std::result::Result<T, SettingError>;
@@ -167,6 +168,13 @@ fn process(spec: &ContainerSpec) -> Result<()> {
     if let Some(text) = spec.stop_signal.as_deref().filter(|text| !text.is_empty() && signal::parse(text).is_none()) {
         let reason = "use a name such as SIGTERM or a number from 1 to 64";
         return Err(SettingError::new(Setting::StopSignal, format!("{text:.40}"), reason));
+    }
+
+    if let SeccompProfile::Custom(profile) = &spec.security.seccomp
+        && let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(profile)
+    {
+        let reason = format!("the seccomp profile is not JSON: {error}");
+        return Err(SettingError::new(Setting::SeccompProfile, format!("{profile:.60}"), reason));
     }
 
     if let Some(score) = spec.oom_score_adj.filter(|score| !(-1000..=1000).contains(score)) {
@@ -408,6 +416,15 @@ mod tests {
         assert_eq!(nofile(1 << 30), None);
         assert_eq!(nofile(1 << 31), Some(Setting::Ulimit));
         assert_eq!(nofile(-1), Some(Setting::Ulimit));
+    }
+
+    #[test]
+    fn seccomp_profile_must_be_json() {
+        let mut spec = ContainerSpec::default();
+        spec.security.seccomp = SeccompProfile::Custom("/etc/shadow".into());
+
+        let error = spec.validate(&NetworkMode::None).unwrap_err();
+        assert!(error.reason.contains("not JSON"), "{error}");
     }
 
     #[test]

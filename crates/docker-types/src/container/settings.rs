@@ -11,7 +11,6 @@ use model::{
     CgroupnsMode, ContainerSpec, LogDriver, Mount, MountSource, Reservations, SeccompProfile, SecurityOptions,
     clean_container_path,
 };
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -295,10 +294,7 @@ fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOpt
     let mut security = SecurityOptions::default();
     for option in host.security_opt.iter().flatten() {
         // The client has replaced the path of a seccomp profile with its content.
-        let profile = |json: &str| match serde_json::from_str::<IgnoredAny>(json) {
-            Ok(_) => Ok(json.to_owned()),
-            Err(error) => Err(format!("the seccomp profile is not JSON: {error}")),
-        };
+        let profile = |json: &str| Ok::<_, String>(json.to_owned());
         security.add(option, profile).map_err(invalid(&format!("SecurityOpt {option:.100}")))?;
     }
 

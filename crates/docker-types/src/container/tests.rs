@@ -81,7 +81,6 @@ fn unsupported_settings_are_rejected_or_reported() {
         (json!({"Binds": ["./etc:/a"]}), "absolute path"),
         (json!({"Binds": ["/x:/a/"], "Tmpfs": {"/a": ""}}), "Duplicate mount point"),
         (json!({"Mounts": [{"Type": "tmpfs", "Target": "/a", "VolumeOptions": {"NoCopy": true}}]}), "VolumeOptions"),
-        (json!({"SecurityOpt": ["seccomp=/etc/shadow"]}), "not JSON"),
         (json!({"PortBindings": {"1-65535/tcp": []}}), "too many"),
     ] {
         let error = create(json!({"HostConfig": host})).unwrap_err().to_string();
