@@ -57,7 +57,7 @@ impl LimitArgs {
             memory: self.memory.unwrap_or_default(),
             memory_reservation: self.memory_reservation.unwrap_or_default(),
             memory_swap: self.memory_swap.unwrap_or_default(),
-            nano_cpus: self.cpus.unwrap_or_default(),
+            nano_cpus: self.cpus.unwrap_or_default().cast_signed(),
             cpu_shares: self.cpu_shares.unwrap_or_default(),
             cpu_period: self.cpu_period.unwrap_or_default(),
             cpu_quota: self.cpu_quota.unwrap_or_default(),

@@ -16,7 +16,7 @@ use crate::types::{DeviceMapping, DeviceRequest, RestartPolicy, ThrottleDevice, 
 pub struct Resources {
     pub cpu_shares: u64,
     pub memory: u64,
-    pub nano_cpus: u64,
+    pub nano_cpus: i64,
     pub cgroup_parent: String,
     pub blkio_weight: u16,
     pub blkio_weight_device: Option<Vec<WeightDevice>>,
@@ -70,8 +70,10 @@ pub fn limits(given: &Resources, warnings: &mut Vec<String>) -> Result<Limits, V
         ("IOMaximumBandwidth", given.io_maximum_bandwidth != 0),
     ]));
 
+    let nano_cpus =
+        u64::try_from(given.nano_cpus).map_err(|_| "range of CPUs is from 0.01 to the number of CPUs available")?;
     Ok(Limits {
-        nano_cpus: non_zero(given.nano_cpus),
+        nano_cpus: non_zero(nano_cpus),
         cpu_shares: non_zero(given.cpu_shares),
         cpuset: non_zero(given.cpuset_cpus.clone()),
         memory: non_zero(given.memory),
@@ -166,7 +168,7 @@ pub fn show(spec: &ContainerSpec) -> Resources {
     Resources {
         cpu_shares: limits.cpu_shares.unwrap_or(0),
         memory: limits.memory.unwrap_or(0),
-        nano_cpus: limits.nano_cpus.unwrap_or(0),
+        nano_cpus: limits.nano_cpus.unwrap_or(0).cast_signed(),
         cgroup_parent: spec.cgroup_parent.clone().unwrap_or_default(),
         blkio_weight: block.weight.unwrap_or(0),
         blkio_weight_device: flag_list(spec, block.weight_devices.iter().map(weight).collect()),

@@ -78,6 +78,7 @@ fn unsupported_settings_are_rejected_or_reported() {
         (json!({"StorageOpt": {"size": "1G"}}), "StorageOpt"),
         (json!({"VolumeDriver": "nfs", "Binds": ["data:/a"]}), "plugin"),
         (json!({"MaskedPaths": ["/secret"]}), "/secret"),
+        (json!({"NanoCpus": -1}), "range of CPUs"),
         (json!({"Binds": ["./etc:/a"]}), "absolute path"),
         (json!({"Binds": ["/x:/a/"], "Tmpfs": {"/a": ""}}), "Duplicate mount point"),
         (json!({"Mounts": [{"Type": "tmpfs", "Target": "/a", "VolumeOptions": {"NoCopy": true}}]}), "VolumeOptions"),
