@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use api::client::retry;
+use model::ServiceId;
 use tonic::Status;
 
 use crate::error::{Error, Result};
@@ -91,8 +92,10 @@ pub fn change_failed(status: Status) -> Error {
 pub enum WaitError {
     /// The services will not converge without intervention, for the given reason.
     Failed(String),
-    /// The update failed and was rolled back.
-    RolledBack(String),
+    /// Like `Failed`, with a reason that includes the report on this service's canary.
+    CanaryFailed(String, ServiceId),
+    /// The update failed and was rolled back. Holds the message, and the service whose canary it reports on, if any.
+    RolledBack(String, Option<ServiceId>),
     /// A job failed. Holds the message and the exit code of its container.
     JobFailed(String, u8),
     /// The wait exceeded the given timeout.
@@ -104,6 +107,14 @@ pub enum WaitError {
 }
 
 impl WaitError {
+    /// Returns the service on whose canary the message already reports.
+    pub fn reported_canary(&self) -> Option<ServiceId> {
+        match self {
+            Self::CanaryFailed(_, service) | Self::RolledBack(_, Some(service)) => Some(*service),
+            _ => None,
+        }
+    }
+
     /// Converts this error into a CLI error with a message and an exit code.
     ///
     /// `status_command` is the command that the message suggests for checking progress. `pending_reason` explains why
@@ -111,8 +122,8 @@ impl WaitError {
     pub fn into_error(self, status_command: &str, pending_reason: Option<&str>) -> Error {
         let status_command = format!("run `{status_command}` to check progress");
         let (reason, code, outcome) = match self {
-            Self::Failed(reason) => (reason, FAILED, "failed"),
-            Self::RolledBack(reason) => (reason, ROLLED_BACK, "rolled_back"),
+            Self::Failed(reason) | Self::CanaryFailed(reason, _) => (reason, FAILED, "failed"),
+            Self::RolledBack(reason, _) => (reason, ROLLED_BACK, "rolled_back"),
             Self::JobFailed(reason, code) => (reason, code, "job_failed"),
             Self::TimedOut(after) => {
                 let why = pending_reason.map(|pending_reason| format!(": {pending_reason}")).unwrap_or_default();
@@ -142,7 +153,7 @@ mod tests {
     fn wait_errors_have_exit_codes_and_messages() {
         for (end, code, message) in [
             (WaitError::Failed("it failed".into()), 122, "it failed"),
-            (WaitError::RolledBack("it is back".into()), 123, "it is back"),
+            (WaitError::RolledBack("it is back".into(), None), 123, "it is back"),
             (WaitError::JobFailed("a job".into(), 7), 7, "a job"),
             (WaitError::TimedOut(Duration::from_secs(3)), 124, "within 3s: no node fits. The operation continues"),
             (

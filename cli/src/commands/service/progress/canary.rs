@@ -6,7 +6,6 @@ use client::projects::ProjectState;
 use explain::canary;
 use model::{CanaryPhase, DependencyCondition, Service, Task, TaskState};
 
-use crate::commands::service::wait::WaitError;
 use crate::output::options::{self, Style};
 use crate::output::progress;
 
@@ -57,12 +56,6 @@ pub fn progress_line(service: &Service) -> Option<(String, String)> {
         Some(magnitude) => (format!("{phase}: {}", canary::brief(&status.evidence)), format!("{phase} {magnitude}")),
         None => (phase.clone(), phase),
     })
-}
-
-/// Returns whether the message of `error` contains the evidence of the service's canary.
-pub fn is_reported_by(error: &WaitError, service: &Service) -> bool {
-    let (WaitError::Failed(message) | WaitError::RolledBack(message)) = error else { return false };
-    canary::report(service).is_some_and(|report| message.contains(&report))
 }
 
 /// Prints the phase and the evidence of the service's canary, unless it ended before the state version `since`.

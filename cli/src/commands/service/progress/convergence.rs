@@ -116,7 +116,7 @@ impl ConvergenceTracker {
             let service = view.services.iter().find(|service| service.id == id);
             let state = service.and_then(|service| Some(service.update.as_ref()?.state));
             let is_rolled_back = state == Some(UpdateState::RollbackStarted)
-                || matches!(status, Convergence::Failed(WaitError::RolledBack(_)));
+                || matches!(status, Convergence::Failed(WaitError::RolledBack(..)));
             has_failed_canary |= is_rolled_back && service.and_then(Service::canary).is_some();
             if state == Some(UpdateState::Paused) && service.is_some_and(|it| !it.spec.depends_on.is_empty()) {
                 dependents = dependents.and(status);
@@ -202,7 +202,10 @@ impl ConvergenceTracker {
             UpdateState::Updating | UpdateState::RollbackStarted => Some(Convergence::Pending(None)),
             UpdateState::Paused | UpdateState::RollbackPaused => {
                 let report = canary::report(service).filter(|_| phase == Some(CanaryPhase::Inconclusive));
-                Some(Convergence::failed(format!("service {name}: {}", report.as_ref().unwrap_or(&update.message))))
+                Some(Convergence::Failed(match report {
+                    Some(report) => WaitError::CanaryFailed(format!("service {name}: {report}"), service.id),
+                    None => WaitError::Failed(format!("service {name}: {}", update.message)),
+                }))
             }
             // A rollback that began before this change is not a failure of this change.
             UpdateState::RollbackCompleted
@@ -210,12 +213,12 @@ impl ConvergenceTracker {
                     && service.meta.version > self.since
                     && self.finished_updates.get(&service.id) != Some(&update.started_at) =>
             {
-                let why = canary::report(service)
-                    .or_else(|| update.reason.clone())
-                    .map(|reason| format!(": {reason}"))
-                    .unwrap_or_default();
+                let report = canary::report(service);
+                let reported = report.is_some().then_some(service.id);
+                let why =
+                    report.or_else(|| update.reason.clone()).map(|reason| format!(": {reason}")).unwrap_or_default();
                 let message = format!("service {name}: the update failed and was rolled back{why}");
-                Some(Convergence::Failed(WaitError::RolledBack(message)))
+                Some(Convergence::Failed(WaitError::RolledBack(message, reported)))
             }
             UpdateState::Completed | UpdateState::RollbackCompleted => {
                 self.finished_updates.insert(service.id, update.started_at);
@@ -480,7 +483,7 @@ pub mod tests {
             let found = match convergence_of(service, vec![task(1, TaskState::Running, None)], is_rollback) {
                 Convergence::Pending(_) => '?',
                 Convergence::Converged => '+',
-                Convergence::Failed(WaitError::RolledBack(_)) => '<',
+                Convergence::Failed(WaitError::RolledBack(..)) => '<',
                 Convergence::Failed(_) => '-',
             };
             assert_eq!(found, expected, "{state} in version {version}");
@@ -502,7 +505,7 @@ pub mod tests {
             )
         };
 
-        let Convergence::Failed(WaitError::RolledBack(words)) =
+        let Convergence::Failed(WaitError::RolledBack(words, None)) =
             view(UpdateState::RollbackCompleted, "web.1: it ended with code 3")
         else {
             panic!("not rolled back")
@@ -528,7 +531,7 @@ pub mod tests {
         assert_eq!(evaluate(UpdateState::RollbackStarted, CanaryPhase::Failed), Convergence::Pending(None));
 
         let ended = evaluate(UpdateState::RollbackCompleted, CanaryPhase::Failed);
-        assert!(matches!(ended, Convergence::Failed(WaitError::RolledBack(_))));
+        assert!(matches!(ended, Convergence::Failed(WaitError::RolledBack(_, Some(id))) if id == ID));
         let promoted = evaluate(UpdateState::Completed, CanaryPhase::Promoted);
         assert!(matches!(promoted, Convergence::Failed(WaitError::Failed(_))));
     }

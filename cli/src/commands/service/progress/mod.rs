@@ -72,7 +72,7 @@ pub async fn wait_for_services(
     };
 
     if flags.shows_progress() {
-        let others = view.services.iter().filter(|service| !canary::is_reported_by(&error, service));
+        let others = view.services.iter().filter(|service| error.reported_canary() != Some(service.id));
         others.for_each(|service| canary::report(service, since));
     }
 
@@ -240,11 +240,22 @@ fn conflicting_change(event: &AuditEvent, ids: &[ServiceId], operation: Operatio
 
 /// Builds the error for a change that another user superseded before it converged.
 fn superseded_error(change: &str, outcome: Option<WaitError>) -> WaitError {
+    let reported = outcome.as_ref().and_then(WaitError::reported_canary);
     let result = match outcome {
-        Some(WaitError::Failed(reason) | WaitError::RolledBack(reason) | WaitError::JobFailed(reason, _)) => reason,
+        Some(
+            WaitError::Failed(reason)
+            | WaitError::CanaryFailed(reason, _)
+            | WaitError::RolledBack(reason, _)
+            | WaitError::JobFailed(reason, _),
+        ) => reason,
         _ => "the service converged to the newer change".into(),
     };
-    WaitError::Failed(format!("{change} before this operation completed: {result} (see `orca system audit`)"))
+
+    let message = format!("{change} before this operation completed: {result} (see `orca system audit`)");
+    match reported {
+        Some(service) => WaitError::CanaryFailed(message, service),
+        None => WaitError::Failed(message),
+    }
 }
 
 /// Returns the number of up-to-date tasks that are serving or complete, and the desired number of tasks.
@@ -369,7 +380,7 @@ mod tests {
         let change = "service web was changed again by ann";
         for (outcome, result) in [
             (None, "the service converged to the newer change"),
-            (Some(WaitError::RolledBack("it was rolled back".into())), "it was rolled back"),
+            (Some(WaitError::RolledBack("it was rolled back".into(), None)), "it was rolled back"),
             (Some(WaitError::Failed("it is paused".into())), "it is paused"),
         ] {
             let summary = format!("{change} before this operation completed: {result} (see `orca system audit`)");
@@ -410,7 +421,7 @@ mod tests {
                 &[id],
                 Duration::ZERO,
             );
-            assert_eq!(matches!(convergence, Convergence::Failed(WaitError::RolledBack(_))), !is_past, "{events:?}");
+            assert_eq!(matches!(convergence, Convergence::Failed(WaitError::RolledBack(..))), !is_past, "{events:?}");
         }
     }
 }
