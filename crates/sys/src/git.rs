@@ -3,7 +3,7 @@
 //! Runs the `git` executable non-interactively. Git uses the user's configuration and keys unless [`Access`] restricts
 //! them.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -156,18 +156,14 @@ impl GitRef {
         Error::Input(format!("cannot fetch {}: {reason}", self.redacted_url()))
     }
 
-    /// Resolves the reference to the commit that it currently points to.
-    pub fn commit(&self) -> Result<String> {
+    /// Resolves the reference to the commit that it currently points to. Calls `warn` if the answer could be forged.
+    pub fn commit(&self, warn: impl FnOnce(&str)) -> Result<String> {
         if is_commit(&self.reference) {
             return Ok(self.reference.clone());
         }
 
         if matches!(self.scheme, "http" | "git") {
-            let _ = writeln!(
-                std::io::stderr(),
-                "WARNING: {} is fetched without encryption and could be modified in transit",
-                self.redacted_url()
-            );
+            warn(&format!("{} is fetched without encryption and could be modified in transit", self.redacted_url()));
         }
 
         // The `^{}` suffix also lists the commit that an annotated tag points to.
@@ -184,8 +180,8 @@ impl GitRef {
     }
 
     /// Resolves the reference to a commit, and pins it to that commit for later operations.
-    pub fn pin(&mut self) -> Result<String> {
-        self.reference = self.commit()?;
+    pub fn pin(&mut self, warn: impl FnOnce(&str)) -> Result<String> {
+        self.reference = self.commit(warn)?;
         Ok(self.reference.clone())
     }
 

@@ -9,6 +9,7 @@ use image::layout::SCHEME;
 
 use super::remote_cache::CacheLocation;
 use crate::error::{Error, Result};
+use crate::output::options::warn;
 
 /// Reads a Dockerfile, falling back to `dockerfile` if `Dockerfile` does not exist.
 pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
@@ -35,12 +36,16 @@ pub fn resolve_sources(
         let dockerfile = text.map_or_else(|| read_dockerfile(&Path::new(context).join(name)), Ok)?;
         return Ok(BuildSources::from_directory(Path::new(context), dockerfile)?);
     };
-    Ok(BuildSources::from_remote(&remote, name, text, keep_git_dir, &Fetcher::for_user())?)
+    Ok(BuildSources::from_remote(&remote, name, text, keep_git_dir, &Fetcher::for_user(warn))?)
 }
 
 /// Parses `context` as a remote source. Returns `None` if it is a local path.
 pub fn parse_remote(context: &str) -> Result<Option<Remote>> {
-    if Path::new(context).is_dir() { Ok(None) } else { Ok(Remote::parse(context, &Fetcher::for_user()).transpose()?) }
+    if Path::new(context).is_dir() {
+        Ok(None)
+    } else {
+        Ok(Remote::parse(context, &Fetcher::for_user(warn)).transpose()?)
+    }
 }
 
 /// Additional named build contexts (`--build-context`).
@@ -88,7 +93,7 @@ fn load_named_context(source: &str) -> Result<BuildContext> {
             instead: "use a directory, a git repository, an archive URL, docker-image:// or oci-layout://".into(),
         }),
         None => Ok(BuildContext::from_directory(Path::new(source), ignore_rules(Path::new(source), None)?)?),
-        Some(remote) => Ok(remote.fetch_tree(&Fetcher::for_user())?),
+        Some(remote) => Ok(remote.fetch_tree(&Fetcher::for_user(warn))?),
     }
 }
 

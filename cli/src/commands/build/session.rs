@@ -14,6 +14,7 @@ use super::remote_cache::{self, CacheLocation, CacheTo};
 use super::ssh_agent::SshAgent;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::output::options::warn;
 use crate::registry;
 
 /// The inputs and destinations of one build.
@@ -52,7 +53,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
         contexts: contexts.into_iter().map(|(name, files)| (name, Box::new(files) as Box<dyn LazyContext>)).collect(),
         images: caches.into_iter().chain(layouts).map(CacheLocation::into_source).collect(),
         keyring: Box::new(UserKeyring { agents }),
-        fetcher: Fetcher { access: git_access(&start), ..Fetcher::for_user() },
+        fetcher: Fetcher { access: git_access(&start), ..Fetcher::for_user(warn) },
     };
 
     let session = Session::new(client, resources).await?;

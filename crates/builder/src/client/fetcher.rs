@@ -21,12 +21,14 @@ pub struct Fetcher {
     pub access: Access,
     /// Transfers are cancelled when the sender of this channel is dropped.
     pub cancel: Option<watch::Receiver<()>>,
+    /// Reports a warning about a source.
+    pub warn: fn(&str),
 }
 
 impl Fetcher {
     /// Returns the settings for sources that the user of this process has named.
-    pub fn for_user() -> Fetcher {
-        Fetcher { temp_dir: std::env::temp_dir(), access: Access::USER, cancel: None }
+    pub fn for_user(warn: fn(&str)) -> Fetcher {
+        Fetcher { temp_dir: std::env::temp_dir(), access: Access::USER, cancel: None, warn }
     }
 
     /// Blocks until `transfer` completes or is cancelled. The transfer has its own thread, so it may block on files.

@@ -54,7 +54,7 @@ impl Remote {
     /// version that the server reports, if any.
     pub fn pin(&mut self, fetcher: &Fetcher) -> Result<Option<String>> {
         match self {
-            Remote::Repository(repository) => Ok(Some(repository.pin()?)),
+            Remote::Repository(repository) => Ok(Some(repository.pin(fetcher.warn)?)),
             Remote::File(url) => fetcher.run(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
         }
     }
@@ -76,7 +76,7 @@ impl Remote {
     pub fn fetch(&self, keep_git_dir: bool, fetcher: &Fetcher) -> Result<BuildContext> {
         match self {
             Remote::Repository(repository) => {
-                let checkout = Checkout::new(repository, keep_git_dir, &fetcher.temp_dir)?;
+                let checkout = Checkout::new(repository, keep_git_dir, fetcher)?;
                 let root = checkout.root.join(repository.subpath());
                 repository.check_contained(&checkout.root, &root)?;
                 BuildContext::snapshot(&root, &fetcher.temp_dir)
@@ -109,9 +109,9 @@ struct Checkout {
 }
 
 impl Checkout {
-    fn new(repository: &GitRef, keep_git_dir: bool, temp_dir: &Path) -> Result<Checkout> {
-        let commit = repository.commit()?;
-        let checkout = Checkout::create_dir(temp_dir)?;
+    fn new(repository: &GitRef, keep_git_dir: bool, fetcher: &Fetcher) -> Result<Checkout> {
+        let commit = repository.commit(fetcher.warn)?;
+        let checkout = Checkout::create_dir(&fetcher.temp_dir)?;
         repository.check_out(&checkout.root, &commit)?;
         repository.check_out_submodules(&checkout.root)?;
         if !keep_git_dir {

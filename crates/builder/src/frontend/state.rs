@@ -70,7 +70,13 @@ impl Frontend {
     /// Returns a fetcher that has none of the daemon's git credentials, and a guard that cancels it when dropped.
     pub fn fetcher(&self) -> (Fetcher, watch::Sender<()>) {
         let (guard, cancel) = watch::channel(());
-        (Fetcher { temp_dir: self.engine.temp_dir().to_owned(), access: Access::NONE, cancel: Some(cancel) }, guard)
+        let fetcher = Fetcher {
+            temp_dir: self.engine.temp_dir().to_owned(),
+            access: Access::NONE,
+            cancel: Some(cancel),
+            warn: |warning| tracing::warn!(warning, "a build uses an insecure source"),
+        };
+        (fetcher, guard)
     }
 
     /// Returns the client of one of the caller's sessions. With an empty ID, the client offers no services.

@@ -11,16 +11,17 @@ use sys::git::GitRef;
 
 use super::{cache_path, create_private_dir};
 use crate::error::{Error, Result};
+use crate::frontend::Frontend;
 
 /// The default Compose file names, in order of preference.
 const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Checks out the repository unless it is cached, and returns the local path of its Compose file.
-pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
+pub fn fetch(frontend: &dyn Frontend, repository: &GitRef) -> Result<PathBuf> {
     crate::settings::require_remotes("git", "COMPOSE_EXPERIMENTAL_GIT_REMOTE")?;
     let cache = cache_path("compose-git")?;
     create_private_dir(&cache)?;
-    let commit = repository.commit()?;
+    let commit = repository.commit(|warning| frontend.warn(warning))?;
     let checkout = cache.join(&commit).join(repository.base_name());
     if !checkout.is_dir() {
         check_out(repository, &cache, &commit, &checkout)?;

@@ -70,7 +70,9 @@ pub fn fetch_if_remote(frontend: &dyn Frontend, path: &str) -> Option<Result<Pat
 
     if let Some(repository) = GitRef::parse(path) {
         return Some(
-            repository.map_err(Error::from).and_then(|repository| fetch_once(path, || git::fetch(&repository))),
+            repository
+                .map_err(Error::from)
+                .and_then(|repository| fetch_once(path, || git::fetch(frontend, &repository))),
         );
     }
 
