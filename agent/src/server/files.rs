@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::upload::Upload;
+use super::upload;
 use super::{NodeService, ResponseStream, RpcResult, blocking};
 use crate::archive::path::{archive_name, clean};
 use crate::archive::{ArchiveResponse, FileOperation, HelperProcess, Output, Stat};
@@ -196,7 +196,7 @@ impl NodeService {
             .files(id, FileScope::Layers, FileOperation::Layer { mount_points: Vec::new(), newest: None })
             .await?;
         let (failed, failure) = oneshot::channel();
-        let layer = Upload::from_task(task, failed);
+        let layer = upload::from_task(task, failed);
         let images = self.node().images.clone();
         let created = blocking("creating an image", move || Ok(images.commit(&parent, layer, options)?)).await;
 

@@ -28,13 +28,12 @@ mod reset;
 mod stats;
 pub mod status;
 mod stdio;
-mod upload;
+pub mod upload;
 mod volume_backup;
 mod volumes;
 mod wait;
 
 pub use images::{ImagesService, credentials};
-pub use upload::Upload;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! Each operation runs on one blocking thread from start to end. A client that disconnects therefore cannot release the
 //! volume's lock, or unpause its containers, while files are still being copied or renamed.
 
-use std::io::{self, BufWriter, Write};
+use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 
 use api::node as wire;
@@ -13,15 +13,12 @@ use model::event::EventType;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::{NodeService, ResponseStream, Upload, blocking};
+use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
 use crate::mounts::{Snapshot, Staging, VolumeRecord, Volumes};
 use crate::node::Node;
 use crate::offload::block_on;
 use crate::{Error, Result, clock};
-
-/// The size of the chunks of an export, in bytes.
-const CHUNK: usize = 256 << 10;
 
 async fn run<T: Send + 'static>(
     service: &NodeService,
@@ -137,7 +134,8 @@ pub async fn export_volume(
     let node = service.node().clone();
     let (sender, receiver) = mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = export(&node, request, BufWriter::with_capacity(CHUNK, Download(sender.clone()))) {
+        let writer = api::chunks::writer(sender.clone(), |data| Ok(wire::VolumeChunk { data }));
+        if let Err(error) = export(&node, request, writer) {
             // The client may have disconnected.
             let _ = sender.blocking_send(Err(error.into()));
         }
@@ -178,20 +176,6 @@ fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> R
     })
 }
 
-/// Sends each write to the client as one chunk.
-struct Download(mpsc::Sender<Result<wire::VolumeChunk, Status>>);
-
-impl Write for Download {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Ok(wire::VolumeChunk { data: bytes.to_vec() }));
-        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 pub async fn import_volume(
     service: &NodeService,
     mut stream: Streaming<wire::ImportVolumeRequest>,
@@ -200,7 +184,7 @@ pub async fn import_volume(
     let Some(Part::Volume(name)) = stream.message().await?.and_then(|message| message.part) else {
         return Err(Status::invalid_argument("invalid upload stream: the first message must name the volume"));
     };
-    let archive = Upload::from_stream(stream, |message| match message.part? {
+    let archive = upload::from_stream(stream, |message| match message.part? {
         Part::Chunk(chunk) => Some(chunk),
         Part::Volume(_) => None,
     });

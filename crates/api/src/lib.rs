@@ -3,6 +3,7 @@
 //! - [`wire`]: code generated from `proto/`, used only on the wire, in the Raft log and in the agent's database
 //! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
 //! - [`client`]: connections to a daemon, and retries while the managers are unavailable
+//! - [`chunks`]: blocking readers and writers for streaming RPCs
 //! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
@@ -18,6 +19,7 @@
 
 pub mod aead;
 pub mod blocking_io;
+pub mod chunks;
 pub mod client;
 pub mod cloned;
 pub mod convert;

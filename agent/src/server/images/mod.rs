@@ -26,7 +26,7 @@ use tonic::{Status, Streaming};
 pub use registry::credentials;
 pub use server::ImagesService;
 
-use super::upload::Upload;
+use super::upload;
 use super::{NodeService, blocking};
 use crate::containers::ContainerManager;
 use crate::images::is_cluster_image;
@@ -67,7 +67,7 @@ pub async fn import_image(
             let registries = service.node().image_sources.registries();
             Box::new(remote::download(registries, &url, &service.parts.data_dir).await?)
         }
-        None => Box::new(Upload::from_stream(stream, |message: wire::ImportImageRequest| match message.part? {
+        None => Box::new(upload::from_stream(stream, |message: wire::ImportImageRequest| match message.part? {
             Part::Chunk(chunk) => Some(chunk),
             Part::Header(_) => None,
         })),
@@ -95,7 +95,7 @@ pub async fn load_image(
         return Err(Status::invalid_argument("invalid upload stream: the first message of a load must be its header"));
     };
     let platform = platform(header.platform.as_deref())?.unwrap_or_else(Platform::host);
-    let upload = Upload::from_stream(stream, |message: wire::LoadImageRequest| match message.part? {
+    let upload = upload::from_stream(stream, |message: wire::LoadImageRequest| match message.part? {
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });

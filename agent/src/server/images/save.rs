@@ -1,7 +1,5 @@
 //! The `Save` RPC, which streams an image archive as it is written.
 
-use std::io::{self, Write};
-
 use api::image as wire;
 use model::event::EventType;
 use tokio::sync::mpsc;
@@ -12,8 +10,6 @@ use super::platform;
 use super::server::{ImagesService, ResponseStream};
 use crate::Error;
 
-/// Maximum size in bytes of one message.
-const CHUNK_BYTES: usize = 256 << 10;
 /// Number of chunks buffered for a slow client.
 const CHANNEL_CAPACITY: usize = 4;
 
@@ -29,7 +25,7 @@ pub async fn save(
     let node = service.node().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::task::spawn_blocking(move || {
-        let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender.clone()));
+        let writer = api::chunks::writer(sender.clone(), |chunk| Ok(wire::SaveChunk { chunk }));
         match node.images.save(&request.images, platform.as_ref(), writer) {
             Ok(saved) => saved.iter().map(ToString::to_string).for_each(|id| {
                 node.events.record(EventType::Image, "save", &id, &[("name", id.clone())]);
@@ -39,22 +35,4 @@ pub async fn save(
         }
     });
     Ok(ReceiverStream::new(receiver))
-}
-
-/// A writer that sends its data to the client as `SaveChunk` messages.
-struct ChunkWriter(mpsc::Sender<Result<wire::SaveChunk, Status>>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = wire::SaveChunk { chunk: bytes[..bytes.len().min(CHUNK_BYTES)].to_vec() };
-        let count = chunk.chunk.len();
-        match self.0.blocking_send(Ok(chunk)) {
-            Ok(()) => Ok(count),
-            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected")),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

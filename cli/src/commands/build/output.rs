@@ -1,8 +1,9 @@
 //! The destination of a build result (`--output`).
 
-use std::io::Write;
+use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
+use api::chunks::{Chunk, ChunkReader};
 use api::image::BuildExport;
 use image::fs_archive::{ExtractOptions, OnConflict, Owner, ResolveMode, Root, extract};
 use tokio::sync::mpsc;
@@ -103,7 +104,7 @@ impl Output {
 /// Receives the build result from the daemon in chunks and writes it to the `--output` destination.
 #[derive(Debug)]
 pub struct Sink {
-    chunks: Option<mpsc::Sender<Vec<u8>>>,
+    chunks: Option<mpsc::Sender<Chunk>>,
     work: Option<JoinHandle<Result<()>>>,
 }
 
@@ -128,14 +129,12 @@ impl Sink {
                         keep_directories: false,
                     };
 
-                    let mut chunks = ChunkReader { chunks, current: Vec::new(), position: 0, received_any: false };
-                    let extracted = extract(&mut chunks, &root, b"", options);
-                    // Ignore the extraction error if no data arrived. In that case the build failed, and the build
-                    // error is more useful.
-                    if !chunks.received_any {
+                    let mut chunks = ChunkReader::new(chunks);
+                    // If no data arrives, the build has failed, and its error is more useful than the extraction's.
+                    if chunks.fill_buf().is_ok_and(|data| data.is_empty()) {
                         return Ok(());
                     }
-                    extracted.map(drop).map_err(|error| Error::Files(error.to_string()))
+                    extract(chunks, &root, b"", options).map(drop).map_err(|error| Error::Files(error.to_string()))
                 })
             }
             Output::Tar(path) | Output::Archive(path) => write_file(path, chunks)?,
@@ -146,7 +145,7 @@ impl Sink {
     /// Queues a chunk for writing.
     pub async fn write(&mut self, bytes: Vec<u8>) -> Result<()> {
         if let Some(chunks) = &self.chunks
-            && chunks.send(bytes).await.is_err()
+            && chunks.send(Ok(bytes)).await.is_err()
         {
             return self.finish().await;
         }
@@ -163,7 +162,7 @@ impl Sink {
     }
 }
 
-fn write_file(path: &Path, mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<JoinHandle<Result<()>>> {
+fn write_file(path: &Path, mut chunks: mpsc::Receiver<Chunk>) -> Result<JoinHandle<Result<()>>> {
     let failed = |path: &Path| {
         let path = path.to_path_buf();
         move |source| Error::File { action: "write", path, source }
@@ -176,30 +175,8 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Vec<u8>>) -> Result<JoinHa
 
     Ok(tokio::task::spawn_blocking(move || {
         while let Some(chunk) = chunks.blocking_recv() {
-            out.write_all(&chunk).map_err(failed(&path))?;
+            chunk.and_then(|chunk| out.write_all(&chunk)).map_err(failed(&path))?;
         }
         out.flush().map_err(failed(&path))
     }))
-}
-
-/// Adapts a channel of byte chunks to `Read`.
-struct ChunkReader {
-    chunks: mpsc::Receiver<Vec<u8>>,
-    current: Vec<u8>,
-    position: usize,
-    received_any: bool,
-}
-
-impl std::io::Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        while self.position == self.current.len() {
-            let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
-            (self.current, self.position, self.received_any) = (chunk, 0, true);
-        }
-        let rest = &self.current[self.position..];
-        let count = rest.len().min(buffer.len());
-        buffer[..count].copy_from_slice(&rest[..count]);
-        self.position += count;
-        Ok(count)
-    }
 }

@@ -1,6 +1,6 @@
 //! A build whose inputs are known.
 
-use agent::server::Upload;
+use api::chunks::ChunkReader;
 use api::image::build_output::Output;
 use api::image::{BuildCacheExport, BuildDone, BuildExport, BuildStart};
 use docker_api::http::Engine;
@@ -74,7 +74,7 @@ impl Job {
     /// Runs the build, and stores the archive that it exports in a temporary file.
     pub async fn run_to_archive(&self, run: Run, progress: &Progress) -> Result<(Built, BuildContext)> {
         let (output, mut chunks) = mpsc::channel(1);
-        let (sender, upload) = Upload::channel();
+        let (sender, upload) = ChunkReader::channel();
         let forward = async move {
             while let Some(chunk) = chunks.recv().await {
                 let _ = sender.send(Ok(chunk)).await;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
-use agent::server::Upload;
+use api::chunks::ChunkReader;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 
@@ -31,7 +31,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
 
 /// Stores an archive, which may be compressed, in an anonymous file. Its paths are never used on this host.
 pub async fn receive_archive(mut chunks: Chunks, fetcher: &Fetcher) -> Result<BuildContext> {
-    let (sender, upload) = Upload::channel();
+    let (sender, upload) = ChunkReader::channel();
     let temp_dir = fetcher.temp_dir.clone();
     let forward = async move {
         let stalled = |_| Error::Input(format!("received no data of the archive for {} s", IDLE_TIMEOUT.as_secs()));

@@ -1,6 +1,6 @@
 //! Exports the result of a build as an image, an archive or files.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::sync::Arc;
 
 use agent::Node;
@@ -17,9 +17,6 @@ use wire::build_output::Output;
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
-
-/// Maximum size in bytes of one export message.
-const CHUNK_BYTES: usize = 256 << 10;
 
 impl Builder {
     /// Exports the target stage of each platform.
@@ -150,7 +147,7 @@ impl Builder {
         let store = self.store.clone();
         let sender = self.client.sender();
         let saved = blocking("writing an archive", move || {
-            let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
+            let writer = export_writer(sender);
             Ok(store.save_built(&images, &names, writer)?)
         });
         let digest = Some(saved.await?.to_string());
@@ -168,7 +165,7 @@ impl Builder {
         let sender = self.client.sender();
         let newest = self.start.source_date_epoch;
         let packed = blocking("packing files", move || {
-            let mut writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
+            let mut writer = export_writer(sender);
             crate::layer::pack_trees(&trees, newest, &mut writer)?;
             writer.flush().map_err(agent::Error::io("send", "the image's files"))
         });
@@ -195,20 +192,7 @@ impl Drop for TemporaryImages {
     }
 }
 
-/// A writer that sends its data to the client as export messages.
-struct ChunkWriter(mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK_BYTES);
-        let output = Some(Output::Export(bytes[..count].to_vec()));
-        match self.0.blocking_send(Ok(wire::BuildOutput { output })) {
-            Ok(()) => Ok(count),
-            Err(_) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected")),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+/// Returns a writer that sends its data to the client as export messages.
+fn export_writer(sender: mpsc::Sender<std::result::Result<wire::BuildOutput, Status>>) -> impl Write {
+    api::chunks::writer(sender, |chunk| Ok(wire::BuildOutput { output: Some(Output::Export(chunk)) }))
 }

@@ -9,7 +9,7 @@ use agent::executor::resolve_build_devices;
 use agent::mounts::SecretPayloads;
 use agent::offload::blocking;
 use agent::record::BUILD_LABEL;
-use agent::server::Upload;
+use agent::server::upload;
 use agent::shim_client::{self, Event};
 use api::image as wire;
 use futures::FutureExt;
@@ -255,7 +255,7 @@ impl Builder {
         let task = FileOperation::Layer { mount_points: mounted.targets.clone(), newest };
         let task = self.node.containers.files(id, FileScope::Layers, task).await?;
         let (failed, failure) = oneshot::channel();
-        let upload = Upload::from_task(task, failed);
+        let upload = upload::from_task(task, failed);
         let store = self.store.clone();
         let layer = blocking("committing the changes of a RUN step", move || Ok(store.add_layer(upload)?)).await;
         match (layer, failure.await) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use agent::offload::blocking;
-use agent::server::Upload;
+use api::chunks::ChunkReader;
 use api::image as wire;
 use image::Store;
 use image::store::{CacheKey, CacheRecord};
@@ -223,11 +223,11 @@ impl BuildSession {
         &self,
         origin: &Origin,
         what: What,
-        read: impl FnOnce(Upload) -> agent::Result<()> + Send + 'static,
+        read: impl FnOnce(ChunkReader) -> agent::Result<()> + Send + 'static,
     ) -> Result<()> {
         let mut inputs = self.inputs.lock().await;
         self.request(origin, what).await?;
-        let (chunks, upload) = Upload::channel();
+        let (chunks, upload) = ChunkReader::channel();
         let receive = blocking("receiving build files", move || read(upload));
         let forward = async {
             loop {
