@@ -47,6 +47,7 @@ pub mod rootfs;
 pub mod snapshot;
 pub mod store;
 pub mod symlink;
+mod xattr;
 
 pub use archive::Limits;
 pub use error::{Error, Result};

@@ -101,12 +101,7 @@ fn write_failed(path: &[u8], error: io::Error) -> Error {
 }
 
 fn blank_header(kind: EntryType, name: &[u8]) -> Header {
-    let mut header = Header::new_ustar();
-    header.set_entry_type(kind);
-    header.set_uid(0);
-    header.set_gid(0);
-    header.set_mtime(0);
-    header.set_size(0);
+    let mut header = super::header(kind, 0, 0);
     copy_truncated(&mut header.as_old_mut().name, name);
     header
 }

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, Stat};
 
+use super::Root;
 use super::layer::is_mount_point;
 use super::node::Node;
 use super::pack::{check_depth, read_error};
-use super::{Root, xattr};
 use crate::error::Result;
 use crate::rootfs::{MergedDir, MergedEntry, MergedRoot, is_whiteout};
+use crate::xattr;
 
 /// The way in which a path differs from the lower layers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

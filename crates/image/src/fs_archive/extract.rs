@@ -3,18 +3,20 @@
 use std::ffi::CStr;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, XattrFlags};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
+use super::node::Node;
 use super::{IdMap, Root};
 use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited, TarReader};
 use crate::create::{self, open_dir, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::lookup::{resolve_at, stat_at};
 use crate::snapshot::{c_string, components, remove_at};
+use crate::xattr::is_overlay;
 
 /// Maximum number of entries in one archive. A copy may have more entries than an image layer.
 const ENTRIES_MAX: u64 = 20_000_000;
@@ -331,13 +333,11 @@ impl<'a> Extraction<'a> {
     fn overwrite(&mut self, parent: &OwnedFd, name: &CStr, entry: &Entry, content: &mut impl Read) -> Result<()> {
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let open = || -> Result<File, Errno> {
-            let node = rustix::fs::openat(parent, name, flags, Mode::empty())?;
-            if FileType::from_raw_mode(rustix::fs::fstat(&node)?.st_mode) != FileType::RegularFile {
+            let node = Node::new(rustix::fs::openat(parent, name, flags, Mode::empty())?)?;
+            if node.kind() != FileType::RegularFile {
                 return Err(Errno::BUSY);
             }
-            let path = format!("/proc/self/fd/{}", node.as_raw_fd());
-            let flags = OFlags::WRONLY | OFlags::TRUNC | OFlags::CLOEXEC;
-            rustix::fs::open(path.as_str(), flags, Mode::empty()).map(File::from)
+            node.reopen(OFlags::WRONLY | OFlags::TRUNC)
         };
 
         let mut file = open().map_err(|error| write_error(entry, error))?;
@@ -423,8 +423,7 @@ impl<'a> Extraction<'a> {
     }
 
     fn allows_xattr(&self, attribute: &[u8]) -> bool {
-        let overlay = attribute.starts_with(b"trusted.overlay.") || attribute.starts_with(b"user.overlay.");
-        !overlay && (matches!(self.options.owner, Owner::Preserve(_)) || attribute.starts_with(b"user."))
+        !is_overlay(attribute) && (matches!(self.options.owner, Owner::Preserve(_)) || attribute.starts_with(b"user."))
     }
 }
 

@@ -9,10 +9,11 @@ use rustix::fs::FileType;
 
 use super::node::Node;
 use super::pack::{Packer, check_depth, read_error};
-use super::{IdMap, MOUNT_POINTS, Root, xattr};
+use super::{IdMap, MOUNT_POINTS, Root};
 use crate::archive::{Entry, Kind};
 use crate::error::{Error, Result};
 use crate::rootfs::{MergedRoot, is_whiteout};
+use crate::xattr;
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";

@@ -25,7 +25,6 @@ mod root;
 mod size;
 #[cfg(test)]
 mod tests;
-mod xattr;
 
 use std::fs::File;
 use std::os::fd::OwnedFd;

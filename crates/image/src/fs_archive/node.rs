@@ -8,10 +8,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use rustix::fs::{Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
+use super::IdMap;
 use super::root::link_target;
-use super::{IdMap, xattr};
 use crate::archive::{Entry, Kind};
 use crate::error::{Error, Result};
+use crate::xattr;
 
 /// Maximum number of entries in one directory. The limit bounds the memory needed to sort their names.
 const NAMES_LIMIT: usize = 1_000_000;

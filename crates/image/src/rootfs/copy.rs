@@ -17,6 +17,7 @@ use super::merged::{Leaf, MergedDir, MergedEntry};
 use crate::archive::Kind;
 use crate::create::{self, open_dir, proc_path, set_owner_and_mode};
 use crate::error::{Error, Result};
+use crate::xattr;
 
 /// Maximum directory depth that is copied.
 pub(super) const DEPTH_LIMIT: usize = 300;
@@ -179,8 +180,12 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
 
     let from = proc_path(&leaf.dir, name);
     let to = proc_path(target, name);
-    for key in xattr_names(|buffer| rustix::fs::llistxattr(from.as_slice(), buffer))? {
-        let value = read_xattr(|buffer| rustix::fs::lgetxattr(from.as_slice(), key.as_slice(), buffer))?;
+    let xattrs = xattr::read_with(
+        |buffer| rustix::fs::llistxattr(from.as_slice(), buffer),
+        |key, buffer| rustix::fs::lgetxattr(from.as_slice(), key, buffer),
+        is_copied,
+    )?;
+    for (key, value) in xattrs {
         rustix::fs::lsetxattr(to.as_slice(), key.as_slice(), &value, XattrFlags::empty())?;
     }
 
@@ -192,8 +197,13 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
 /// setuid bits and capabilities.
 pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
     set_owner_and_mode(&target, Some(owner(stat)), stat.st_mode & 0o7777)?;
-    for key in xattr_names(|buffer| rustix::fs::flistxattr(&source, buffer))? {
-        let value = read_xattr(|buffer| rustix::fs::fgetxattr(&source, key.as_slice(), buffer))?;
+
+    let xattrs = xattr::read_with(
+        |buffer| rustix::fs::flistxattr(&source, buffer),
+        |key, buffer| rustix::fs::fgetxattr(&source, key, buffer),
+        is_copied,
+    )?;
+    for (key, value) in xattrs {
         match rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty()) {
             // As in Docker, a volume on a file system without xattrs, such as NFS, still gets the files.
             Err(Errno::NOTSUP) => {}
@@ -203,28 +213,9 @@ pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -
     rustix::fs::futimens(&target, &times(stat))
 }
 
-/// Lists a file's xattr names, excluding those that belong to overlayfs.
-fn xattr_names(list: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<Vec<u8>>, Errno> {
-    let names = read_xattr(list)?;
-    let names = names.split(|&b| b == 0).filter(|name| !name.is_empty() && !name.starts_with(b"trusted.overlay."));
-    Ok(names.map(<[u8]>::to_vec).collect())
-}
-
-/// Reads an xattr value or name list of at most 64 KiB, which is the Linux limit.
-fn read_xattr(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
-    for size in [512, 64 << 10] {
-        let mut buffer = vec![0; size];
-        match read(&mut buffer) {
-            Ok(length) => {
-                buffer.truncate(length);
-                return Ok(buffer);
-            }
-            Err(Errno::RANGE) => {}
-            Err(Errno::NOTSUP) => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        }
-    }
-    Err(Errno::RANGE)
+/// Returns whether an xattr is copied. Those with which overlayfs merges the layers are not.
+fn is_copied(name: &[u8]) -> bool {
+    !name.starts_with(b"trusted.overlay.")
 }
 
 fn owner(stat: &Stat) -> (Uid, Gid) {

@@ -9,11 +9,12 @@ use std::rc::Rc;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use super::{OPAQUE_XATTR, is_whiteout};
+use super::is_whiteout;
 use crate::create::open_dir;
 use crate::error::{Error, Result};
 use crate::lookup::stat_at;
 use crate::symlink::SYMLINK_LIMIT;
+use crate::xattr::OPAQUE_XATTR;
 
 /// A directory in the merged view, made up of the matching directories of each layer, top first. The list is never
 /// empty.

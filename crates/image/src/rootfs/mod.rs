@@ -19,9 +19,6 @@ use rustix::fs::{FileType, Mode, OFlags, Stat};
 use crate::error::{Error, Result};
 pub use merged::{Leaf, MergedDir, MergedEntry};
 
-/// The xattr that marks a directory as opaque: overlayfs then hides its contents in lower layers.
-pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
-
 /// Returns whether a file is an overlayfs whiteout, that is, a character device 0/0.
 pub(crate) fn is_whiteout(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0

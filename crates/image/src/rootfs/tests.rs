@@ -4,6 +4,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use rustix::fs::{CWD, Mode, XattrFlags};
 
 use super::*;
+use crate::xattr::OPAQUE_XATTR;
 
 /// Creates the layer `top` over the layer `low`, with a whiteout, an opaque directory, a merged directory and links.
 fn fixture() -> (tempfile::TempDir, MergedRoot) {

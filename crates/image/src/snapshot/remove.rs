@@ -4,9 +4,10 @@ use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, Dir, FileType};
 use rustix::io::Errno;
 
+use crate::create::open_dir;
 use crate::error::{Error, Result};
 
 /// Maximum depth of recursion. Deeper directories are first moved to the top of the tree, which bounds file descriptor
@@ -39,15 +40,6 @@ pub(crate) fn remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
         }
     }
     rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR)
-}
-
-fn open_dir(parent: impl AsFd, name: &CStr) -> Result<OwnedFd, Errno> {
-    rustix::fs::openat(
-        parent,
-        name,
-        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
-        Mode::empty(),
-    )
 }
 
 fn empty_dir(dir: &OwnedFd, top: &OwnedFd, depth: usize, moved: &mut u64) -> Result<(), Errno> {

@@ -18,7 +18,8 @@ use crate::create::{self, open_dir, proc_path, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
 use crate::lookup::stat_at;
-use crate::rootfs::{OPAQUE_XATTR, is_whiteout};
+use crate::rootfs::is_whiteout;
+use crate::xattr::{OPAQUE_XATTR, is_overlay};
 
 const COPY_BUFFER: usize = 256 << 10;
 const WHITEOUT: &[u8] = b".wh.";
@@ -299,8 +300,7 @@ fn apply_metadata(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
 
 /// Rejects an entry that has overlayfs xattrs, which would let an archive redirect lookups and forge whiteouts.
 fn check_xattrs(entry: &Entry) -> Result<()> {
-    let current = |name: &[u8]| name.starts_with(b"trusted.overlay.") || name.starts_with(b"user.overlay.");
-    match entry.xattrs.iter().find(|(name, _)| current(name)) {
+    match entry.xattrs.iter().find(|(name, _)| is_overlay(name)) {
         Some((name, _)) => Err(Error::entry(
             &entry.path,
             format!("the xattr {} is reserved for overlayfs", String::from_utf8_lossy(name)),
