@@ -7,7 +7,6 @@ use model::{ContainerId, PortSpec, Protocol};
 use super::ContainerManagerInner;
 use super::state::{Entry, State};
 use crate::Result;
-use crate::network::plan::ports_conflict;
 use crate::network::port_allocated_error;
 use crate::record::ContainerRecord;
 
@@ -77,7 +76,7 @@ impl State {
         let is_task = |entry: &Entry| entry.record.task.is_some() && !entry.record.ports.is_empty();
         let own = self.entries.get(&id).filter(|entry| is_task(entry) && entry.machine.should_run());
         own.into_iter().flat_map(move |own| {
-            let is_needed = |held: &PortSpec| own.record.ports.iter().any(|port| ports_conflict(port, held));
+            let is_needed = |held: &PortSpec| own.record.ports.iter().any(|port| port.conflicts_with(held));
             let leaving = self.entries.values().filter(move |other| is_task(other) && !other.machine.should_run());
             leaving.filter(move |other| other.record.ports.iter().any(is_needed))
         })

@@ -59,7 +59,7 @@ pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
 use gateway::sort_by_preference;
 pub use local::{NetworkView, mode_network};
-use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_conflict, service_ports};
+use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;
 use state::State;
@@ -487,9 +487,9 @@ impl NetworkController {
             let is_replica = |other: &Sandbox| active.service.is_some() && other.service == active.service;
             let others = state.sandboxes.iter().filter(|(id, other)| **id != record.id && !is_replica(other));
             let mut container_bound = others.flat_map(|(_, other)| other.ports.iter().map(|port| (&other.name, port)));
-            let container = container_bound.find(|(_, other)| ports_conflict(port, other));
+            let container = container_bound.find(|(_, other)| port.conflicts_with(other));
             let holder = container.map(|(name, _)| format!("container {name}")).or_else(|| {
-                let service = service_bound.iter().find(|(_, other)| ports_conflict(port, other));
+                let service = service_bound.iter().find(|(_, other)| port.conflicts_with(other));
                 service.map(|(service, _)| format!("service {}", service.name))
             });
             if let Some(holder) = holder {

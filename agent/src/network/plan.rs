@@ -366,14 +366,6 @@ pub fn conflicting_container<'a>(own: &BTreeMap<PortKey, &'a str>, port: &PortSp
     same.find(|((_, _, address), _)| addresses_conflict(*address, host_ip)).map(|(_, name)| *name)
 }
 
-/// Returns whether two published ports conflict: same protocol, same host port and overlapping host addresses.
-pub fn ports_conflict(one: &PortSpec, other: &PortSpec) -> bool {
-    match (port_key(one), port_key(other)) {
-        (Some((p, n, a)), Some((q, m, b))) => p == q && n == m && addresses_conflict(a, b),
-        _ => false,
-    }
-}
-
 /// Returns the ports that services publish on this node, each with its service. These are all ingress ports, plus the
 /// host-mode ports of services with a task here.
 pub fn service_ports<'a>(

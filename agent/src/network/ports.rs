@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use model::{PortRange, PortSpec, Protocol, addresses_conflict};
 
-use super::plan::{ports_conflict, service_ports};
+use super::plan::service_ports;
 use super::{NetworkController, port_allocated_error};
 use crate::{Error, Result};
 
@@ -96,7 +96,7 @@ fn check_duplicates(ports: &[PortSpec]) -> Result<()> {
     let mut seen: BTreeMap<(Protocol, Option<u16>), Vec<&PortSpec>> = BTreeMap::new();
     for port in ports {
         let same = seen.entry((port.protocol, port.published)).or_default();
-        if let Some(other) = same.iter().find(|other| **other != port && ports_conflict(port, other)) {
+        if let Some(other) = same.iter().find(|other| **other != port && port.conflicts_with(other)) {
             return Err(port_allocated_error(port, format!("port {} of the same container", other.target)));
         }
         same.push(port);

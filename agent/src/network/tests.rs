@@ -12,7 +12,7 @@ use super::attachments::remote_conflict;
 use super::claims;
 use super::conflicts::{containers_on_excluded_networks, overlapping_local};
 use super::names::dns_tables;
-use super::plan::{Inputs, Sandbox, SandboxAttachment, interface_names, plan, ports_conflict, service_ports};
+use super::plan::{Inputs, Sandbox, SandboxAttachment, interface_names, plan, service_ports};
 use super::rejected::describe_rejections;
 use super::resolved::ResolvedNetwork;
 
@@ -464,19 +464,16 @@ fn same_port_conflicts_unless_host_address_or_protocol_differs() {
         host_ip: host_ip.map(|text| text.parse().unwrap()),
         ..port(published, PublishMode::Host)
     };
-    assert!(ports_conflict(&on(None, 80), &on(Some("10.0.0.1"), 80)));
-    assert!(ports_conflict(&on(Some("0.0.0.0"), 80), &on(Some("10.0.0.1"), 80)));
-    assert!(!ports_conflict(&on(Some("10.0.0.2"), 80), &on(Some("10.0.0.1"), 80)));
-    assert!(!ports_conflict(&on(None, 80), &on(None, 81)));
-    assert!(
-        !ports_conflict(&on(Some("0.0.0.0"), 80), &on(Some("::"), 80)),
-        "different address families do not conflict"
-    );
-    assert!(ports_conflict(&on(Some("::"), 80), &on(Some("::1"), 80)));
-    assert!(ports_conflict(&on(None, 80), &on(Some("::1"), 80)));
+    assert!(on(None, 80).conflicts_with(&on(Some("10.0.0.1"), 80)));
+    assert!(on(Some("0.0.0.0"), 80).conflicts_with(&on(Some("10.0.0.1"), 80)));
+    assert!(!on(Some("10.0.0.2"), 80).conflicts_with(&on(Some("10.0.0.1"), 80)));
+    assert!(!on(None, 80).conflicts_with(&on(None, 81)));
+    assert!(!on(Some("0.0.0.0"), 80).conflicts_with(&on(Some("::"), 80)), "different address families do not conflict");
+    assert!(on(Some("::"), 80).conflicts_with(&on(Some("::1"), 80)));
+    assert!(on(None, 80).conflicts_with(&on(Some("::1"), 80)));
 
     let udp = PortSpec { protocol: Protocol::Udp, ..on(None, 80) };
-    assert!(!ports_conflict(&on(None, 80), &udp));
+    assert!(!on(None, 80).conflicts_with(&udp));
 }
 
 #[test]

@@ -12,7 +12,6 @@ use tonic::Status;
 
 use super::findings::{self, error_finding};
 use super::{NodeService, blocking};
-use crate::network::plan::ports_conflict;
 use crate::network::ports::try_bind;
 use crate::proxy::{ProxySupervisor, listeners};
 
@@ -151,7 +150,7 @@ fn route_problems(
 ) -> Vec<wire::SettingFinding> {
     let Some(spec) = specs.iter().find(|spec| !spec.routes.is_empty()) else { return Vec::new() };
     let problem = |(port, flag): (u16, &str)| {
-        let has_port = |it: &&PublishedPorts| it.ports.iter().any(|other| ports_conflict(&tcp_port(port), other));
+        let has_port = |it: &&PublishedPorts| it.ports.iter().any(|other| tcp_port(port).conflicts_with(other));
         // A concurrent deploy may be starting the proxy.
         let bind = || if proxy.ports().contains(&port) { Ok(()) } else { listeners::bind(port).map(drop) };
         let reason = match published.iter().find(has_port) {
@@ -240,7 +239,7 @@ fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
 fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPorts]) -> Option<String> {
     let number = port.published?;
     let address = port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let has = |published: &PublishedPorts| published.ports.iter().any(|other| ports_conflict(port, other));
+    let has = |published: &PublishedPorts| published.ports.iter().any(|other| port.conflicts_with(other));
     let taken =
         |by: &str| format!("bind for {address}:{number}/{} failed: port is already allocated{by}", port.protocol);
     if let Some(other) = others.iter().find(|other| has(other)) {

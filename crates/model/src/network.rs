@@ -263,6 +263,16 @@ pub struct PortSpec {
     pub snat: bool,
 }
 
+impl PortSpec {
+    /// Returns whether both ports are published with the same protocol and number on overlapping host addresses.
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        self.published.is_some()
+            && self.published == other.published
+            && self.protocol == other.protocol
+            && addresses_conflict(self.host_ip, other.host_ip)
+    }
+}
+
 /// Returns whether binding the same port on both host addresses would conflict. `None` means all addresses, and
 /// `0.0.0.0` or `::` means all addresses of that family.
 pub fn addresses_conflict(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {

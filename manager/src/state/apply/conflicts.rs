@@ -208,7 +208,7 @@ impl Draft<'_> {
         ports_of(task).filter(|port| port.mode == PublishMode::Host).any(|port| {
             let mut others =
                 self.state.tasks_on(node).filter(|it| it.service != task.service && !it.status.state.is_terminal());
-            others.any(|other| ports_of(other).any(|held| ports_conflict(held, port)))
+            others.any(|other| ports_of(other).any(|held| held.conflicts_with(port)))
         })
     }
 
@@ -227,7 +227,7 @@ impl Draft<'_> {
         for (index, port) in ports.iter().enumerate() {
             let Some(number) = port.published else { continue };
             let same = wanted.entry((port.protocol, number)).or_default();
-            holders[index] = same.iter().any(|before| ports_conflict(&ports[*before], port)).then_some(service);
+            holders[index] = same.iter().any(|before| ports[*before].conflicts_with(port)).then_some(service);
             same.push(index);
         }
 
@@ -254,7 +254,7 @@ impl Draft<'_> {
                     let is_per_node = !is_allocated && [held.mode, ports[*index].mode] == [PublishMode::Host; 2];
                     if is_free
                         && !(is_per_node && *are_apart)
-                        && ports_conflict(held, &ports[*index])
+                        && held.conflicts_with(&ports[*index])
                         && (!is_allocated || is_requested(held))
                     {
                         holders[*index] = Some(other);
@@ -301,9 +301,4 @@ fn requests_port(spec: &ServiceSpec, allocated: &PortSpec) -> bool {
 fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let places = one.placement.node.zip(other.placement.node);
     places.is_none_or(|(one, other)| one == other)
-}
-
-pub(super) fn ports_conflict(held: &PortSpec, port: &PortSpec) -> bool {
-    let apart = !model::addresses_conflict(held.host_ip, port.host_ip);
-    held.published.is_some() && held.published == port.published && held.protocol == port.protocol && !apart
 }

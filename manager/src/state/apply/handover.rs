@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{PortSpec, PublishMode, RouteSpec, Service, ServiceId, ServiceSpec, Traffic};
 
-use super::conflicts::ports_conflict;
 use super::{ApplyError, Draft};
 use crate::state::State;
 
@@ -165,7 +164,7 @@ impl<'a> Held<'a> {
 
 /// Returns whether `port` takes the traffic of `held`, and both services can run meanwhile.
 pub(super) fn can_hand_over(held: &PortSpec, port: &PortSpec) -> bool {
-    ports_conflict(held, port) && held.mode == PublishMode::Ingress && port.mode == PublishMode::Ingress
+    held.conflicts_with(port) && held.mode == PublishMode::Ingress && port.mode == PublishMode::Ingress
 }
 
 fn wildcard(route: &RouteSpec) -> Option<String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec, Timestamp};
 
-use super::conflicts::{fixed_addresses, ports_conflict};
+use super::conflicts::fixed_addresses;
 use super::handover::can_hand_over;
 use super::{ApplyError, Draft};
 use crate::state::running::is_running_migration;
@@ -164,7 +164,7 @@ pub(super) fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec)
     [&orphan.spec, orphan.serving_spec()].into_iter().any(|old| {
         let mut ports = old.ports.iter().chain(&orphan.endpoint.ports);
         let has_port =
-            ports.any(|held| new.ports.iter().any(|port| ports_conflict(held, port) && !can_hand_over(held, port)));
+            ports.any(|held| new.ports.iter().any(|port| held.conflicts_with(port) && !can_hand_over(held, port)));
         let has_address = fixed_addresses(&old.network).any(|held| fixed_addresses(&new.network).any(|it| it == held));
         let has_name = old.container_name.is_some() && old.container_name == new.container_name;
 

@@ -9,7 +9,6 @@ use model::{
 };
 
 use super::ApplyError;
-use super::conflicts::ports_conflict;
 use super::orphans::{exclusive_volumes, is_in_the_way};
 use crate::state::State;
 
@@ -144,7 +143,7 @@ impl<'a> Release<'a> {
     }
 
     fn moved_host_port(&self, service: &Service) -> Option<String> {
-        let has = |spec: &ServiceSpec, held: &PortSpec| spec.ports.iter().any(|port| ports_conflict(held, port));
+        let has = |spec: &ServiceSpec, held: &PortSpec| spec.ports.iter().any(|port| held.conflicts_with(port));
         let mut ports = service.serving_spec().ports.iter().filter(|port| port.mode == PublishMode::Host);
 
         ports.find_map(|held| {
