@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +16,8 @@ use model::shim::frame::{HEADER_LEN, Kind};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use rustix::io::Errno;
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
 use rustix::pipe::{PIPE_BUF, SpliceFlags, fcntl_getpipe_size, splice};
+use sys::descriptors;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::unix::pipe::Receiver;
 use tokio::net::{UnixListener, UnixStream};
@@ -84,13 +80,7 @@ impl PipeBroker {
 /// # Errors
 /// Returns the errors of sendmsg(2) and write(2).
 pub async fn send(stream: &mut UnixStream, bytes: &[u8], ends: PipeEnds) -> io::Result<()> {
-    let attempt = || {
-        let ends = ends.each_ref().map(AsFd::as_fd);
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-        let mut ancillary = SendAncillaryBuffer::new(&mut space);
-        ancillary.push(SendAncillaryMessage::ScmRights(&ends));
-        Ok(sendmsg(&*stream, &[IoSlice::new(bytes)], &mut ancillary, SendFlags::NOSIGNAL)?)
-    };
+    let attempt = || Ok(descriptors::send(&*stream, bytes, &ends.each_ref().map(AsFd::as_fd))?);
     let sent = stream.async_io(Interest::WRITABLE, attempt).await?;
     stream.write_all(&bytes[sent..]).await
 }
@@ -114,13 +104,8 @@ impl ClientPipes {
         broker.peer_cred().ok().filter(|peer| [0, rustix::process::geteuid().as_raw()].contains(&peer.uid()))?;
         let mut ticket = Ticket::default();
         let receive = broker.async_io(Interest::READABLE, || {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
-            let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-            recvmsg(&broker, &mut [IoSliceMut::new(&mut ticket)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
-            Ok(ancillary.drain().find_map(|message| match message {
-                RecvAncillaryMessage::ScmRights(mut ends) => ends.next().zip(ends.next()),
-                _ => None,
-            }))
+            let mut ends = descriptors::receive(&broker, &mut ticket, 2)?.descriptors.into_iter();
+            Ok(ends.next().zip(ends.next()))
         });
 
         let (input, output) = tokio::time::timeout(TIMEOUT, receive).await.ok()?.ok()??;

@@ -9,7 +9,7 @@ use super::source::{crates, location};
 /// assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
-    ("api", &["model"]),
+    ("api", &["model", "sys"]),
     ("compose-spec", &["model"]),
     ("docker-types", &["model", "api"]),
     ("client", &["model", "api", "docker-types", "oci"]),
