@@ -25,7 +25,6 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         local_id: parts.id.local.to_string(),
         description: Some(parts.description.clone().into()),
         data_dir: parts.data_dir.display().to_string(),
-        daemon_pid: std::process::id(),
         containers_running: count(containers.iter().filter(|view| view.is_up()).count()),
         containers_total: count(containers.len()),
         images: count(images),

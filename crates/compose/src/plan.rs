@@ -42,11 +42,6 @@ impl DryRunStep {
     pub fn summary(&self) -> String {
         format!("{} {} {}", self.kind, self.name, self.action)
     }
-
-    /// Returns whether the step stops a container.
-    pub fn is_stop(&self) -> bool {
-        self.action == "Stopped"
-    }
 }
 
 impl From<PlanStep> for DryRunStep {

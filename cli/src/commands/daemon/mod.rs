@@ -18,7 +18,7 @@ use crate::client::{DaemonTarget, autostart};
 use crate::error::{Error, Result};
 use crate::logging;
 use crate::opts::address_flags::AddressFlags;
-use crate::opts::flags;
+use crate::opts::{flags, service_flags};
 
 /// The journald socket (`systemd-journald.socket`).
 const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
@@ -70,7 +70,7 @@ pub struct DaemonArgs {
     #[arg(long, global = true, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
     /// Advertise a user-defined resource that services can request with --generic-resource: KIND=COUNT
-    #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = parse_generic_resource)]
+    #[arg(long, global = true, value_name = "KIND=COUNT", value_parser = service_flags::generic)]
     node_generic_resource: Vec<(String, u64)>,
     /// Do not add the built-in orca/demo image, which contains this binary, to the image store
     #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
@@ -126,15 +126,6 @@ pub async fn run_client_command(host: &DaemonTarget, args: DaemonArgs) -> Result
     match args.verb {
         Some(DaemonCommand::Upgrade(args)) => upgrade::upgrade(host, args).await,
         _ => run(args),
-    }
-}
-
-/// Parses a generic resource in the form `KIND=COUNT`.
-fn parse_generic_resource(text: &str) -> Result<(String, u64), String> {
-    let (kind, count) = text.split_once('=').ok_or("expected KIND=COUNT")?;
-    match count.parse() {
-        Ok(count) if !kind.is_empty() => Ok((kind.to_owned(), count)),
-        _ => Err(format!("{count:?} is not a number: only counted resources are supported, not named ones")),
     }
 }
 
