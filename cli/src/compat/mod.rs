@@ -117,7 +117,7 @@ fn bool_flag(arg: Arg) -> Arg {
     // Read the flag's environment variable here instead of through clap. clap would treat the variable as a
     // command-line value, and reject anything that is not a valid boolean.
     let variable = arg.get_env().and_then(std::env::var_os);
-    let is_set = variable.is_some_and(|value| compose_bool(&value.to_string_lossy()));
+    let is_set = variable.is_some_and(|value| compose::settings::compose_bool(&value.to_string_lossy()));
     arg.env(None::<&'static str>)
         .action(ArgAction::Set)
         .num_args(0..=1)
@@ -132,13 +132,6 @@ fn bool_flag(arg: Arg) -> Arg {
 /// Parses a boolean like Go's `strconv.ParseBool`.
 pub fn go_bool(text: &str) -> Result<bool, ValueError> {
     Ok(model::parse_go_bool(text).ok_or("expected true or false")?)
-}
-
-/// Parses a boolean environment variable like Docker Compose. It also accepts `y`, and treats any unknown value as
-/// `false`.
-pub fn compose_bool(text: &str) -> bool {
-    let text = text.trim().to_ascii_lowercase();
-    text == "y" || go_bool(&text) == Ok(true)
 }
 
 fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageError {

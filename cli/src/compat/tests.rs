@@ -346,10 +346,3 @@ fn help_shows_bool_flags_without_value() {
     assert!(help("up --help").contains("Usage: orca up [OPTIONS] [SERVICES]..."));
     assert!(help("--help").contains("Usage: orca [OPTIONS] <COMMAND>"));
 }
-
-#[test]
-fn compose_bool_matches_docker_compose() {
-    for (text, is_set) in [("1", true), ("True", true), (" y ", true), ("yes", false), ("", false), ("0", false)] {
-        assert_eq!(super::compose_bool(text), is_set, "{text:?}");
-    }
-}

@@ -8,14 +8,20 @@ use compose_spec::{BuildConfig, Service};
 
 use crate::error::{Error, Result};
 use crate::project::LoadedProject;
+use crate::pull::ImageOptions;
 
-/// Returns the services in `keys` whose images must be built. With `rebuild`, existing images are built again.
-pub async fn services_to_build(
+/// Returns the services in `keys` whose images must be built.
+pub(crate) async fn services_to_build(
     client: &Connection,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    rebuild: bool,
+    options: ImageOptions,
 ) -> Result<BTreeSet<String>> {
+    if options.no_build {
+        return Ok(BTreeSet::new());
+    }
+
+    let rebuild = options.rebuilds || options.policy == Some("build");
     let mut to_build = BTreeSet::new();
     for service in loaded
         .project

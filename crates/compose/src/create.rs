@@ -10,43 +10,37 @@ use client::containers::Holds;
 use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
-use model::{NetworkSpec, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
+use model::{NetworkSpec, ServiceSpec, Stack, Task, Timestamp};
 
+use crate::build::services_to_build;
 use crate::deployment::Deployment;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
-use crate::hooks::{Hooks, PendingImages};
+use crate::hooks::Hooks;
 use crate::lifecycle::Lifecycle;
 use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
+use crate::project::LoadedProject;
+use crate::pull::{ImageOptions, images_to_pull};
 use crate::routes::{check_conflicts, locate_rejection};
 use crate::session::{Session, check_not_a_stack};
 use crate::startup::Startup;
 use crate::volumes::VolumeChanges;
-use crate::{down, dry_run, external, inherited_mounts, local_node, name_conflict, shared, stale_images};
-
-/// A loaded project, and the settings from its files that a [`Stack`] does not hold.
-#[derive(Debug)]
-pub struct Application<'a> {
-    pub project: &'a Project,
-    /// Whether the project's directory was fetched from a registry or a Git repository.
-    pub is_remote: bool,
-    /// The names and specs of volumes that no service uses but that must still be created.
-    pub unused_volumes: Vec<(String, VolumeSpec)>,
-    /// The local networks that no service uses but that must still be created.
-    pub unused_networks: Vec<NetworkSpec>,
-    /// The keys of the services whose replica count is managed outside the Compose file.
-    pub kept_replicas: Vec<String>,
-}
+use crate::{down, dry_run, external, inherited_mounts, local_node, name_conflict, settings, shared, stale_images};
 
 /// Options for [`create`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CreateOptions<'a> {
-    /// Whether to also start the containers.
-    pub start: bool,
+    /// The services named on the command line. Empty means all.
+    pub services: &'a [String],
+    /// Whether to leave out the dependencies of the named services.
+    pub no_deps: bool,
+    pub images: ImageOptions,
+    /// Whether to create the containers without starting them.
+    pub no_start: bool,
     /// Whether no container starts before [`Deployment::start`], so that the caller can attach first.
     pub defer_start: bool,
     /// Whether to recreate the containers of the named services even if nothing has changed.
@@ -55,21 +49,13 @@ pub struct CreateOptions<'a> {
     pub no_recreate: bool,
     /// The replica counts that the user gave explicitly, by service key.
     pub scale: &'a [(String, u32)],
-    pub orphans: OrphanPolicy,
+    pub remove_orphans: bool,
     /// Whether to recreate changed volumes without asking for confirmation. Recreating a volume deletes its data.
     pub assume_yes: bool,
-    pub recreate: &'a RecreateOptions<'a>,
-}
-
-/// Selects which containers are recreated, and how.
-#[derive(Debug, Default)]
-pub struct RecreateOptions<'a> {
-    /// The services named on the command line. Empty means all.
-    pub services: &'a [String],
     /// Whether to also recreate the dependencies of the named services.
-    pub dependencies: bool,
+    pub recreate_dependencies: bool,
     /// Whether to recreate anonymous volumes, and therefore their containers.
-    pub volumes: bool,
+    pub renew_volumes: bool,
     /// The time between the stop signal and SIGKILL for replaced containers. `None` uses each container's grace period.
     pub timeout: Option<Duration>,
     /// The service for which `compose run` creates a one-off container. Its images, networks and volumes are prepared,
@@ -94,35 +80,42 @@ pub struct PreparedRequest {
 /// # Errors
 /// Returns [`Error::Preflight`], or the error of a hook or request.
 pub async fn create<H: Hooks>(
-    session: &Session,
     hooks: &mut H,
-    app: Application<'_>,
+    loaded: &LoadedProject,
     mut stack: Stack,
     options: &CreateOptions<'_>,
 ) -> Result<Deployment, H::Error> {
-    let networks = bind_to_node(session, &app, &mut stack, options).await?;
-    networks.check_replacements(session, app.project).await?;
-    hooks.ensure_images(&service_keys(&stack)).await?;
-    let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
-    let (mut view, mut containers) = session.state_with_containers(lifecycle.project).await?;
-    shared::check_owners(app.project, &stack, &containers)?;
+    let session = &hooks.session();
+    let project = &loaded.project;
+    let unused = loaded.unused_resources()?;
+    let kept_replicas = options.kept_replicas(loaded.kept_replicas()?);
 
-    let mut volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
-    let foreign =
-        ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
-    let stale = options.stale_containers(hooks, &stack, &containers).await?;
-    stack.services.retain(|spec| Some(spec.owner()) != options.recreate.one_off);
-    if !options.recreate.volumes {
-        inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
+    let networks = bind_to_node(session, loaded, unused.networks, &mut stack, options).await?;
+    networks.check_replacements(session, project).await?;
+    hooks.pull_images(loaded, &service_keys(&stack), options.images).await?;
+    let to_build = services_to_build(session.connection(), loaded, &service_keys(&stack), options.images).await?;
+    hooks.build_images(loaded, &to_build, options.images.quiet_build).await?;
+
+    let lifecycle = Lifecycle { session, project: &project.name, timeout: options.timeout };
+    let (mut view, mut containers) = session.state_with_containers(lifecycle.project).await?;
+    shared::check_owners(project, &stack, &containers)?;
+
+    let mut volumes = VolumeChanges::find(session, project, &stack, &unused.volumes).await?;
+    let foreign = ForeignReplicas::take_replaced(&mut containers, &stack, options.one_off, options.no_recreate)?;
+    let stale = options.stale_containers(session, &stack, &containers).await?;
+    stack.services.retain(|spec| Some(spec.owner()) != options.one_off);
+    if !options.renew_volumes {
+        inherited_mounts::apply(session, &mut stack, &view, &foreign).await?;
     }
 
-    let orphans = Orphans::find(app.project, &view, &containers).apply_policy(session, &view, options.orphans);
+    let orphans =
+        Orphans::find(project, &view, &containers).apply_policy(session, &view, options.orphan_policy(project));
     let mut holds = Holds::default();
     if !orphans.services.is_empty() || !orphans.one_offs.is_empty() {
-        local_node::preflight_without_ports(session, app.project, options.checkable(&stack)).await?;
+        local_node::preflight_without_ports(session, project, options.checkable(&stack)).await?;
         orphans.stop(lifecycle, &view, &mut holds, &mut Progress::new(session)).await?;
     }
-    local_node::preflight(session, app.project, &foreign.without_held_ports(options.checkable(&stack))).await?;
+    local_node::preflight(session, project, &foreign.without_held_ports(options.checkable(&stack))).await?;
 
     let keys = &service_keys(&stack) | &orphans.services.iter().map(String::as_str).collect();
     let is_selected = |it: &&Container| keys.contains(containers::service(it));
@@ -132,18 +125,17 @@ pub async fn create<H: Hooks>(
     let volume_users = volumes.confirm(session, hooks, &replicas, options.assume_yes).await?;
     let is_recreated = !networks.diverged.is_empty() || !volume_users.is_empty();
     if is_recreated || stack.services.iter().any(|spec| !spec.routes.is_empty()) {
-        let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas.clone()));
-        check_conflicts(session, app.project, orphans.removed_by(request)).await?;
+        let request = options.request(&stack, &containers, &stale, kept_replicas.clone());
+        check_conflicts(session, project, orphans.removed_by(request)).await?;
     }
 
     foreign.hold(lifecycle, &mut holds).await?;
-    networks.apply(lifecycle, app.project, &mut holds).await?;
+    networks.apply(lifecycle, project, &mut holds).await?;
     let emptied = Vec::from_iter(BTreeSet::from_iter(volume_users.iter().map(|it| containers::service(it).to_owned())));
     let emptied_tasks = Vec::from_iter(view.tasks_of_keys(&emptied).cloned());
     lifecycle.hold_tasks(&emptied_tasks, &mut holds, &mut Progress::new(session)).await?;
     volumes.apply(session).await?;
 
-    let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
     let surplus: Vec<&Container> = scaled
@@ -159,12 +151,12 @@ pub async fn create<H: Hooks>(
     let mut request = orphans.removed_by(options.request(&stack, &containers, &stale, kept_replicas));
     let initializers = stack.services.iter().filter(|spec| emptied.iter().any(|key| key == spec.owner()));
     request.force.extend(initializers.map(|spec| spec.key().to_owned()));
-    if options.orphans == OrphanPolicy::Warn {
-        request.orphans = Orphans::find(app.project, &view, &containers).services;
+    if options.orphan_policy(project) == OrphanPolicy::Warn {
+        request.orphans = Orphans::find(project, &view, &containers).services;
     }
     let plan = dry_run::plan(session, request.clone(), false).await;
-    let mut plan = plan.map_err(|error| locate_rejection(app.project, error))?;
-    let sharers = shared::stale_sharers(app.project, &stack, &containers, &replaced_services(&stack, &plan));
+    let mut plan = plan.map_err(|error| locate_rejection(project, error))?;
+    let sharers = shared::stale_sharers(project, &stack, &containers, &replaced_services(&stack, &plan));
     if !sharers.is_empty() && !options.no_recreate {
         request.force.extend(sharers);
         plan = dry_run::plan(session, request.clone(), false).await?;
@@ -174,18 +166,18 @@ pub async fn create<H: Hooks>(
 }
 
 /// Reports the steps that [`create`] would take.
-pub async fn dry_run<H: Hooks>(
+pub async fn dry_run(
     session: &Session,
-    hooks: &mut H,
-    app: Application<'_>,
+    loaded: &LoadedProject,
     stack: Stack,
     options: &CreateOptions<'_>,
-) -> Result<(), H::Error> {
-    let project = app.project;
-    let PreparedRequest { before, implicit, request, .. } = prepare(session, hooks, app, stack, options).await?;
+) -> Result<()> {
+    let project = &loaded.project;
+    let PreparedRequest { before, implicit, request, .. } = prepare(session, loaded, stack, options).await?;
     session.report_dry_run(before);
     let (view, containers) = session.state_with_containers(&project.name).await?;
-    let orphans = Orphans::find(project, &view, &containers).apply_policy(session, &view, options.orphans);
+    let orphans =
+        Orphans::find(project, &view, &containers).apply_policy(session, &view, options.orphan_policy(project));
     down::dry_run_containers(Lifecycle::new(session, &project.name), &view, &orphans.services, &orphans.one_offs)
         .await?;
     session.report_dry_run(implicit);
@@ -195,24 +187,33 @@ pub async fn dry_run<H: Hooks>(
 }
 
 /// Plans the creation of the stack without making changes. Ignores orphans.
-pub async fn prepare<H: Hooks>(
+pub(crate) async fn prepare(
     session: &Session,
-    hooks: &mut H,
-    app: Application<'_>,
+    loaded: &LoadedProject,
     mut stack: Stack,
     options: &CreateOptions<'_>,
-) -> Result<PreparedRequest, H::Error> {
-    let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
-    let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
+) -> Result<PreparedRequest> {
+    let project = &loaded.project;
+    let unused = loaded.unused_resources()?;
+    let kept_replicas = options.kept_replicas(loaded.kept_replicas()?);
+
+    let NetworkChanges { missing: networks, diverged } =
+        bind_to_node(session, loaded, unused.networks, &mut stack, options).await?;
+    let to_pull = images_to_pull(session.connection(), loaded, &service_keys(&stack), options.images).await?;
+    let to_build = services_to_build(session.connection(), loaded, &service_keys(&stack), options.images).await?;
+    let builders = project.services().filter(|service| to_build.contains(service.name));
+    let built: BTreeSet<String> = builders.map(|service| project.image_name(service)).collect();
+    // A dry run cannot know whether a pull would succeed, so it reports the build.
+    let pulled = &to_pull - &built;
+
     let (view, mut containers) = session.state_with_containers(&stack.name).await?;
-    shared::check_owners(app.project, &stack, &containers)?;
-    let (recreated, implicit) = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?.dry_run();
-    let foreign =
-        ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
-    let stale = options.stale_containers(hooks, &stack, &containers).await?;
-    stack.services.retain(|spec| Some(spec.owner()) != options.recreate.one_off);
-    if !options.recreate.volumes {
-        inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
+    shared::check_owners(project, &stack, &containers)?;
+    let (recreated, implicit) = VolumeChanges::find(session, project, &stack, &unused.volumes).await?.dry_run();
+    let foreign = ForeignReplicas::take_replaced(&mut containers, &stack, options.one_off, options.no_recreate)?;
+    let stale = options.stale_containers(session, &stack, &containers).await?;
+    stack.services.retain(|spec| Some(spec.owner()) != options.one_off);
+    if !options.renew_volumes {
+        inherited_mounts::apply(session, &mut stack, &view, &foreign).await?;
     }
 
     // Skip the preflight check for images that would be pulled or built first.
@@ -220,7 +221,7 @@ pub async fn prepare<H: Hooks>(
     checkable
         .services
         .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
-    local_node::preflight(session, app.project, &checkable).await?;
+    local_node::preflight(session, project, &checkable).await?;
 
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
@@ -229,7 +230,7 @@ pub async fn prepare<H: Hooks>(
     let before = before.chain(diverged.into_iter().map(|spec| DryRunStep::new("Network", spec.name, "Recreated")));
     let created = networks.iter().map(|spec| DryRunStep::new("Network", &spec.name, "Created"));
     let implicit = created.chain(implicit).collect();
-    let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas));
+    let request = options.request(&stack, &containers, &stale, kept_replicas);
     Ok(PreparedRequest { before: before.collect(), implicit, networks, request })
 }
 
@@ -237,19 +238,22 @@ pub async fn prepare<H: Hooks>(
 /// external objects exist. Returns the changes that the node's networks need.
 async fn bind_to_node(
     session: &Session,
-    app: &Application<'_>,
+    loaded: &LoadedProject,
+    unused_networks: Vec<NetworkSpec>,
     stack: &mut Stack,
     options: &CreateOptions<'_>,
 ) -> Result<NetworkChanges> {
+    let project = &loaded.project;
+
     // If the name is that of a stack, fail before anything else.
     let deployed = session.watch(&stack.name).await?.next().await?;
     check_not_a_stack(&deployed, &stack.name)?;
-    name_conflict::check(session, app.project, app.is_remote).await?;
+    name_conflict::check(session, project, loaded.is_remote()).await?;
     local_node::pin(session, stack).await?;
-    stack.networks.extend(app.unused_networks.iter().cloned());
+    stack.networks.extend(unused_networks);
 
-    let mut changes = networks::resolve(session, app.project, stack).await?;
-    external::check(session, app.project, stack, options.start).await?;
+    let mut changes = networks::resolve(session, project, stack).await?;
+    external::check(session, project, stack, !options.no_start).await?;
     if options.no_recreate {
         changes.diverged.clear();
     }
@@ -349,15 +353,45 @@ fn now() -> Timestamp {
     Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
 }
 
+/// Returns whether `up` removes orphans: `flag`, or else `COMPOSE_REMOVE_ORPHANS`. As in Compose, `create` ignores that
+/// variable.
+///
+/// # Errors
+/// Fails if orphans are to be both removed and ignored.
+pub fn up_removes_orphans(project: &Project, flag: Option<bool>) -> Result<bool> {
+    let variable = settings::get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| settings::compose_bool(&value));
+    let removes = flag.unwrap_or(variable);
+    if removes && ignores_orphans(project) {
+        return Err(Error::Compose(
+            "cannot combine COMPOSE_IGNORE_ORPHANS and --remove-orphans; unset one of them".into(),
+        ));
+    }
+    Ok(removes)
+}
+
+fn ignores_orphans(project: &Project) -> bool {
+    project.environment.get("COMPOSE_IGNORE_ORPHANS").is_some_and(|value| settings::compose_bool(value))
+}
+
 impl CreateOptions<'_> {
+    fn orphan_policy(&self, project: &Project) -> OrphanPolicy {
+        if self.remove_orphans {
+            OrphanPolicy::Remove
+        } else if ignores_orphans(project) {
+            OrphanPolicy::Ignore
+        } else {
+            OrphanPolicy::Warn
+        }
+    }
+
     /// Returns the IDs of the containers to recreate because an image name now refers to a different image.
-    async fn stale_containers<H: Hooks>(
+    async fn stale_containers(
         &self,
-        hooks: &mut H,
+        session: &Session,
         stack: &Stack,
         containers: &[Container],
-    ) -> Result<BTreeSet<String>, H::Error> {
-        if self.no_recreate { Ok(BTreeSet::new()) } else { stale_images::find(hooks, stack, containers).await }
+    ) -> Result<BTreeSet<String>> {
+        if self.no_recreate { Ok(BTreeSet::new()) } else { stale_images::find(session, stack, containers).await }
     }
 
     /// Returns the part of the stack that must pass the preflight check. Ports and users are needed only to start a
@@ -365,7 +399,7 @@ impl CreateOptions<'_> {
     fn checkable(&self, stack: &Stack) -> Stack {
         let mut checkable = stack.clone();
         checkable.services.retain(|spec| spec.mode.slots() != Some(0));
-        for spec in checkable.services.iter_mut().filter(|_| !self.start) {
+        for spec in checkable.services.iter_mut().filter(|_| self.no_start) {
             spec.ports.clear();
             spec.container.user = None;
             spec.container.group_add.clear();
@@ -386,16 +420,13 @@ impl CreateOptions<'_> {
         stale: &BTreeSet<String>,
         keep_replicas: Vec<String>,
     ) -> ApplyStackRequest {
-        let start = self.start && !self.defer_start;
-        let recreate_options = self.recreate;
+        let start = !self.no_start && !self.defer_start;
         let stale = || containers.iter().filter(|it| stale.contains(&it.id));
         let outdated: BTreeSet<&str> = stale().map(containers::service).collect();
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };
-        let force = |key: &str| match recreate_options.services.is_empty()
-            || recreate_options.services.iter().any(|name| name == key)
-        {
-            true => self.force_recreate || recreate_options.volumes,
-            false => recreate_options.dependencies,
+        let force = |key: &str| match self.services.is_empty() || self.services.iter().any(|name| name == key) {
+            true => self.force_recreate || self.renew_volumes,
+            false => self.recreate_dependencies,
         };
 
         // `pre_start` hooks run again when their service is recreated.
@@ -411,7 +442,7 @@ impl CreateOptions<'_> {
             keep_replicas,
             force: forced.map(|spec| spec.key().to_owned()).collect(),
             stale_tasks: stale().filter_map(|it| Some(it.task.as_ref()?.task.clone())).collect(),
-            renew_volumes: recreate_options.volumes,
+            renew_volumes: self.renew_volumes,
         }
     }
 }

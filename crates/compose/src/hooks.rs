@@ -3,31 +3,34 @@
 use std::collections::BTreeSet;
 
 use crate::error::{Error, Result};
+use crate::project::LoadedProject;
+use crate::pull::ImageOptions;
+use crate::session::Session;
 
 /// Callbacks for the steps that need the user's credentials, build contexts or terminal.
 pub trait Hooks {
     /// The caller's error type. Workflows that take hooks return this type.
-    type Error: From<Error>;
+    type Error: From<Error> + std::fmt::Display;
 
-    /// Pulls and builds the images of the services with these keys, according to each service's pull policy.
-    fn ensure_images(&mut self, keys: &BTreeSet<&str>) -> impl Future<Output = Result<(), Self::Error>>;
+    /// Returns a session on the daemon that the other callbacks use.
+    fn session(&self) -> Session;
 
-    /// Returns the images that [`ensure_images`](Self::ensure_images) would pull and build.
-    fn pending_images(&mut self, keys: &BTreeSet<&str>) -> impl Future<Output = Result<PendingImages, Self::Error>>;
+    /// Pulls the images that [`pull::plan`](crate::pull::plan) selects for the services with these keys.
+    fn pull_images(
+        &self,
+        loaded: &LoadedProject,
+        keys: &BTreeSet<&str>,
+        options: ImageOptions,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Returns the ID of a local image, or `None` if the node does not have it.
-    fn image_id(&mut self, image: &str) -> impl Future<Output = Result<Option<String>, Self::Error>>;
-
-    /// Returns the cleaned paths that a local image declares as volumes, or none if the node does not have it.
-    fn image_volumes(&mut self, image: &str) -> impl Future<Output = Result<Vec<String>, Self::Error>>;
+    /// Builds the images of the services with these keys.
+    fn build_images(
+        &mut self,
+        loaded: &LoadedProject,
+        keys: &BTreeSet<String>,
+        quiet: bool,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Asks the user a yes-or-no question. Returns `false` if there is no user to ask.
     fn confirm(&mut self, question: &str) -> Result<bool, Self::Error>;
-}
-
-/// The names of the images that must be pulled or built before containers can be created.
-#[derive(Debug)]
-pub struct PendingImages {
-    pub to_pull: BTreeSet<String>,
-    pub to_build: BTreeSet<String>,
 }

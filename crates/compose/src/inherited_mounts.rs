@@ -4,22 +4,17 @@
 //! `buildContainerMountOptions` in Docker Compose. The anonymous volumes of a replica that Docker Compose has created
 //! are kept in the same way.
 
+use client::images::find_image;
 use client::projects::ProjectState;
 use model::{Mount, MountSource, Stack};
 
+use crate::error::Result;
 use crate::foreign::ForeignReplicas;
-use crate::hooks::Hooks;
 use crate::session::Session;
 
 /// Copies such mounts from the deployed services and the `foreign` replicas into `stack`. Warns about each that is not
 /// an anonymous volume.
-pub async fn apply<H: Hooks>(
-    session: &Session,
-    hooks: &mut H,
-    stack: &mut Stack,
-    view: &ProjectState,
-    foreign: &ForeignReplicas,
-) -> Result<(), H::Error> {
+pub async fn apply(session: &Session, stack: &mut Stack, view: &ProjectState, foreign: &ForeignReplicas) -> Result<()> {
     for spec in &mut stack.services {
         let previous = match view.service(spec.key()).filter(|it| it.wants_containers()) {
             Some(deployed) => deployed.spec.container.mounts.clone(),
@@ -45,7 +40,7 @@ pub async fn apply<H: Hooks>(
             let mounts = &mut spec.container.mounts;
             match mounts.iter().position(|new| new.target == old.target) {
                 Some(at) if is_anonymous(&mounts[at]) => mounts[at] = old.clone(),
-                None if hooks.image_volumes(&spec.container.image).await?.contains(&old.target) => {
+                None if image_volumes(session, &spec.container.image).await?.contains(&old.target) => {
                     mounts.push(old.clone())
                 }
                 _ => continue,
@@ -63,6 +58,14 @@ pub async fn apply<H: Hooks>(
         }
     }
     Ok(())
+}
+
+/// Returns the cleaned paths that a local image declares as volumes, or none if the node does not have it.
+async fn image_volumes(session: &Session, image: &str) -> Result<Vec<String>> {
+    let found = find_image(session.connection(), image).await?.unwrap_or_default();
+    let document: serde_json::Value = serde_json::from_str(&found.config_json).unwrap_or_default();
+    let volumes = document["config"]["Volumes"].as_object().into_iter().flatten();
+    Ok(volumes.map(|(path, _)| model::clean_container_path(path)).collect())
 }
 
 fn is_anonymous(mount: &Mount) -> bool {

@@ -6,9 +6,10 @@
 //! - [`project`], [`remote`], [`settings`]: load a project from local or remote files, on behalf of a [`Frontend`]
 //! - [`provider`]: run the programs that provide services
 //! - [`pull`], [`build`]: decide which images to pull and build
+//! - [`up`]: run providers and the containers that they depend on
 //! - [`create`]: submit a project to the managers
 //! - [`lifecycle`]: start, stop and restart services in dependency order
-//! - [`down`], [`orphans`]: remove services and their resources
+//! - [`down`]: remove services and their resources
 //! - [`foreign`]: handle the containers that Docker Compose has created
 //! - [`networks`]: create and remove a project's local networks
 //! - [`routes`]: check HTTP routes and report their status
@@ -16,7 +17,7 @@
 //! - [`dry_run`]: plan changes without making them
 //! - [`exits`]: derive the exits of containers from snapshots
 //! - [`publish`], [`digests`]: assemble an OCI artifact, and pin images
-//! - [`watch`], [`debounce`]: detect file changes, group them into batches and select their actions
+//! - [`watch`]: detect file changes and apply them to containers
 //! - [`stack`]: apply Swarm's defaults to a stack
 //! - [`teardown`]: plan and run `down`
 //! - [`rm`]: stop and select the containers that `rm` removes
@@ -26,7 +27,7 @@
 pub mod build;
 mod converge;
 pub mod create;
-pub mod debounce;
+mod debounce;
 mod deployment;
 pub mod digests;
 pub mod down;
@@ -42,11 +43,11 @@ mod graph;
 mod hooks;
 mod inherited_mounts;
 pub mod lifecycle;
-pub mod local_node;
+mod local_node;
 mod models;
 pub mod name_conflict;
 pub mod networks;
-pub mod orphans;
+mod orphans;
 mod plan;
 mod progress;
 pub mod project;
@@ -66,6 +67,7 @@ pub mod stack;
 mod stale_images;
 mod startup;
 pub mod teardown;
+pub mod up;
 mod volumes;
 pub mod watch;
 
@@ -73,7 +75,7 @@ pub use deployment::Deployment;
 pub use error::{Error, Result};
 pub use frontend::{Frontend, Inputs};
 pub use graph::ServiceGraph;
-pub use hooks::{Hooks, PendingImages};
+pub use hooks::Hooks;
 pub use plan::{DryRunStep, Plan};
 pub use progress::Progress;
 pub use reporter::{Reporter, StepDisplay, StepStatus};

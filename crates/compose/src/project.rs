@@ -8,7 +8,6 @@ use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, Uni
 use model::Stack;
 use parking_lot::Mutex;
 
-use crate::create::Application;
 use crate::error::{Error, Result};
 use crate::frontend::{Frontend, Inputs};
 use crate::plan::DryRunStep;
@@ -120,18 +119,6 @@ impl LoadedProject {
         remote::cache_path("").is_ok_and(|cache| self.project.directory.starts_with(cache))
     }
 
-    /// Converts the project into the [`Application`] that `compose::create` takes.
-    pub fn application(&self) -> Result<Application<'_>> {
-        let unused = self.unused_resources()?;
-        Ok(Application {
-            project: &self.project,
-            is_remote: self.is_remote(),
-            unused_volumes: unused.volumes,
-            unused_networks: unused.networks,
-            kept_replicas: self.kept_replicas()?,
-        })
-    }
-
     /// Returns the keys of the services with `attach: false`.
     pub fn unattached_services(&self) -> BTreeSet<String> {
         let is_silent = |service: &compose_spec::Service<'_>| {
@@ -171,7 +158,7 @@ impl LoadedProject {
     }
 
     /// Returns the networks and volumes that no service uses. The result is empty without `--all-resources`.
-    fn unused_resources(&self) -> Result<compose_spec::UnusedResources> {
+    pub(crate) fn unused_resources(&self) -> Result<compose_spec::UnusedResources> {
         if !self.all_resources {
             return Ok(Default::default());
         }
@@ -202,7 +189,7 @@ impl LoadedProject {
     ///
     /// If a provider depends on containers, `before` is called first with a stack of only those services. With
     /// `dry_run`, the steps are reported instead of performed.
-    pub async fn stack_with_providers<E: From<Error>>(
+    pub(crate) async fn stack_with_providers<E: From<Error>>(
         &self,
         services: &[String],
         no_deps: bool,

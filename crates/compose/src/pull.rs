@@ -60,16 +60,20 @@ pub struct RequiredImage {
     pub policy: PullPolicy,
 }
 
-/// The flags that determine what `up`, `create` and `run` pull.
-#[derive(Debug, Clone, Copy)]
-pub struct ImplicitPull {
+/// The flags that determine what `up`, `create` and `run` pull and build.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ImageOptions {
     /// The `pull_policy` that `--pull` sets for all services.
     pub policy: Option<&'static str>,
     /// Whether `--build` was given.
     pub rebuilds: bool,
+    /// Whether not even missing images are built.
+    pub no_build: bool,
+    pub quiet_pull: bool,
+    pub quiet_build: bool,
 }
 
-impl ImplicitPull {
+impl ImageOptions {
     /// Returns the pull policy of a service's own image, and of the other images that it needs. As in Compose, an image
     /// that can be built is pulled first, unless a build was requested.
     fn policies(self, service: &Service<'_>) -> (PullPolicy, PullPolicy) {
@@ -168,7 +172,7 @@ pub async fn plan(
     client: &Connection,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    pull: ImplicitPull,
+    pull: ImageOptions,
 ) -> Result<Vec<RequiredImage>> {
     let needs = pull.required_images(loaded, keys);
     for need in needs.iter().filter(|need| need.policy == PullPolicy::Never) {
@@ -192,11 +196,11 @@ async fn check_platform(client: &Connection, loaded: &LoadedProject, need: &Requ
 }
 
 /// Returns the images that `up` would pull for these services, without pulling them.
-pub async fn images_to_pull(
+pub(crate) async fn images_to_pull(
     client: &Connection,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    pull: ImplicitPull,
+    pull: ImageOptions,
 ) -> Result<BTreeSet<String>> {
     let due = filter_due(client, pull.required_images(loaded, keys)).await?;
     Ok(due.into_iter().map(|need| need.image).collect())

@@ -26,3 +26,20 @@ pub fn require_remotes(kind: &str, name: &'static str) -> Result<()> {
         None => Err(Error::NotBoolean { name, value }),
     }
 }
+
+/// Parses a boolean environment variable like Docker Compose. It also accepts `y`, and treats any unknown value as
+/// `false`.
+pub fn compose_bool(text: &str) -> bool {
+    let text = text.trim().to_ascii_lowercase();
+    text == "y" || model::parse_go_bool(&text) == Some(true)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn compose_bool_matches_docker_compose() {
+        for (text, is_set) in [("1", true), ("True", true), (" y ", true), ("yes", false), ("", false), ("0", false)] {
+            assert_eq!(super::compose_bool(text), is_set, "{text:?}");
+        }
+    }
+}

@@ -4,18 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::Container;
+use client::images::find_image;
 use client::projects::containers;
 use model::{ContainerSpec, MountSource, Stack};
 
-use crate::hooks::Hooks;
+use crate::error::Result;
+use crate::session::Session;
 
 /// Returns the IDs of the stack's containers whose image, or an image that they mount, is no longer the image of that
 /// name. Ignores images that no longer exist locally.
-pub async fn find<H: Hooks>(
-    hooks: &mut H,
-    stack: &Stack,
-    containers: &[Container],
-) -> Result<BTreeSet<String>, H::Error> {
+pub async fn find(session: &Session, stack: &Stack, containers: &[Container]) -> Result<BTreeSet<String>> {
     let mut current: BTreeMap<String, Option<String>> = BTreeMap::new();
     let mut stale = BTreeSet::new();
     let is_selected =
@@ -23,7 +21,7 @@ pub async fn find<H: Hooks>(
     for container in containers.iter().filter(is_selected) {
         for (name, id) in images_in_use(container) {
             if !current.contains_key(&name) {
-                current.insert(name.clone(), hooks.image_id(&name).await?);
+                current.insert(name.clone(), find_image(session.connection(), &name).await?.map(|found| found.id));
             }
             if current.get(&name).and_then(Option::as_ref).is_some_and(|current| *current != id) {
                 stale.insert(container.id.clone());

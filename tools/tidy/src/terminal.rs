@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("commands/container/logs.rs", "a container's own output"),
     ("log_mux.rs", "a container's own output"),
     ("commands/compose/logs.rs", "a container's own output"),
-    ("commands/compose/watch/sync.rs", "a container's own output"),
+    ("commands/compose/watch.rs", "a container's own output"),
     ("commands/service/logs.rs", "a container's own output"),
     ("commands/build/progress.rs", "the output of RUN"),
     ("commands/build/output.rs", "an archive"),

@@ -55,20 +55,6 @@ pub struct BuildArgs {
     services: Vec<String>,
 }
 
-/// Flags that control whether images are built before containers are created.
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub struct BuildFlags {
-    /// Build images before creating containers, even if they exist
-    #[arg(long, conflicts_with = "no_build")]
-    pub build: bool,
-    /// Do not build an image, even if it is missing
-    #[arg(long)]
-    pub no_build: bool,
-    /// Suppress the build output
-    #[arg(long)]
-    pub quiet_build: bool,
-}
-
 /// Command-line options that apply to every build in one invocation.
 #[derive(Debug, Default)]
 struct BuildOverrides {

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use compose::DryRunStep;
 use compose::project::LoadedProject;
 use compose::pull::{
-    ImplicitPull, PullPolicy, RequiredImage, builders, explicit_pull_policy, filter_due, plan, required_images,
+    ImageOptions, PullPolicy, RequiredImage, builders, explicit_pull_policy, filter_due, plan, required_images,
 };
 use compose_spec::Service;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -79,11 +79,10 @@ pub async fn ensure_images(
     client: &Client,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    pull: ImplicitPull,
-    quiet: bool,
+    pull: ImageOptions,
 ) -> Result<()> {
     let due = plan(client, loaded, keys, pull).await?;
-    let mut failures = pull_all(client, due, false, !quiet).await;
+    let mut failures = pull_all(client, due, false, !pull.quiet_pull).await;
     failures.retain(|(need, _)| builders(loaded, keys, &need.image).next().is_none());
     fail_if_any(loaded, failures)
 }

@@ -9,15 +9,15 @@ use api::missing::Missing;
 use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse};
 use clap::Args;
 use compose::DryRunStep;
-use compose::create::RecreateOptions;
+use compose::create::{self, CreateOptions};
 use compose::project::LoadedProject;
+use compose::pull::ImageOptions;
 use model::{
     AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceSpec, Stack, compose_label,
 };
 
-use super::create::CreateFlags;
 use super::project::ProjectArgs;
-use super::{build, pull};
+use super::pull;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;
 use crate::commands::container::run::remove_after_failure;
@@ -119,9 +119,22 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
 
     let requested = std::slice::from_ref(&args.service);
     let loaded = project.load(requested)?;
-    let build = build::BuildFlags { build: args.build, no_build: false, quiet_build: args.quiet_build || args.quiet };
-    let create_flags = CreateFlags::for_run(args.pull, args.quiet_pull || args.quiet, build, args.remove_orphans);
-    let mut stack = create_flags.stack(host, &loaded, requested, args.no_deps).await?;
+    let options = CreateOptions {
+        services: requested,
+        no_deps: args.no_deps,
+        images: ImageOptions {
+            policy: args.pull.policy(),
+            rebuilds: args.build,
+            no_build: false,
+            quiet_pull: args.quiet_pull || args.quiet,
+            quiet_build: args.quiet_build || args.quiet,
+        },
+        remove_orphans: args.remove_orphans,
+        one_off: Some(&args.service),
+        ..CreateOptions::default()
+    };
+    let mut stack =
+        compose::up::stack(&loaded, &options, host.dry_run, async || Client::connect_or_start(host).await).await?;
 
     // As in Compose, `pre_start` steps do not run for one-off containers.
     stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
@@ -134,22 +147,22 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
 
     let depends_on = service.depends_on.clone();
     let mut client = Client::connect_or_start(host).await?;
+    let session = reporter::session(&client);
     if !client::projects::containers::list(&client, &loaded.project.name, requested, false).await?.is_empty() {
         clear_static_addresses(&mut service.network);
     }
 
     let request = create_request(&args, &loaded, service, contents, tty)?;
-    let recreate = RecreateOptions { one_off: Some(&args.service), ..RecreateOptions::default() };
     let name = request.name.clone().unwrap_or_default();
     if host.dry_run {
-        create_flags.dry_run(&mut client, &loaded, stack, true, &recreate).await?;
+        create::dry_run(&session, &loaded, stack, &options).await?;
         dry_run::print(["Created", "Started"].map(|action| DryRunStep::new("Container", name.clone(), action)));
         return Ok(());
     }
 
-    let mut deployment = create_flags.create(&mut client, &loaded, stack, true, &recreate).await?;
+    let mut deployment = create::create(&mut client, &loaded, stack, &options).await?;
     deployment.await_dependencies(&args.service, depends_on);
-    deployment.create_and_start(&reporter::session(&client), false).await?;
+    deployment.create_and_start(&session, false).await?;
     progress::report("Container", &name, "Creating", false);
     let created = create_container(&mut client, &request).await?;
     progress::done("Container", &name, "Created");

@@ -1,9 +1,9 @@
 //! `orca compose scale`.
 
 use clap::Args;
-use compose::create::RecreateOptions;
+use compose::create::{self, CreateOptions};
 
-use super::create::{CreateFlags, parse_scale};
+use super::create::parse_scale;
 use super::interrupt::unless_interrupted;
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
@@ -25,13 +25,17 @@ pub struct ScaleArgs {
 pub async fn scale(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
     let services: Vec<String> = args.scale.iter().map(|(service, _)| service.clone()).collect();
     let loaded = project.load(&services)?;
-    let flags = CreateFlags::for_scale(args.scale);
-    let stack = flags.stack(host, &loaded, &services, args.no_deps).await?;
+    let options =
+        CreateOptions { services: &services, no_deps: args.no_deps, scale: &args.scale, ..CreateOptions::default() };
+    let stack =
+        compose::up::stack(&loaded, &options, host.dry_run, async || Client::connect_or_start(host).await).await?;
+
     let mut client = Client::connect_or_start(host).await?;
-    let recreate = RecreateOptions { services: &services, ..RecreateOptions::default() };
+    let session = reporter::session(&client);
     if host.dry_run {
-        return flags.dry_run(&mut client, &loaded, stack, true, &recreate).await;
+        return Ok(create::dry_run(&session, &loaded, stack, &options).await?);
     }
-    let deployment = flags.create(&mut client, &loaded, stack, true, &recreate).await?;
-    unless_interrupted(deployment.create_and_start(&reporter::session(&client), false)).await
+
+    let deployment = create::create(&mut client, &loaded, stack, &options).await?;
+    unless_interrupted(deployment.create_and_start(&session, false)).await
 }

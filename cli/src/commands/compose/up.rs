@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use compose::create::RecreateOptions;
+use compose::create::{self, CreateOptions};
 use compose::lifecycle::with_wait_timeout;
 use compose::project::LoadedProject;
+use compose::watch::{WatchOptions, WatchSession};
 use model::Stack;
 
 use super::attached::{self, AttachedApp};
 use super::consent;
-use super::create::{CreateFlags, reject_provider_deps};
+use super::create::CreateFlags;
 use super::interrupt::unless_interrupted;
 use super::project::ProjectArgs;
-use super::watch::{RebuildOptions, WatchSession};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::reporter;
@@ -93,18 +93,20 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         return Err(Error::Usage(reason.into()));
     }
 
-    let mut args = UpArgs { services: loaded.project.expand(&args.services), ..args };
-    args.create_flags.apply_orphan_variables(&loaded)?;
-    let flags = &args.create_flags;
-    let services = &args.services;
-    let stack = match args.no_start {
-        true => {
-            loaded
-                .stack_with_providers(services, args.no_deps, &flags.scale, host.dry_run, reject_provider_deps)
-                .await?
-        }
-        false => flags.stack(host, &loaded, services, args.no_deps).await?,
+    let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
+    let timeout = args.timeout.map(Duration::from_secs);
+    let mut options = CreateOptions {
+        services: &args.services,
+        no_deps: args.no_deps,
+        no_start: args.no_start,
+        remove_orphans: create::up_removes_orphans(&loaded.project, args.create_flags.remove_orphans)?,
+        recreate_dependencies: args.always_recreate_deps,
+        renew_volumes: args.renew_anon_volumes,
+        timeout,
+        ..args.create_flags.options()
     };
+    let stack =
+        compose::up::stack(&loaded, &options, host.dry_run, async || Client::connect_or_start(host).await).await?;
 
     if let Some(service) = &args.exit_code_from
         && !stack.services.iter().any(|spec| spec.key() == service)
@@ -113,25 +115,21 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     }
 
     let shown = attached_services(&args, &loaded, &stack)?;
-    let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
+    let watch_options = WatchOptions { quiet: options.images.quiet_build, prune: true, dry_run: false };
+    let watching = if args.watch { Some(WatchSession::new(&loaded, watch_options)?) } else { None };
     let mut client = Client::connect_or_start(host).await?;
-    let timeout = args.timeout.map(Duration::from_secs);
-    let dependencies = args.always_recreate_deps;
-    let volumes = args.renew_anon_volumes;
-    let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout, one_off: None };
+    let session = reporter::session(&client);
     if host.dry_run {
-        return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
+        return Ok(create::dry_run(&session, &loaded, stack, &options).await?);
     }
 
     let unlogged = match args.detach || args.wait {
         true => BTreeSet::new(),
         false => attached::unlogged_services(&mut client, &stack, &shown).await?,
     };
-    args.create_flags.defer_start = !unlogged.is_empty();
+    options.defer_start = !unlogged.is_empty();
 
-    let mut deployment =
-        args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
-    let session = reporter::session(&client);
+    let mut deployment = create::create(&mut client, &loaded, stack, &options).await?;
     if args.no_start || deployment.stack.services.is_empty() {
         return unless_interrupted(deployment.wait_until_created(&session)).await;
     }
@@ -169,10 +167,9 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     // Wait only until the containers have started. If one fails afterwards, the attached output reports it.
     foreground.wait_started(deployment.start(&session, false)).await?;
     let Some(watching) = watching else { return foreground.run().await };
-    let quiet_build = args.create_flags.quiet_build();
     tokio::select! {
         ended = foreground.run() => ended,
-        failed = watching.run(&mut client, &loaded, RebuildOptions { quiet: quiet_build, prune: true }) => failed,
+        failed = watching.run(&mut client, &loaded) => failed,
     }
 }
 

@@ -1,9 +1,10 @@
 //! Detects local file changes, and maps them to the actions in `develop.watch`.
 
-pub mod rules;
+mod actions;
+mod rules;
 #[cfg(test)]
 mod tests;
-pub mod watcher;
+mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,8 +19,10 @@ use crate::error::{Error, Result};
 use crate::project::{LoadedProject, LocalFiles};
 use rules::{Context, Rule};
 
+pub use actions::{WatchHooks, WatchOptions, WatchSession};
+
 /// Builds the watch rules of the project's services.
-pub fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
+fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
     let triggers = loaded.project.watch_triggers()?;
     if triggers.is_empty() {
         return Err(Error::Compose(
