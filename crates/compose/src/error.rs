@@ -36,6 +36,9 @@ pub enum Error {
     /// The project or its settings do not allow the operation.
     #[error("{0}")]
     Compose(String),
+    /// The project has no object with this name.
+    #[error("No such {kind}: {name}")]
+    NotFound { kind: &'static str, name: String },
     /// A `COMPOSE_*` variable is not a boolean.
     #[error("invalid value {value:?} for {name}: expected true or false")]
     NotBoolean { name: &'static str, value: String },

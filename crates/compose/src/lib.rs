@@ -8,6 +8,7 @@
 //! - [`pull`], [`build`]: decide which images to pull and build
 //! - [`up`]: run providers and the containers that they depend on
 //! - [`create`]: submit a project to the managers
+//! - [`one_off`]: create the container of `run`
 //! - [`lifecycle`]: start, stop and restart services in dependency order
 //! - [`down`]: remove services and their resources
 //! - [`foreign`]: handle the containers that Docker Compose has created
@@ -47,6 +48,7 @@ mod local_node;
 mod models;
 pub mod name_conflict;
 pub mod networks;
+pub mod one_off;
 mod orphans;
 mod plan;
 mod progress;

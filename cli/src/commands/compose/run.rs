@@ -1,20 +1,16 @@
 //! `orca compose run`: runs a command in a one-off container of a service.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use api::missing::Missing;
-use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse};
+use api::node::{AttachStart, CreateContainerRequest};
 use clap::Args;
-use compose::DryRunStep;
 use compose::create::{self, CreateOptions};
+use compose::one_off::{self, OneOff};
 use compose::project::LoadedProject;
 use compose::pull::ImageOptions;
-use model::{
-    AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceSpec, Stack, compose_label,
-};
+use compose::{DryRunStep, Session};
+use model::{AttachConfig, ContainerSpec};
 
 use super::project::ProjectArgs;
 use super::pull;
@@ -136,23 +132,17 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     let mut stack =
         compose::up::stack(&loaded, &options, host.dry_run, async || Client::connect_or_start(host).await).await?;
 
-    // As in Compose, `pre_start` steps do not run for one-off containers.
-    stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
-    let (mut service, contents) = find_service(&stack, &args.service)?;
+    let one_off = OneOff::select(&mut stack, &args.service)?;
     let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
     let tty = !args.detach && args.no_tty.map_or(args.tty || on_terminal, |no_tty| !no_tty);
     if tty && args.interactive {
         terminal::require_tty()?;
     }
 
-    let depends_on = service.depends_on.clone();
+    let depends_on = one_off.service.depends_on.clone();
     let mut client = Client::connect_or_start(host).await?;
     let session = reporter::session(&client);
-    if !client::projects::containers::list(&client, &loaded.project.name, requested, false).await?.is_empty() {
-        clear_static_addresses(&mut service.network);
-    }
-
-    let request = create_request(&args, &loaded, service, contents, tty)?;
+    let request = create_request(&session, &args, &loaded, one_off, tty).await?;
     let name = request.name.clone().unwrap_or_default();
     if host.dry_run {
         create::dry_run(&session, &loaded, stack, &options).await?;
@@ -164,7 +154,7 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     deployment.await_dependencies(&args.service, depends_on);
     deployment.create_and_start(&session, false).await?;
     progress::report("Container", &name, "Creating", false);
-    let created = create_container(&mut client, &request).await?;
+    let created = one_off::create(&session, &request).await?;
     progress::done("Container", &name, "Created");
 
     if args.detach {
@@ -191,70 +181,20 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     }
 }
 
-/// How long to wait for a newly created network to become available on this node.
-const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Creates the container. Retries for up to `NETWORK_TIMEOUT` if one of its networks is not available on this node yet.
-async fn create_container(client: &mut Client, request: &CreateContainerRequest) -> Result<CreateContainerResponse> {
-    let deadline = tokio::time::Instant::now() + NETWORK_TIMEOUT;
-    loop {
-        match client::containers::create(client, request.clone()).await {
-            Ok(created) => return Ok(created),
-            Err(status) if Missing::Network.is_cause_of(&status) && tokio::time::Instant::now() < deadline => {
-                tokio::time::sleep(Duration::from_millis(25)).await;
-            }
-            Err(status) => return Err(status.into()),
-        }
-    }
-}
-
-/// The contents of a service's secrets and configs. The client must send them to the daemon, because the managers
-/// distribute them only to tasks, and a one-off container has no task.
-struct SecretsAndConfigs {
-    secrets: Vec<Vec<u8>>,
-    configs: Vec<Vec<u8>>,
-}
-
-fn find_service(stack: &Stack, key: &str) -> Result<(ServiceSpec, SecretsAndConfigs)> {
-    let found = stack.services.iter().find(|service| service.key() == key).cloned();
-    let service = found.ok_or_else(|| Error::NotFound { kind: "service", name: key.to_owned() })?;
-    let container = &service.container;
-    let secret = container.secrets.iter().find(|file| file.template).map(|file| &file.secret);
-    if let Some(name) = secret.or(container.configs.iter().find(|file| file.template).map(|file| &file.config)) {
-        return Err(Error::Compose(format!(
-            "{name} is a template, which can be rendered only for service tasks, not for one-off containers"
-        )));
-    }
-
-    let missing = |kind: &'static str, name: &str| Error::NotFound { kind, name: name.to_owned() };
-    let secret = |name: &str| {
-        let spec = stack.secrets.iter().find(|spec| spec.name == name);
-        spec.map(|spec| spec.data.reveal().to_vec()).ok_or_else(|| missing("secret", name))
-    };
-    let config = |name: &str| {
-        let spec = stack.configs.iter().find(|spec| spec.name == name);
-        spec.map(|spec| spec.data.clone()).ok_or_else(|| missing("config", name))
-    };
-    let secrets = service.container.secrets.iter().map(|file| secret(&file.secret)).collect::<Result<_>>()?;
-    let configs = service.container.configs.iter().map(|file| config(&file.config)).collect::<Result<_>>()?;
-    Ok((service, SecretsAndConfigs { secrets, configs }))
-}
-
-fn create_request(
+async fn create_request(
+    session: &Session,
     args: &RunArgs,
     loaded: &LoadedProject,
-    service: ServiceSpec,
-    contents: SecretsAndConfigs,
+    mut one_off: OneOff,
     tty: bool,
 ) -> Result<CreateContainerRequest> {
-    let ports = match args.service_ports {
-        true => service.ports.clone(),
-        false => flags::all_ports(&args.publish)?,
-    };
-    let slug = random_slug()?;
-    let generated = || loaded.project.scoped_name(&[&args.service, "run", &slug[..12]]);
-    let name = non_empty(args.name.as_deref()).unwrap_or_else(generated);
-    let network = network_mode(&service, args.use_aliases);
+    if !args.service_ports {
+        one_off.service.ports = flags::all_ports(&args.publish)?;
+    }
+    one_off.service.container = apply_overrides(args, one_off.service.container, &loaded.project.environment, tty)?;
+    let name = non_empty(args.name.as_deref());
+    let request = one_off.into_request(session, &loaded.project, name, args.use_aliases).await?;
+
     let attached = !args.detach;
     let attach_config = AttachConfig {
         stdin: attached && args.interactive,
@@ -262,51 +202,12 @@ fn create_request(
         stderr: attached,
         ..AttachConfig::default()
     };
-
-    let mut spec = apply_overrides(args, service.container, &loaded.project.environment, tty)?;
-    spec.labels.insert(compose_label::SLUG.into(), slug);
-    Ok(CreateContainerRequest {
-        name: Some(name),
-        spec: Some(spec.into()),
-        network: Some(network.into()),
-        ports: ports.into_iter().map(Into::into).collect(),
-        auto_remove: args.rm,
-        publish_all: false,
-        secrets: contents.secrets,
-        configs: contents.configs,
-        attach_config: Some(attach_config.into()),
-    })
+    Ok(CreateContainerRequest { auto_remove: args.rm, attach_config: Some(attach_config.into()), ..request })
 }
 
 /// Returns the value of a flag. As in Compose, an empty value is the same as no flag.
 fn non_empty(value: Option<&str>) -> Option<String> {
     value.filter(|value| !value.is_empty()).map(str::to_owned)
-}
-
-/// Returns 64 random hex digits.
-fn random_slug() -> Result<String> {
-    let mut bytes = [0; 32];
-    let read = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
-    read.map_err(|source| Error::File { action: "read", path: "/dev/urandom".into(), source })?;
-    Ok(model::ContainerId::from_random(bytes).to_string())
-}
-
-/// Removes the static IP and MAC addresses, which a running container of the service already uses.
-fn clear_static_addresses(network: &mut NetworkMode) {
-    let NetworkMode::Networks(attachments) = network else { return };
-    for attachment in attachments {
-        (attachment.ipv4_address, attachment.ipv6_address, attachment.mac_address) = (None, None, None);
-    }
-}
-
-/// Returns the service's networks for a one-off container. Its name and aliases are included only with `use_aliases`.
-fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
-    let NetworkMode::Networks(attachments) = &service.network else { return service.network.clone() };
-    let attachment = |attachment: &AttachmentSpec| {
-        let aliases = if use_aliases { attachment.aliases.clone() } else { Vec::new() };
-        AttachmentSpec { aliases, ..attachment.clone() }
-    };
-    model::link_alias::expand(NetworkMode::Networks(attachments.iter().map(attachment).collect()), None)
 }
 
 /// Reads the files of `--env-from-file`, which have the syntax of `.env` and may refer to the `given` variables. The
@@ -360,13 +261,11 @@ fn apply_overrides(
     spec.user = non_empty(args.user.as_deref()).or(spec.user);
     spec.working_dir = non_empty(args.workdir.as_deref()).or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));
-    spec.labels.insert(compose_label::ONE_OFF.into(), "True".into());
     spec.cap_add.extend(args.cap_add.iter().cloned());
     spec.cap_drop.retain(|capability| !args.cap_add.contains(capability));
     spec.cap_drop.extend(args.cap_drop.iter().cloned());
     spec.cap_add.retain(|capability| !args.cap_drop.contains(capability));
     (spec.tty, spec.open_stdin) = (tty, args.interactive);
-    spec.restart = RestartPolicy::default();
     Ok(spec)
 }
 
