@@ -1,10 +1,12 @@
-//! Decides which images of a project are built, and in which order.
+//! Decides which images of a project are built, how, and in which order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Connection;
+use api::image::BuildStart;
 use client::images::find_image;
 use compose_spec::{BuildConfig, Service};
+use model::compose_label;
 
 use crate::error::{Error, Result};
 use crate::project::LoadedProject;
@@ -86,4 +88,69 @@ pub fn ordered_builds(
         }
     }
     Ok(order)
+}
+
+/// Options that apply to every build in one invocation.
+#[derive(Debug, Default)]
+pub struct BuildOptions {
+    pub args: BTreeMap<String, String>,
+    pub check: bool,
+    /// The memory limit of `RUN` instructions, in bytes.
+    pub memory: Option<u64>,
+    pub no_cache: bool,
+    pub pull: bool,
+    /// Whether to build every listed platform instead of only the platform that the containers run on.
+    pub all_platforms: bool,
+}
+
+/// Returns the request that builds a service's image. The caller adds the Dockerfile, the contexts and the SSH agents.
+///
+/// # Errors
+/// Fails if the build does not support the default platform.
+pub fn request(
+    loaded: &LoadedProject,
+    service: &str,
+    build: &BuildConfig,
+    options: &BuildOptions,
+) -> Result<BuildStart> {
+    // Loading has already checked the service's own `platform`.
+    if let Some(platform) = &build.platform
+        && !build.platforms.is_empty()
+        && !build.platforms.contains(platform)
+    {
+        return Err(Error::Compose(format!(
+            "services.{service}.build.platforms: must include {platform}, the value of DOCKER_DEFAULT_PLATFORM"
+        )));
+    }
+
+    let mut args = build.args.clone();
+    args.extend(options.args.clone());
+    let mut labels = build.labels.clone();
+    labels.insert(compose_label::PROJECT.into(), loaded.name().to_owned());
+    labels.insert(compose_label::SERVICE.into(), service.to_owned());
+    labels.insert(compose_label::VERSION.into(), compose_label::IMPLEMENTED_VERSION.into());
+
+    let mut container = build.container.clone();
+    container.resources.limits.memory = options.memory;
+    Ok(BuildStart {
+        target: build.target.clone().unwrap_or_default(),
+        args,
+        tags: std::iter::once(&build.image).chain(&build.tags).cloned().collect(),
+        labels,
+        no_cache: build.no_cache || options.no_cache,
+        no_cache_filter: build.no_cache_filter.clone(),
+        platform: match build.platforms.as_slice() {
+            several if options.all_platforms && !several.is_empty() => Some(several.join(",")),
+            _ => build.platform.clone(),
+        },
+        secrets: build.secrets.iter().map(|(id, data)| (id.clone(), data.reveal().to_vec())).collect(),
+        network: build.network.clone(),
+        container: Some(container.into()),
+        insecure: build.insecure,
+        host_network: build.host_network,
+        devices: build.devices,
+        check: options.check,
+        pull: build.pull || options.pull,
+        ..BuildStart::default()
+    })
 }

@@ -1,15 +1,14 @@
 //! `orca compose build`, and the implicit builds of `up`, `create`, `run` and `watch`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use api::image::{BuildDone, BuildStart};
 use builder::client::{BuildSources, Dockerfile, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
-use compose::build::ordered_builds;
+use compose::build::{BuildOptions, ordered_builds};
 use compose::project::LoadedProject;
 use compose_spec::BuildConfig;
-use model::compose_label;
 
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
@@ -58,16 +57,10 @@ pub struct BuildArgs {
 /// Command-line options that apply to every build in one invocation.
 #[derive(Debug, Default)]
 struct BuildOverrides {
-    args: BTreeMap<String, String>,
-    check: bool,
-    memory: Option<u64>,
-    no_cache: bool,
-    pull: bool,
+    request: BuildOptions,
     push: bool,
     quiet: bool,
     ssh: Vec<String>,
-    /// Whether to build every listed platform instead of only the platform that the containers run on.
-    all_platforms: bool,
     /// Whether plain progress goes to standard output. Implicit builds leave that stream to the containers.
     plain_to_stdout: bool,
 }
@@ -89,7 +82,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
     })?;
 
     let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
-    let overrides = BuildOverrides {
+    let request = BuildOptions {
         args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())
             .map_err(|error| Error::Flag {
                 flag: "--build-arg",
@@ -102,12 +95,10 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
         memory: args.memory,
         no_cache: args.no_cache,
         pull: args.pull,
-        push: args.push,
-        quiet: args.quiet,
-        ssh: args.ssh,
         all_platforms: true,
-        plain_to_stdout: true,
     };
+    let overrides =
+        BuildOverrides { request, push: args.push, quiet: args.quiet, ssh: args.ssh, plain_to_stdout: true };
 
     let builds = ordered_builds(&loaded, |service| keys.contains(service.name))?;
     if builds.is_empty() {
@@ -124,7 +115,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
     let mut checked = Ok(());
     for (service, build) in &builds {
         let done = build_service(&mut client, &loaded, service, build, &overrides).await?;
-        if overrides.check {
+        if overrides.request.check {
             checked = checked.and(report_check(&format!("[{service}] "), &done, overrides.mode()));
         }
     }
@@ -157,7 +148,7 @@ async fn build_service(
     let mut display = BuildProgress::new(overrides.mode(), Some(service));
     display.plain_to_stdout = overrides.plain_to_stdout;
     let done = execute(client, job, &mut display).await.map_err(failed)?;
-    if !overrides.quiet && !overrides.check {
+    if !overrides.quiet && !overrides.request.check {
         progress::done("Image", &build.image, "Built");
     }
     Ok(done)
@@ -170,20 +161,12 @@ fn build_job(
     overrides: &BuildOverrides,
 ) -> Result<BuildJob> {
     let invalid = |key: &str, reason: String| Error::Compose(format!("services.{service}.build.{key}: {reason}"));
-    // Loading has already checked the service's own `platform`.
-    if let Some(platform) = &build.platform
-        && !build.platforms.is_empty()
-        && !build.platforms.contains(platform)
-    {
-        return Err(invalid("platforms", format!("must include {platform}, the value of DOCKER_DEFAULT_PLATFORM")));
-    }
+    let request = compose::build::request(loaded, service, build, &overrides.request)?;
 
     let inline = build.dockerfile_inline.clone().map(String::into_bytes);
     let inline = inline.map(|text| Dockerfile { name: "dockerfile_inline".into(), text, path: None });
-    let mut args = build.args.clone();
-    args.extend(overrides.args.clone());
     let BuildSources { dockerfile, context, no_context_reason } =
-        resolve_sources(&build.context, &build.dockerfile, inline, keeps_git_dir(&args))?;
+        resolve_sources(&build.context, &build.dockerfile, inline, keeps_git_dir(&request.args))?;
     let contexts = build.contexts.iter().map(|(name, source)| (name.as_str(), source.as_str()));
     let NamedContexts { sources: contexts, files: mut trees, layouts } =
         NamedContexts::read(contexts, build.cache_from.len())?;
@@ -191,41 +174,15 @@ fn build_job(
 
     let agents =
         build.ssh.iter().chain(&overrides.ssh).map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
-    let mut labels = build.labels.clone();
-    labels.insert(compose_label::PROJECT.into(), loaded.name().to_owned());
-    labels.insert(compose_label::SERVICE.into(), service.to_owned());
-    labels.insert(compose_label::VERSION.into(), compose_label::IMPLEMENTED_VERSION.into());
-
-    let mut container = build.container.clone();
-    container.resources.limits.memory = overrides.memory;
-    let source_date_epoch = source_date_epoch(&args)?;
+    let source_date_epoch = source_date_epoch(&request.args)?;
     let start = BuildStart {
         dockerfile: dockerfile.text,
         name: dockerfile.name,
-        target: build.target.clone().unwrap_or_default(),
-        args,
-        tags: std::iter::once(&build.image).chain(&build.tags).cloned().collect(),
-        labels,
-        no_cache: build.no_cache || overrides.no_cache,
-        no_cache_filter: build.no_cache_filter.clone(),
-        platform: match build.platforms.as_slice() {
-            several if overrides.all_platforms && !several.is_empty() => Some(several.join(",")),
-            _ => build.platform.clone(),
-        },
         contexts,
-        secrets: build.secrets.iter().map(|(id, data)| (id.clone(), data.reveal().to_vec())).collect(),
-        network: build.network.clone(),
-        container: Some(container.into()),
         source_date_epoch,
-        export: 0,
-        insecure: build.insecure,
-        host_network: build.host_network,
-        devices: build.devices,
-        check: overrides.check,
         context_error: no_context_reason,
-        pull: build.pull || overrides.pull,
         ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
-        ..BuildStart::default()
+        ..request
     };
 
     let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
