@@ -16,18 +16,20 @@ pub trait Frontend: Reporter + std::fmt::Debug {
     /// Returns the user's credentials for the registry of `reference`.
     fn credentials(&self, reference: &oci::Reference) -> Result<Option<registry::Credentials>>;
 
-    /// Fails if the project has remote files and the user does not confirm what it uses.
-    fn confirm_project(&self, project: &Project, inputs: &Inputs) -> Result<()>;
+    /// Fails if the user does not confirm what a project with remote files uses.
+    fn confirm_project(&self, project: &Project, access: &RemoteAccess) -> Result<()>;
 
-    /// Fails if `from` is remote and the user does not let it load a path that contains `variables`.
+    /// Fails if the user does not let the remote file `from` load a path that contains `variables`.
     fn confirm_reference(&self, from: &Path, variables: &BTreeSet<String>) -> Result<()>;
 }
 
-/// The variables and files that the loader read for a project.
+/// What a project with remote files gets access to. All text is untrusted.
 #[derive(Debug)]
-pub struct Inputs {
-    /// The names of the variables that the Compose files refer to.
-    pub variables: BTreeSet<String>,
-    /// The files that the Compose files refer to.
-    pub files: BTreeSet<PathBuf>,
+pub struct RemoteAccess {
+    /// The addresses of the remote files.
+    pub sources: Vec<String>,
+    /// The name of each variable that the project reads, and where its value comes from.
+    pub variables: Vec<(String, &'static str)>,
+    /// A description of each privilege and local file.
+    pub privileges: Vec<String>,
 }

@@ -26,6 +26,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod build;
+mod consent;
 mod converge;
 pub mod create;
 mod debounce;
@@ -75,7 +76,7 @@ pub mod watch;
 
 pub use deployment::Deployment;
 pub use error::{Error, Result};
-pub use frontend::{Frontend, Inputs};
+pub use frontend::{Frontend, RemoteAccess};
 pub use graph::ServiceGraph;
 pub use hooks::Hooks;
 pub use plan::{DryRunStep, Plan};

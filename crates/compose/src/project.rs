@@ -8,8 +8,9 @@ use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, Uni
 use model::Stack;
 use parking_lot::Mutex;
 
+use crate::consent::{self, Inputs};
 use crate::error::{Error, Result};
-use crate::frontend::{Frontend, Inputs};
+use crate::frontend::Frontend;
 use crate::plan::DryRunStep;
 use crate::provider::{self, SelectedProviders};
 use crate::{models, remote};
@@ -55,6 +56,9 @@ impl Files for LocalFiles {
     }
 
     fn check_reference(&self, from: &Path, _path: &str, variables: &BTreeSet<String>) -> Result<(), String> {
+        if !remote::is_cached(from) || variables.is_empty() {
+            return Ok(());
+        }
         self.0.confirm_reference(from, variables).map_err(|error| error.to_string())
     }
 }
@@ -107,7 +111,8 @@ impl LoadedProject {
 
     /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
     pub fn confirm(&self) -> Result<()> {
-        self.frontend.confirm_project(&self.project, &self.inputs)
+        let Some(access) = consent::required(&self.project, &self.inputs) else { return Ok(()) };
+        self.frontend.confirm_project(&self.project, &access)
     }
 
     pub fn name(&self) -> &str {

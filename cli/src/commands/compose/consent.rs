@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
-use compose::{Error, Frontend, Inputs, Result, remote};
+use compose::{Error, Frontend, RemoteAccess, Result};
 use compose_spec::Project;
 use parking_lot::Mutex;
 
@@ -66,13 +66,9 @@ impl Frontend for StderrReporter {
     ///
     /// # Errors
     /// Returns [`Error::Declined`] if the user declines, or if there is no terminal and no `--yes`.
-    fn confirm_project(&self, project: &Project, inputs: &Inputs) -> Result<()> {
-        let sources = remote::fetched();
-        if sources.is_empty() {
-            return Ok(());
-        }
-        let requested = describe_variables(project, inputs) + &describe_privileges(project, inputs);
-        let sources: String = sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
+    fn confirm_project(&self, project: &Project, access: &RemoteAccess) -> Result<()> {
+        let requested = describe_variables(&access.variables) + &describe_privileges(&access.privileges);
+        let sources: String = access.sources.iter().map(|source| format!("  {}\n", sanitize(source))).collect();
         let summary = format!("Project {:?} uses remote Compose files:\n{sources}{requested}", project.name);
         prompt_once(&summary).map_err(Error::Declined)
     }
@@ -83,9 +79,6 @@ impl Frontend for StderrReporter {
     /// # Errors
     /// Returns the reason if the file must not be loaded.
     fn confirm_reference(&self, from: &Path, variables: &BTreeSet<String>) -> Result<()> {
-        if !remote::is_cached(from) || variables.is_empty() {
-            return Ok(());
-        }
         let names = sanitize(&Vec::from_iter(variables.iter().map(String::as_str)).join(", "));
         let from = sanitize(&from.to_string_lossy());
         let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
@@ -122,54 +115,25 @@ fn prompt_once(summary: &str) -> Result<(), String> {
     answer.clone()
 }
 
-fn describe_variables(project: &Project, inputs: &Inputs) -> String {
-    // Omit `COMPOSE_PROJECT_NAME`, which the loader sets itself.
-    let mut names = inputs.variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME").peekable();
-    if names.peek().is_none() {
+fn describe_variables(variables: &[(String, &str)]) -> String {
+    if variables.is_empty() {
         return String::new();
     }
 
-    let process: BTreeSet<_> = std::env::vars_os().map(|(name, _)| name).collect();
     let mut table = Table::new(&["  VARIABLE", "SOURCE"]);
-    for name in names {
-        let source = match project.environment.contains_key(name) {
-            _ if process.contains(std::ffi::OsStr::new(name)) => "your environment",
-            true => "env file",
-            false => "not set",
-        };
-        table.row([format!("  {}", sanitize(name)), source.to_owned()]);
+    for (name, source) in variables {
+        table.row([format!("  {}", sanitize(name)), (*source).to_owned()]);
     }
     format!("\nThe project reads these variables:\n{}", table.render())
 }
 
-fn describe_privileges(project: &Project, inputs: &Inputs) -> String {
-    let mut lines = Vec::new();
-    for privilege in compose_spec::privileges(project) {
-        let prefix = format!("{}: {}", privilege.owner, privilege.description);
-        lines.extend(match &privilege.read_path {
-            None => Some(prefix),
-            Some(path) => local_path(path).map(|path| format!("{prefix}: {path}")),
-        });
-    }
-
-    // Check `.env` too, because in a fetched repository it can be a symlink to one of the user's files.
-    let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
-    let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
-    lines.extend(files.filter_map(|path| local_path(path)).map(|path| format!("reads the file {path}")));
+fn describe_privileges(lines: &[String]) -> String {
     if lines.is_empty() {
         return String::new();
     }
 
     let lines: String = lines.iter().map(|line| format!("  {}\n", sanitize(line))).collect();
     format!("\nThe project requests these privileges and local files:\n{lines}")
-}
-
-/// Returns `path` with symlinks resolved, or `None` if it resolves to a file inside a fetched artifact or git checkout.
-fn local_path(path: &Path) -> Option<String> {
-    match path.canonicalize() {
-        Ok(real) => (!remote::is_fetched(&real)).then(|| real.to_string_lossy().into_owned()),
-        Err(_) => Some(path.to_string_lossy().into_owned()),
-    }
 }
 
 /// Escapes text from a remote file for the terminal, and redacts any URL credentials in it.

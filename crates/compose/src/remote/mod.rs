@@ -85,19 +85,19 @@ pub fn fetch_if_remote(frontend: &dyn Frontend, path: &str) -> Option<Result<Pat
 }
 
 /// Returns the addresses of the remote files that this command has fetched.
-pub fn fetched() -> Vec<String> {
+pub(crate) fn fetched() -> Vec<String> {
     FETCHED.lock().keys().cloned().collect()
 }
 
 /// Returns whether `file` is in the cache of remote Compose files. Symlinks such as `/proc/self/root` are resolved.
-pub fn is_cached(file: &Path) -> bool {
+pub(crate) fn is_cached(file: &Path) -> bool {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     cache_path("").is_ok_and(|cache| file.starts_with(&cache) || real(file).starts_with(real(&cache)))
 }
 
 /// Returns whether `path` is inside an artifact or a checkout that this command has fetched. Symlinks in `path` are not
 /// followed.
-pub fn is_fetched(path: &Path) -> bool {
+pub(crate) fn is_fetched(path: &Path) -> bool {
     let Ok(cache) = cache_path("") else { return false };
     let known = FETCHED.lock();
     known.values().filter_map(|file| file.strip_prefix(&cache).ok()).any(|inside| {
