@@ -8,17 +8,8 @@ use compose_spec::Project;
 use crate::frontend::RemoteAccess;
 use crate::remote;
 
-/// The variables and files that the loader read for a project.
-#[derive(Debug)]
-pub struct Inputs {
-    /// The names of the variables that the Compose files refer to.
-    pub variables: BTreeSet<String>,
-    /// The files that the Compose files refer to.
-    pub files: BTreeSet<PathBuf>,
-}
-
 /// Returns what the project gets access to, or `None` if it has no remote files.
-pub fn required(project: &Project, inputs: &Inputs) -> Option<RemoteAccess> {
+pub fn required(project: &Project, variables: &BTreeSet<String>, files: &BTreeSet<PathBuf>) -> Option<RemoteAccess> {
     let sources = remote::fetched();
     if sources.is_empty() {
         return None;
@@ -32,12 +23,12 @@ pub fn required(project: &Project, inputs: &Inputs) -> Option<RemoteAccess> {
     };
 
     // Omit `COMPOSE_PROJECT_NAME`, which the loader sets itself.
-    let names = inputs.variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME");
+    let names = variables.iter().filter(|name| *name != "COMPOSE_PROJECT_NAME");
     let variables = names.map(|name| (name.clone(), source(name))).collect();
-    Some(RemoteAccess { sources, variables, privileges: privileges(project, inputs) })
+    Some(RemoteAccess { sources, variables, privileges: privileges(project, files) })
 }
 
-fn privileges(project: &Project, inputs: &Inputs) -> Vec<String> {
+fn privileges(project: &Project, files: &BTreeSet<PathBuf>) -> Vec<String> {
     let mut lines = Vec::new();
     for privilege in compose_spec::privileges(project) {
         let prefix = format!("{}: {}", privilege.owner, privilege.description);
@@ -49,7 +40,7 @@ fn privileges(project: &Project, inputs: &Inputs) -> Vec<String> {
 
     // Check `.env` too, because in a fetched repository it can be a symlink to one of the user's files.
     let dot_env = Some(project.directory.join(".env")).filter(|_| remote::is_fetched(&project.directory));
-    let files = inputs.files.iter().chain(dot_env.iter().filter(|path| path.exists()));
+    let files = files.iter().chain(dot_env.iter().filter(|path| path.exists()));
     lines.extend(files.filter_map(|path| local_path(path)).map(|path| format!("reads the file {path}")));
     lines
 }

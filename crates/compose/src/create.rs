@@ -24,7 +24,7 @@ use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
 use crate::project::LoadedProject;
-use crate::pull::{ImageOptions, images_to_pull};
+use crate::pull::{ImageOptions, filter_due};
 use crate::routes::{check_conflicts, locate_rejection};
 use crate::session::{Session, check_not_a_stack};
 use crate::startup::Startup;
@@ -199,12 +199,12 @@ pub(crate) async fn prepare(
 
     let NetworkChanges { missing: networks, diverged } =
         bind_to_node(session, loaded, unused.networks, &mut stack, options).await?;
-    let to_pull = images_to_pull(session.connection(), loaded, &service_keys(&stack), options.images).await?;
+    let due = filter_due(session.connection(), options.images.required_images(loaded, &service_keys(&stack))).await?;
     let to_build = services_to_build(session.connection(), loaded, &service_keys(&stack), options.images).await?;
     let builders = project.services().filter(|service| to_build.contains(service.name));
     let built: BTreeSet<String> = builders.map(|service| project.image_name(service)).collect();
     // A dry run cannot know whether a pull would succeed, so it reports the build.
-    let pulled = &to_pull - &built;
+    let pulled: BTreeSet<String> = due.into_iter().map(|need| need.image).filter(|it| !built.contains(it)).collect();
 
     let (view, mut containers) = session.state_with_containers(&stack.name).await?;
     shared::check_owners(project, &stack, &containers)?;

@@ -8,12 +8,11 @@ use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, Uni
 use model::Stack;
 use parking_lot::Mutex;
 
-use crate::consent::{self, Inputs};
 use crate::error::{Error, Result};
 use crate::frontend::Frontend;
 use crate::plan::DryRunStep;
 use crate::provider::{self, SelectedProviders};
-use crate::{models, remote};
+use crate::{consent, models, remote};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
 pub const FILE_MAX: u64 = 16 << 20;
@@ -76,7 +75,8 @@ pub struct LoadedProject {
     pub is_daemon_remote: bool,
     /// The proxy variables that containers receive by default.
     pub proxies: Vec<(String, String)>,
-    inputs: Inputs,
+    variables_read: BTreeSet<String>,
+    files_read: BTreeSet<PathBuf>,
     pub(crate) frontend: &'static dyn Frontend,
 }
 
@@ -104,15 +104,16 @@ impl LoadedProject {
             env_files: env_files.map(|path| path.display().to_string()).collect(),
             is_daemon_remote: false,
             proxies: Vec::new(),
-            inputs: Inputs { variables: loaded.variables, files: loaded.files_read },
+            variables_read: loaded.variables,
+            files_read: loaded.files_read,
             frontend,
         })
     }
 
     /// Asks the user to confirm the variables, files and privileges that the project uses, if it has remote files.
     pub fn confirm(&self) -> Result<()> {
-        let Some(access) = consent::required(&self.project, &self.inputs) else { return Ok(()) };
-        self.frontend.confirm_project(&self.project, &access)
+        let access = consent::required(&self.project, &self.variables_read, &self.files_read);
+        access.map_or(Ok(()), |access| self.frontend.confirm_project(&self.project, &access))
     }
 
     pub fn name(&self) -> &str {

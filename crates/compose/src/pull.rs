@@ -84,7 +84,7 @@ impl ImageOptions {
         (if (builds || self.rebuilds) && is_buildable(service) { PullPolicy::Never } else { policy }, policy)
     }
 
-    fn required_images(self, loaded: &LoadedProject, keys: &BTreeSet<&str>) -> Vec<RequiredImage> {
+    pub(crate) fn required_images(self, loaded: &LoadedProject, keys: &BTreeSet<&str>) -> Vec<RequiredImage> {
         let mut needs = required_images(loaded, keys, |service| self.policies(service));
         // An image that is about to be built is not pulled for another service either.
         let is_rebuilt = |image: &str| {
@@ -193,17 +193,6 @@ async fn check_platform(client: &Connection, loaded: &LoadedProject, need: &Requ
     Err(Error::Compose(format!(
         "{at}{path}: image {image} does not match the specified platform; pull it with --platform {platform}"
     )))
-}
-
-/// Returns the images that `up` would pull for these services, without pulling them.
-pub(crate) async fn images_to_pull(
-    client: &Connection,
-    loaded: &LoadedProject,
-    keys: &BTreeSet<&str>,
-    pull: ImageOptions,
-) -> Result<BTreeSet<String>> {
-    let due = filter_due(client, pull.required_images(loaded, keys)).await?;
-    Ok(due.into_iter().map(|need| need.image).collect())
 }
 
 /// Returns the images whose policy requires a pull now.

@@ -30,7 +30,7 @@ pub async fn stack<H: Hooks>(
 }
 
 /// Creates and starts the selected services without attaching to them.
-pub(crate) async fn start<H: Hooks>(
+pub async fn start<H: Hooks>(
     hooks: &mut H,
     loaded: &LoadedProject,
     options: &CreateOptions<'_>,

@@ -17,7 +17,7 @@ use crate::output::options::OutputArgs;
 use crate::output::reporter::StderrReporter;
 
 /// The flags that select a project.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct ProjectArgs {
     /// Compose configuration file, or - for standard input
     #[arg(short, long, value_name = "FILE")]
@@ -135,35 +135,12 @@ impl ProjectArgs {
 
     /// Selects the given Compose files, without setting a project name.
     pub fn from_files(file: Vec<PathBuf>) -> Self {
-        Self { project_name: None, ..Self::for_stack(file, "") }
+        Self { file, ..Self::default() }
     }
 
     /// Selects the given Compose files, with the stack name as the project name.
     pub fn for_stack(file: Vec<PathBuf>, name: &str) -> Self {
-        let profile = Vec::new();
-        let env_file = Vec::new();
-        let project_directory = None;
-        let project_name = Some(name.to_owned());
-        let dry_run = false;
-        let all_resources = false;
-        let compatibility = false;
-        let manner = OutputArgs::default();
-
-        Self {
-            file,
-            project_name,
-            profile,
-            env_file,
-            project_directory,
-            dry_run,
-            all_resources,
-            compatibility,
-            manner,
-            read_only: false,
-            is_stack: false,
-            is_daemon_remote: false,
-            proxies: Vec::new(),
-        }
+        Self::from_files(file).with_name(name)
     }
 
     /// Loads the given services of the project and prints any warnings to standard error.

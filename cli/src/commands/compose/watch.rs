@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use api::node::stream_output::Output;
 use api::node::{ExecInput, ExecStart, exec_input};
 use clap::Args;
+use compose::create::CreateOptions;
+use compose::pull::ImageOptions;
 use compose::watch::{WatchHooks, WatchOptions, WatchSession};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -46,7 +48,9 @@ pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) 
     let mut terminations = signal(SignalKind::terminate()).map_err(error)?;
     let work = async {
         if !args.no_up {
-            watching.start_services(&mut client, &loaded, &args.services).await?;
+            let images = ImageOptions { quiet_build: args.quiet, ..ImageOptions::default() };
+            let options = CreateOptions { services: &args.services, images, ..CreateOptions::default() };
+            compose::up::start(&mut client, &loaded, &options, host.dry_run).await?;
         }
         watching.run(&mut client, &loaded).await
     };

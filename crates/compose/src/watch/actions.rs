@@ -60,13 +60,6 @@ pub struct WatchOptions {
     pub dry_run: bool,
 }
 
-impl WatchOptions {
-    fn create_options(self, services: &[String]) -> CreateOptions<'_> {
-        let images = ImageOptions { quiet_build: self.quiet, ..ImageOptions::default() };
-        CreateOptions { services, images, ..CreateOptions::default() }
-    }
-}
-
 /// A project's watch rules and the file watcher for their paths.
 pub struct WatchSession {
     rules: Arc<Vec<Rule>>,
@@ -83,16 +76,6 @@ impl WatchSession {
         let watcher =
             FileWatcher::new(roots, Box::new(move |dir| filter_rules.iter().any(|rule| !rule.excludes_dir(dir))))?;
         Ok(Self { rules, watcher, options })
-    }
-
-    /// Creates and starts these services, or all if there are none.
-    pub async fn start_services<H: Hooks>(
-        &self,
-        hooks: &mut H,
-        loaded: &LoadedProject,
-        services: &[String],
-    ) -> Result<(), H::Error> {
-        up::start(hooks, loaded, &self.options.create_options(services), self.options.dry_run).await
     }
 
     /// Applies changes as they occur. Returns only on error.
@@ -209,7 +192,8 @@ async fn rebuild<H: Hooks>(
 ) -> Result<(), H::Error> {
     hooks.build_images(loaded, services, options.quiet).await?;
     let services: Vec<String> = services.iter().cloned().collect();
-    let recreate = CreateOptions { force_recreate: true, ..options.create_options(&services) };
+    let images = ImageOptions { quiet_build: options.quiet, ..ImageOptions::default() };
+    let recreate = CreateOptions { services: &services, images, force_recreate: true, ..CreateOptions::default() };
     up::start(hooks, loaded, &recreate, false).await?;
 
     if options.prune {
