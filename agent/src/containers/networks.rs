@@ -124,7 +124,8 @@ impl ContainerManager {
         self.shared.emit_network_event("destroy", view, None);
     }
 
-    /// Connects a container to a network. If the container is running, the change takes effect immediately.
+    /// Connects a container to a network. If the container is running, the change takes effect immediately. As in
+    /// Docker, connecting a stopped container again replaces its settings for that network.
     ///
     /// # Errors
     /// Returns [`Error::AlreadyConnected`] or [`Error::NoSuchNetwork`], or fails if no address is available. Nothing is
@@ -141,13 +142,21 @@ impl ContainerManager {
             }
 
             let mut specs = record.network.attachments().to_vec();
-            if specs.iter().any(|other| other.network == name) {
+            let existing = specs.iter().position(|other| other.network == name);
+            if existing.is_some() && (record.is_balanced() || state.get(id)?.machine.is_active()) {
                 return Err(Error::AlreadyConnected { container: record.name.clone(), network: name });
             }
 
-            pin_interface_names(&mut specs, networks.interface_names(record));
-            let preferred = specs.iter().take_while(|other| other.gateway_priority >= spec.gateway_priority).count();
-            specs.insert(preferred, AttachmentSpec { network: name, local: !view.assigned, ..spec });
+            let spec = AttachmentSpec { network: name, local: !view.assigned, ..spec };
+            if let Some(index) = existing {
+                let interface_name = spec.interface_name.or(specs[index].interface_name.take());
+                specs[index] = AttachmentSpec { interface_name, ..spec };
+            } else {
+                pin_interface_names(&mut specs, networks.interface_names(record));
+                specs.push(spec);
+            }
+
+            specs.sort_by_key(|spec| std::cmp::Reverse(spec.gateway_priority));
             record.network = resolve_links(state, NetworkMode::Networks(specs))?;
             networks.allocate_addresses(record, &state.entries.held_addresses(id))?;
             Ok(())

@@ -402,3 +402,13 @@ fn rejected_change_of_a_network_stops_no_container() {
     node.ok(&["up", "-d", "-f", &file("{ ipam: { config: [{ subnet: 10.78.0.0/16 }] } }")]);
     assert_eq!(subnet(&node, "app_default"), "10.78.0.0/16");
 }
+
+#[test]
+fn connecting_a_stopped_container_again_replaces_its_settings() {
+    let node = Node::start().with_busybox();
+    node.ok(&["network", "create", "one"]);
+    node.ok(&["create", "--name=box", "--network=one", "--network-alias=old", "busybox", "true"]);
+
+    node.ok(&["network", "connect", "--alias=new", "one", "box"]);
+    assert_eq!(node.ok(&["inspect", "-f", "{{.NetworkSettings.Networks.one.Aliases}}", "box"]), "[new]\n");
+}
