@@ -165,6 +165,9 @@ fn project_uses_only_what_the_swarm_shares_with_its_node() {
 
     // As a new node, the worker has other addresses.
     assert!(worker.fails(&["swarm", "leave"]).contains("lose their overlay networks"));
+    run(worker, "run -d --name=plain-c-1 -l com.docker.compose.project=plain --network=open busybox sleep 600");
+    assert!(worker.fails(&["swarm", "leave"]).contains("far-b, plain-c-1"));
+    run(worker, "rm -f plain-c-1");
     run(worker, "swarm leave --force");
     let token = run(manager, "swarm join-token -q worker");
     run(worker, &format!("swarm join --token {} {}", token.trim(), manager.address()));

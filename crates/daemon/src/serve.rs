@@ -129,6 +129,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         images: agent.peer_image_server(),
         volumes: agent.volume_mover(),
         networks: Arc::clone(&agent.node().networks),
+        containers: agent.node().containers.clone(),
         addresses,
         feature_level,
     })

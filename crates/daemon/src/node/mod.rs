@@ -34,6 +34,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent::containers::ContainerManager;
 use agent::images::PeerImageServer;
 use agent::managers::ManagerEndpoints;
 use agent::network::NetworkController;
@@ -94,6 +95,7 @@ pub struct NodeConfig {
     /// The server that provides moving volumes to their targets.
     pub volumes: Arc<VolumeMover>,
     pub networks: Arc<NetworkController>,
+    pub containers: ContainerManager,
     /// The addresses that the daemon was started with.
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
@@ -129,6 +131,7 @@ pub struct ClusterNode {
     images: Arc<PeerImageServer>,
     volumes: Arc<VolumeMover>,
     networks: Arc<NetworkController>,
+    containers: ContainerManager,
     running: Mutex<Components>,
 }
 
@@ -167,6 +170,7 @@ impl ClusterNode {
             images,
             volumes,
             networks,
+            containers,
             addresses: flags,
             feature_level,
         } = config;
@@ -197,6 +201,7 @@ impl ClusterNode {
             images: Arc::new(images),
             volumes,
             networks,
+            containers,
             running: Mutex::default(),
         });
 

@@ -6,6 +6,7 @@ use manager::raft::PeerConfig;
 use manager::store::PausedRequests;
 use manager::{Manager, ManagerConfig, projects};
 use model::AttachmentSpec;
+use model::compose_label::PROJECT;
 use tokio::sync::watch;
 
 use super::state_file::MembershipState;
@@ -87,9 +88,15 @@ impl ClusterNode {
                 .is_some_and(|network| assigned.networks.contains_key(&network.id))
         };
 
+        // The project manager does not know the containers of Docker Compose.
+        let mut others = self.containers.list();
+        others.retain(|it| it.task.is_none() && it.is_up() && it.spec.labels.contains_key(PROJECT));
+        let others = others.iter().filter(|it| it.network.attachments().iter().any(is_overlay));
+
         let state = running.projects.as_ref()?.store().snapshot();
         let users = state.services.values().filter(|service| service.attachments().any(is_overlay));
-        let names = Vec::from_iter(users.map(|service| service.spec.name.as_str())).join(", ");
+        let names = users.map(|service| service.spec.name.as_str()).chain(others.map(|it| it.name.as_str()));
+        let names = Vec::from_iter(names).join(", ");
         (!names.is_empty()).then(|| {
             format!(
                 "these services of Compose projects lose their overlay networks, and reach only this node's \
