@@ -105,7 +105,7 @@ pub async fn find(client: &mut Client, kind: &'static str, name: &str, args: &In
         "volume" => volume::find(client, name).await,
         "service" => service::inspect::find(client, name).await,
         "task" => service::task::find(client, name).await,
-        NODE => node::inspect::find(client, name, args.format.as_deref()).await,
+        NODE => node::inspect::find(client, name).await,
         "secret" => secret::inspect::find(client, secret::Kind::Secret, name).await,
         _ => secret::inspect::find(client, secret::Kind::Config, name).await,
     };

@@ -54,6 +54,22 @@ fn output_matches_go_golden_file() {
 }
 
 #[test]
+fn omitted_fields_of_a_service_are_empty() {
+    let task = json!({"ContainerSpec": {"Image": "web", "Isolation": "default"}});
+    let service = Value::from(&json!({"Spec": {"TaskTemplate": task}, "Endpoint": {"Spec": {"Mode": "vip"}}}));
+
+    for (text, expected) in [
+        ("{{range .Endpoint.Ports}}x{{end}}", ""),
+        ("{{len .Endpoint.Spec.Ports}}", "0"),
+        ("{{json .UpdateStatus}}", "null"),
+        ("{{.Spec.TaskTemplate.ContainerSpec.TTY}}", "false"),
+        ("{{range .Spec.TaskTemplate.Placement.Constraints}}x{{end}}", ""),
+    ] {
+        assert_eq!(run(text, &service, MissingField::Key), expected, "{text}");
+    }
+}
+
+#[test]
 fn missing_field_errors_match_docker_inspect() {
     let render = |text| run(text, &data(), MissingField::Key);
     assert_eq!(

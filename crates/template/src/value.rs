@@ -99,23 +99,57 @@ const LIST_FIELDS: &[&str] = &[
     "VolumesFrom",
 ];
 
-/// The fields that Docker's JSON omits if they are empty, but that a template can still read. Each entry has a field
-/// that identifies the struct, the fields whose empty value is nil, and the strings.
-const OMITTED_FIELDS: &[(&str, &[&str], &[&str])] = &[
-    ("HostConfig", &["SizeRw", "SizeRootFs"], &[]),
-    ("OOMKilled", &["Health"], &[]),
-    ("AutoRemove", &["Annotations", "Init", "Mounts", "StorageOpt", "Sysctls", "Tmpfs"], &[]),
-    ("AttachStdin", &["ExposedPorts", "Healthcheck", "Shell", "StopTimeout"], &["StopSignal"]),
-    ("RW", &[], &["Driver", "Name"]),
+/// The fields that Docker's JSON omits if they are empty, but that a template can still read. Each entry has the fields
+/// that identify the struct, the omitted fields, and their value. A nil map also stands for an empty struct.
+const OMITTED_FIELDS: &[(&str, &str, Value)] = &[
+    ("HostConfig", "SizeRw SizeRootFs", Value::Null(NilKind::Pointer)),
+    ("OOMKilled", "Health", Value::Null(NilKind::Pointer)),
+    ("AutoRemove", "Annotations StorageOpt Sysctls Tmpfs", Value::Null(NilKind::Map)),
+    ("AutoRemove", "Init", Value::Null(NilKind::Pointer)),
+    ("AutoRemove", "Mounts", Value::Null(NilKind::List)),
+    ("AttachStdin", "ExposedPorts", Value::Null(NilKind::Map)),
+    ("AttachStdin", "Healthcheck StopTimeout", Value::Null(NilKind::Pointer)),
+    ("AttachStdin", "Shell", Value::Null(NilKind::List)),
+    ("AttachStdin", "StopSignal", Value::Text(String::new())),
+    ("RW", "Driver Name", Value::Text(String::new())),
+    ("Type Target", "Source Consistency", Value::Text(String::new())),
+    ("Type Target", "ReadOnly", Value::Bool(false)),
+    ("Type Target", "BindOptions ImageOptions TmpfsOptions VolumeOptions", Value::Null(NilKind::Pointer)),
+    ("Endpoint", "JobStatus PreviousSpec ServiceStatus UpdateStatus", Value::Null(NilKind::Pointer)),
+    ("Spec", "Ports VirtualIPs", Value::Null(NilKind::List)),
+    ("Mode", "Ports", Value::Null(NilKind::List)),
+    ("TargetPort", "PublishedPort", Value::Integer(0)),
+    ("TaskTemplate", "RollbackConfig UpdateConfig", Value::Null(NilKind::Pointer)),
+    ("Replicated", "Global GlobalJob ReplicatedJob", Value::Null(NilKind::Pointer)),
+    ("Global", "GlobalJob Replicated ReplicatedJob", Value::Null(NilKind::Pointer)),
+    ("ReplicatedJob", "Global GlobalJob Replicated", Value::Null(NilKind::Pointer)),
+    ("GlobalJob", "Global Replicated ReplicatedJob", Value::Null(NilKind::Pointer)),
+    ("ContainerSpec", "Placement Resources", Value::Null(NilKind::Map)),
+    ("ContainerSpec", "LogDriver", Value::Null(NilKind::Pointer)),
+    ("ContainerSpec", "Networks", Value::Null(NilKind::List)),
+    ("Platforms", "Constraints Preferences", Value::Null(NilKind::List)),
+    ("Target", "Aliases", Value::Null(NilKind::List)),
+    ("Image Isolation", "Args CapabilityAdd CapabilityDrop Command Configs Env", Value::Null(NilKind::List)),
+    ("Image Isolation", "Groups Hosts Mounts Secrets Ulimits", Value::Null(NilKind::List)),
+    ("Image Isolation", "DNSConfig Labels Sysctls", Value::Null(NilKind::Map)),
+    ("Image Isolation", "Healthcheck Privileges StopGracePeriod", Value::Null(NilKind::Pointer)),
+    ("Image Isolation", "Dir Hostname StopSignal User", Value::Text(String::new())),
+    ("Image Isolation", "Init OpenStdin ReadOnly TTY", Value::Bool(false)),
+    ("ServiceID", "NetworksAttachments", Value::Null(NilKind::List)),
+    ("ServiceID", "NodeID", Value::Text(String::new())),
+    ("ServiceID", "Slot", Value::Integer(0)),
+    ("PortStatus", "ContainerStatus", Value::Null(NilKind::Pointer)),
+    ("PortStatus", "Err", Value::Text(String::new())),
+    ("Description Spec", "ManagerStatus", Value::Null(NilKind::Pointer)),
+    ("Reachability", "Leader", Value::Bool(false)),
 ];
 
 impl StructValue {
     /// Returns the empty value of the field `name`, if this kind of struct omits that field from its JSON.
     pub(crate) fn omitted_field(&self, name: &str) -> Option<Value> {
         let has_field = |wanted: &str| self.fields.iter().any(|(field, _)| field == wanted);
-        let (_, nils, texts) = OMITTED_FIELDS.iter().find(|(marker, ..)| has_field(marker))?;
-        let nil = nils.contains(&name).then(|| Value::from_field(name, &Json::Null));
-        nil.or_else(|| texts.contains(&name).then(|| Value::Text(String::new())))
+        let mut entries = OMITTED_FIELDS.iter().filter(|(markers, ..)| markers.split(' ').all(has_field));
+        entries.find(|(_, names, _)| names.split(' ').any(|it| it == name)).map(|(.., empty)| empty.clone())
     }
 }
 

@@ -37,28 +37,21 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
         let texts: Vec<String> = found.iter().map(|node| pretty(&nodes, node)).collect();
         format::write(&texts.join("\n"))?;
     } else {
-        let format = args.format.as_deref();
-        let objects: Vec<Json> = found.iter().map(|node| json_for_format(&nodes, node, format)).collect();
-        format::print_inspected(format, &objects)?;
+        let objects: Vec<Json> = found.iter().map(|node| object(&nodes, node)).collect();
+        format::print_inspected(args.format.as_deref(), &objects)?;
     }
     combine_errors(failed)
 }
 
-/// Looks up a node and returns its `inspect` object, prepared for the given `--format`.
-pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Result<Json> {
+/// Looks up a node and returns its `inspect` object.
+pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
     let nodes = ClusterNodes::fetch(client).await?;
     let node = nodes.find(name)?;
-    Ok(json_for_format(&nodes, node, format))
+    Ok(object(&nodes, node))
 }
 
-/// Returns the `inspect` object of a node for the given `--format`. As in Docker, a worker's `ManagerStatus` is null in
-/// templates and omitted from JSON output.
-fn json_for_format(nodes: &ClusterNodes, node: &Node, format: Option<&str>) -> Json {
-    let mut object = json!(convert::node(node, &nodes.nodes, &nodes.leader, &nodes.unreachable));
-    if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {
-        object["ManagerStatus"] = Json::Null;
-    }
-    object
+fn object(nodes: &ClusterNodes, node: &Node) -> Json {
+    json!(convert::node(node, &nodes.nodes, &nodes.leader, &nodes.unreachable))
 }
 
 fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
