@@ -100,9 +100,10 @@ impl CommonFlags {
         restart.delay = self.restart_delay.map(nanos).or(restart.delay);
         restart.window = self.restart_window.map(nanos).or(restart.window);
 
-        if self.log_driver.is_some() || !self.log_opt.is_empty() {
+        let given = self.log_driver.clone().filter(|name| !name.is_empty());
+        if given.is_some() || !self.log_opt.is_empty() {
             let driver = task.log_driver.get_or_insert_default();
-            set_if_given(&mut driver.name, self.log_driver.clone());
+            set_if_given(&mut driver.name, given);
             let name = (!driver.name.is_empty()).then_some(driver.name.as_str());
             driver.options = log_driver::config(name, &self.log_opt)?.options;
         }

@@ -64,12 +64,17 @@ async fn confirm_warnings(client: &mut Client, request: &UpdateServiceRequest) -
 }
 
 /// Updates a service and waits for it to converge.
-pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+pub async fn update(host: &DaemonTarget, mut args: UpdateArgs) -> Result<()> {
     args.validate()?;
     let mut client = Client::connect(host).await?;
     let wait = args.common.wait.clone();
     if args.rollback_to_previous {
         return rollback_service(&mut client, &args.service, &wait).await;
+    }
+
+    for network in &mut args.network_rm {
+        let found = client::networks::find(&mut client, network, |_| {}).await?;
+        client::networks::name(&found).clone_into(network);
     }
 
     let added = ServiceSpec { routes: args.route_add.clone(), ..ServiceSpec::default() };

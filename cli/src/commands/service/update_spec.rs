@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use docker_types::{convert, parse, round_trip, types};
-use model::{Constraint, HostEntry, PortSpec, Protocol, RouteSpec, ServiceSpec, Ulimit};
+use model::{Constraint, HostEntry, PortSpec, RouteSpec, ServiceSpec, Ulimit};
 
 use super::args::{Argv, CommonFlags, CreateArgs};
 use crate::error::{Error, Result};
-use crate::opts::{ValueError, flags, invalid, service_flags};
+use crate::opts::{flags, invalid, service_flags};
 
 /// Arguments of `orca service update`.
 #[derive(Debug, Default, PartialEq, clap::Args)]
@@ -111,7 +111,7 @@ pub struct UpdateArgs {
     network_add: Vec<types::NetworkAttachmentConfig>,
     /// Remove a network
     #[arg(long, value_name = "NAME")]
-    network_rm: Vec<String>,
+    pub(super) network_rm: Vec<String>,
     /// Add a placement preference
     #[arg(long, value_name = "PREFERENCE", value_parser = service_flags::preference)]
     placement_pref_add: Vec<types::PlacementPreference>,
@@ -122,8 +122,8 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "PORT")]
     publish_add: Vec<String>,
     /// Remove a published port by its target port
-    #[arg(long, value_name = "TARGET[/PROTOCOL]", value_parser = target)]
-    publish_rm: Vec<(u16, Protocol)>,
+    #[arg(long, value_name = "TARGET[/PROTOCOL]")]
+    publish_rm: Vec<String>,
     /// Roll back to the previous specification
     #[arg(long = "rollback")]
     pub rollback_to_previous: bool,
@@ -158,18 +158,20 @@ pub struct UpdateArgs {
     is_new: bool,
 }
 
-/// Parses `80`, `80/udp` or `8080:80` and returns the container port and protocol.
-fn target(value: &str) -> Result<(u16, Protocol), ValueError> {
-    let ports = flags::ports(value)?;
-    ports.first().map(|port| (port.target, port.protocol)).ok_or_else(|| "expected a port".into())
-}
-
-/// Returns the normalized `names` that are not in `removed`. `ALL` replaces the other names.
+/// Returns the normalized `names` that are not in `removed`.
 fn capabilities_without(names: &[String], removed: &[String]) -> Vec<String> {
     let removed = flags::capabilities(removed);
-    let mut names = flags::capabilities(names);
-    names.retain(|name| !removed.contains(name));
+    flags::capabilities(names).into_iter().filter(|name| !removed.contains(name)).collect()
+}
 
+/// Joins two lists of normalized capabilities. `RESET` discards the `kept` ones, and `ALL` replaces the other names.
+fn join_capabilities(mut kept: Vec<String>, given: Vec<String>) -> Vec<String> {
+    let reset = ["CAP_RESET".to_owned()];
+    if given.contains(&reset[0]) {
+        kept.clear();
+    }
+
+    let names = capabilities_without(&[kept, given].concat(), &reset);
     if names.iter().any(|name| name == "ALL") { vec!["ALL".into()] } else { names }
 }
 
@@ -192,13 +194,6 @@ impl CreateArgs {
         let common = self.common;
         let mode = service_flags::mode(&self.mode, common.replicas, common.max_concurrent);
         let mode = mode.map_err(invalid("--mode", &self.mode))?;
-
-        let mut kinds = BTreeSet::new();
-        for (kind, _) in &self.generic_resource {
-            if !kinds.insert(kind.clone()) {
-                return Err(invalid("--generic-resource", kind)("the kind is given more than once".into()));
-            }
-        }
 
         let mut argv = self.image_and_command.into_iter();
         let mut empty = types::ServiceSpec { name, ..types::ServiceSpec::default() };
@@ -285,7 +280,7 @@ impl UpdateArgs {
         Ok(spec)
     }
 
-    /// Removes the items in `removed`, then appends `added`. As in Docker, only an update skips duplicates.
+    /// Removes the items in `removed`, then appends `added`. Only an update skips duplicates.
     fn edit_list<T: PartialEq>(&self, items: &mut Vec<T>, removed: &[T], added: impl IntoIterator<Item = T>) {
         items.retain(|item| !removed.contains(item));
         for item in added {
@@ -331,9 +326,12 @@ impl UpdateArgs {
 
     /// Edits `ports`, and returns the added ports that are chosen from a range, which Docker's format cannot express.
     fn ports(&self, ports: &mut Vec<types::EndpointPortConfig>) -> Result<Vec<PortSpec>> {
-        for (target, protocol) in &self.publish_rm {
-            let protocol = protocol.to_string();
-            ports.retain(|port| port.target_port != *target || port.protocol != protocol);
+        let key =
+            |port: &types::EndpointPortConfig| (port.target_port, port.protocol.clone(), port.publish_mode.clone());
+        for text in &self.publish_rm {
+            let removed = service_flags::publish(text).map_err(invalid("--publish-rm", text))?;
+            let removed = BTreeSet::from_iter(removed.iter().map(|port| key(&convert::port(port))));
+            ports.retain(|port| !removed.contains(&key(port)));
         }
 
         let flag = if self.is_new { "--publish" } else { "--publish-add" };
@@ -375,8 +373,18 @@ impl UpdateArgs {
         self.edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
 
         let generic = &mut task.resources.reservations.generic_resources;
-        let removed = &self.generic_resource_rm;
-        generic.retain(|it| it.discrete_resource_spec.as_ref().is_none_or(|count| !removed.contains(&count.kind)));
+        for kind in &self.generic_resource_rm {
+            let index = generic.iter().position(|it| it.discrete_resource_spec.iter().any(|count| count.kind == *kind));
+            let index =
+                index.ok_or_else(|| invalid("--generic-resource-rm", kind)("the service reserves none".into()))?;
+            generic.remove(index);
+        }
+
+        let mut kinds = BTreeSet::new();
+        if let Some((kind, _)) = self.generic_resource_add.iter().find(|(kind, _)| !kinds.insert(kind.clone())) {
+            let flag = if self.is_new { "--generic-resource" } else { "--generic-resource-add" };
+            return Err(invalid(flag, kind)("the kind is given more than once".into()));
+        }
         generic.extend(convert::generic_resources(&self.generic_resource_add.iter().cloned().collect()));
 
         self.container(&mut task.container_spec);
@@ -398,7 +406,8 @@ impl UpdateArgs {
         container.ulimits.extend(convert::ulimits(&self.ulimit_add.iter().cloned().collect()));
 
         edit_map(&mut container.labels, &self.container_label_rm, flags::labels(&self.container_label_add));
-        edit_map(&mut container.sysctls, &self.sysctl_rm, flags::labels(&self.sysctl_add));
+        let removed = Vec::from_iter(self.sysctl_rm.iter().map(|entry| parse::key_value(entry).0));
+        edit_map(&mut container.sysctls, &removed, flags::labels(&self.sysctl_add));
         self.edit_list(&mut container.groups, &self.group_rm, self.group_add.iter().cloned());
 
         let dns = &mut container.dns_config;
@@ -406,12 +415,17 @@ impl UpdateArgs {
         self.edit_list(&mut dns.options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
         self.edit_list(&mut dns.search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
 
-        // Adding a capability removes it from the drop list, and vice versa. If both flags name it, it is added.
+        // Adding a dropped capability only cancels the drop, and vice versa. If both flags name it, it is added.
         if !self.cap_add.is_empty() || !self.cap_drop.is_empty() {
-            let kept = capabilities_without(&container.capability_add, &self.cap_drop);
-            container.capability_add = capabilities_without(&[kept, self.cap_add.clone()].concat(), &[]);
-            container.capability_drop.extend_from_slice(&self.cap_drop);
-            container.capability_drop = capabilities_without(&container.capability_drop, &self.cap_add);
+            let to_add = capabilities_without(&self.cap_add, &["RESET".into()]);
+            let to_drop = capabilities_without(&self.cap_drop, &to_add);
+            let added = capabilities_without(&self.cap_add, &container.capability_drop);
+            let dropped = capabilities_without(&to_drop, &container.capability_add);
+
+            let kept = capabilities_without(&container.capability_add, &to_drop);
+            container.capability_add = join_capabilities(kept, added);
+            let kept = capabilities_without(&container.capability_drop, &self.cap_add);
+            container.capability_drop = join_capabilities(kept, dropped);
         }
 
         for removed in &self.host_rm {
@@ -520,11 +534,25 @@ mod tests {
         assert!(spec.placement.constraints.is_empty());
         let spec = edited(spec, "--cap-drop net_admin").unwrap();
         assert!(spec.container.cap_add.is_empty());
+        assert!(spec.container.cap_drop.is_empty());
+        let spec = edited(spec, "--cap-drop net_admin").unwrap();
         assert!(spec.container.cap_drop == ["CAP_NET_ADMIN"]);
+        let spec = edited(spec, "--cap-drop reset --cap-add reset").unwrap();
+        assert!(spec.container.cap_drop.is_empty());
 
         let spec = edited(spec, "--network-add back").unwrap();
         let spec = edited(spec, "--network-add front --network-rm back").unwrap();
         assert_eq!(spec.network.attachments()[0].network, "front");
+    }
+
+    #[test]
+    fn publish_rm_matches_target_protocol_and_mode() {
+        let spec =
+            edited(ServiceSpec::default(), "--publish-add 80-81:80-81 --publish-add target=82,mode=host").unwrap();
+        for (removed, left) in [("82", 3), ("80/udp", 3), ("target=82,mode=host", 2), ("80-82", 1)] {
+            let spec = edited(spec.clone(), &format!("--publish-rm {removed}")).unwrap();
+            assert_eq!(spec.ports.len(), left, "{removed}");
+        }
     }
 
     #[test]
