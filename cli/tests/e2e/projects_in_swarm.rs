@@ -199,6 +199,10 @@ fn stack_waits_for_the_volume_of_a_project_with_its_name() {
 
     run(host, "down -p app");
     cluster.wait_for("the task runs", || run(host, "ps --format {{.Names}}").starts_with("app_db.1"));
+
+    let file = format!("services: {{db: {{{SERVICE}}}}}");
+    pipe(host, "up -d -p shop -f -", &file).unwrap();
+    assert!(pipe(host, "stack deploy -d -c - shop", &file).unwrap_err().contains("shop_default already exists"));
 }
 
 #[test]

@@ -88,6 +88,10 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
     let routed = routed.map(|service| service.name.clone()).collect();
 
+    for network in request.stack.as_ref().map(|stack| stack.networks.as_slice()).unwrap_or_default() {
+        client::networks::check_not_local(&mut client, &network.name).await?;
+    }
+
     if args.with_registry_auth {
         let containers =
             request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());

@@ -18,7 +18,7 @@ use tonic::{Code, Response, Status};
 
 pub use endpoints::{connect, disconnect};
 pub use filter::{NetworkFilter, PREDEFINED};
-pub use overlay::{OVERLAY, Warn, add_services, create_overlay, remove_overlay};
+pub use overlay::{OVERLAY, Warn, add_services, check_not_local, create_overlay, remove_overlay};
 
 /// Returns all networks. On a manager, this includes cluster networks that are not present on this node.
 pub async fn list(client: &mut Connection, warn: Warn) -> Result<Vec<Network>, Status> {

@@ -138,16 +138,23 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
     }
 }
 
+/// Fails if a new cluster network would get the name of a local network of this node.
+pub async fn check_not_local(client: &mut Connection, name: &str) -> Result<()> {
+    let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
+    let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
+    let is_local = own.any(|it| it.name == name && !it.labels.contains_key(model::LocalNetwork::FALLBACK_LABEL));
+
+    if is_local && list(client).await?.iter().all(|network| super::name(network) != name) {
+        return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
+    }
+    Ok(())
+}
+
 /// Like [`create_overlay`], but first checks that no local network has the name.
 pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<String> {
     let name = request.name.clone();
     let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
-    let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
-    if own.any(|network| network.name == name && !network.labels.contains_key(model::LocalNetwork::FALLBACK_LABEL)) {
-        return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
-    }
-
+    check_not_local(client, &name).await?;
     create_overlay(client, spec).await
 }
 
