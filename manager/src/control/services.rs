@@ -38,6 +38,12 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
         return Ok(());
     }
 
+    // The other forms of an image ID are also valid references.
+    let image = &spec.container.image;
+    if format!("sha256:{image}").parse::<oci::Digest>().is_err() {
+        image.parse::<oci::Reference>().map_err(|error| invalid(error.to_string()))?;
+    }
+
     spec.container.validate_unexpanded(&spec.network).map_err(|error| invalid(error.to_string()))?;
     conflicting_targets(&spec.container).map_or(Ok(()), |reason| Err(invalid(reason)))
 }
@@ -110,6 +116,24 @@ pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<R
 mod tests {
     use super::*;
     use crate::test_fixture::{TestCluster, config_file, rolling, secret_file, stack};
+
+    #[test]
+    fn image_must_be_a_reference_or_an_id() {
+        let check = |image: &str| {
+            let mut spec = rolling("web", |_| ());
+            spec.container.image = image.into();
+            validate(&spec)
+        };
+
+        for image in ["", "busybox:", "a b", "UP"] {
+            assert!(check(image).unwrap_err().message().contains("invalid reference format"), "{image}");
+        }
+
+        let id = "a".repeat(64);
+        for image in ["busybox", "0123456789ab", &id, &format!("sha256:{id}"), &format!("web:1@sha256:{id}")] {
+            check(image).unwrap();
+        }
+    }
 
     #[test]
     fn settings_that_no_node_could_apply_are_rejected() {

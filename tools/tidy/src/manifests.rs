@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-api", &["model", "api", "client", "docker-types", "oci"]),
     ("compose", &["model", "api", "client", "compose-spec", "docker-types", "oci", "registry", "sys"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
-    ("manager", &["model", "api", "sys"]),
+    ("manager", &["model", "api", "oci", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("agent", &["model", "api", "net", "registry", "image", "oci", "template", "sys"]),
