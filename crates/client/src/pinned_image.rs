@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::client::Connection;
 use api::image::{Credentials, PinMode, PinRequest, PinResponse};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::ServiceSpec;
+use model::{STACK_IMAGE_LABEL, ServiceSpec};
 use oci::Reference;
 use tonic::{Response, Status};
 
@@ -26,8 +26,14 @@ pub async fn pin<E: From<Status>>(
 ) -> Result<Vec<String>, E> {
     // Services with the same image share a request.
     let mut groups = BTreeMap::<_, Vec<usize>>::new();
-    for (index, service) in services.iter().enumerate() {
+    for (index, service) in services.iter_mut().enumerate() {
         let current = deployed.iter().find(|it| it.name == service.name);
+        if let Some(current) = current.filter(|it| keeps_image(it, &service.container.image, mode)) {
+            service.container.image.clone_from(&current.container.image);
+            service.placement.platforms.clone_from(&current.placement.platforms);
+            continue;
+        }
+
         let current = current.map(|it| (it.container.image.clone(), it.placement.platforms.clone()));
         groups.entry((service.container.image.clone(), current.unwrap_or_default())).or_default().push(index);
     }
@@ -49,4 +55,25 @@ pub async fn pin<E: From<Status>>(
         }
     }
     Ok(replies.into_iter().filter_map(|reply| reply.warning).collect())
+}
+
+/// Returns whether `deployed` keeps its image, even one set by `service update`, when its stack's file names `image`.
+fn keeps_image(deployed: &ServiceSpec, image: &str, mode: PinMode) -> bool {
+    mode == PinMode::Changed && deployed.labels.get(STACK_IMAGE_LABEL).is_some_and(|written| written == image)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hotfix_is_kept_until_the_file_names_another_image() {
+        let mut deployed = ServiceSpec::default();
+        deployed.container.image = "hotfix:1".into();
+        deployed.labels.insert(STACK_IMAGE_LABEL.into(), "web:1".into());
+
+        assert!(keeps_image(&deployed, "web:1", PinMode::Changed));
+        assert!(!keeps_image(&deployed, "web:2", PinMode::Changed));
+        assert!(!keeps_image(&deployed, "web:1", PinMode::Always));
+    }
 }

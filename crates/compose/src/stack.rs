@@ -21,6 +21,7 @@ pub fn apply_defaults(stack: &mut Stack, project: &Project, name: &str) {
 
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
+        service.labels.insert(model::STACK_IMAGE_LABEL.into(), service.container.image.clone());
         // As in Swarm, the default restart condition in a stack is to always restart. The exceptions are jobs and
         // services that other services wait to complete, which restart only on failure, and scheduled jobs, which do
         // not restart.

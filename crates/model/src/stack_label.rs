@@ -6,6 +6,9 @@ use crate::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StackMember};
 /// The label that names the stack of an object.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 
+/// The label that records a service's image as the stack's file names it.
+pub const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
+
 macro_rules! owning_stack {
     ($($spec:ident),+) => {$(
         impl $spec {
