@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use manager::state::{ApplyStack, IdSource, Recreate};
 use model::{
-    AttachmentSpec, Attribute, Constraint, ContainerSpec, Dependency, DependencyCondition, FailureAction, FileTarget,
-    HealthTest, Healthcheck, Hook, Mount, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode,
+    AttachmentSpec, Attribute, ContainerSpec, Dependency, DependencyCondition, FailureAction, FileTarget, HealthTest,
+    Healthcheck, Hook, Mount, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode,
     RestartCondition, RestartPolicy, RouteSpec, RouteTls, SecretData, SecretFile, SecretSpec, ServiceKind, ServiceMode,
     ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder, VolumeSpec,
 };
@@ -173,17 +173,15 @@ fn service(
 /// Adds random placement requirements to `service`: constraints, reservations, a host port, a volume and a per-node
 /// replica limit.
 fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) {
-    let is = |attribute, value: &str| Constraint { attribute, equal: true, value: value.into() };
-    let disk = Attribute::EngineLabel("disk".into());
     let zone = Attribute::NodeLabel("zone".into());
     service.placement = Placement {
-        constraints: random.chance(20).then(|| is(disk, "ssd")).into_iter().collect(),
-        preferences: random.chance(10).then(|| zone.clone()).into_iter().collect(),
+        constraints: "engine.labels.disk==ssd".parse().ok().filter(|_| random.chance(20)).into_iter().collect(),
+        preferences: random.chance(10).then_some(zone).into_iter().collect(),
         max_replicas: if random.chance(10) { 2 } else { 0 },
         ..Placement::default()
     };
 
-    service.placement.constraints.extend(random.chance(5).then(|| is(zone, "a")));
+    service.placement.constraints.extend("node.labels.zone==a".parse().ok().filter(|_| random.chance(5)));
     let reservations = &mut service.container.resources.reservations;
     if random.chance(30) {
         (reservations.nano_cpus, reservations.memory) = (500_000_000 * random.below(4), random.below(4) << 30);

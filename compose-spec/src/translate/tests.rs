@@ -206,7 +206,7 @@ services:
     let stack = stack_of(text, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap();
     let a = &stack.services[0];
     assert_eq!((a.mode, a.placement.max_replicas), (ServiceMode::Global, 2));
-    assert_eq!(a.placement.constraints[0].to_string(), "node.role==worker");
+    assert_eq!(a.placement.constraints[0].to_string(), "node.role == worker");
     assert_eq!(a.placement.preferences[0].to_string(), "node.labels.rack");
 
     let update = a.update_config().unwrap();

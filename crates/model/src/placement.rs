@@ -173,15 +173,23 @@ impl From<Attribute> for String {
     }
 }
 
-/// A placement constraint, such as `node.role==worker`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// A placement constraint, such as `node.role==worker`. Equality ignores the spelling.
+#[derive(Debug, Clone, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Constraint {
-    pub attribute: Attribute,
+    attribute: Attribute,
     /// `true` for `==`, `false` for `!=`.
-    pub equal: bool,
+    equal: bool,
     /// The value to compare with. The comparison is case-insensitive, as in Swarm.
-    pub value: String,
+    value: String,
+    /// The constraint as it was written, which `docker service update --constraint-rm` compares.
+    text: String,
+}
+
+impl PartialEq for Constraint {
+    fn eq(&self, other: &Self) -> bool {
+        self.attribute == other.attribute && self.equal == other.equal && self.value == other.value
+    }
 }
 
 impl Constraint {
@@ -202,8 +210,7 @@ impl Constraint {
 
 impl fmt::Display for Constraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { attribute, equal, value } = self;
-        write!(f, "{attribute}{}{value}", if *equal { "==" } else { "!=" })
+        f.write_str(&self.text)
     }
 }
 
@@ -225,7 +232,7 @@ impl FromStr for Constraint {
         if value.is_empty() {
             return Err(PlacementError::Value(truncate(text)));
         }
-        Ok(Self { attribute: attribute.trim().parse()?, equal, value })
+        Ok(Self { attribute: attribute.trim().parse()?, equal, value, text: text.to_owned() })
     }
 }
 
@@ -239,7 +246,7 @@ impl TryFrom<String> for Constraint {
 
 impl From<Constraint> for String {
     fn from(constraint: Constraint) -> Self {
-        constraint.to_string()
+        constraint.text
     }
 }
 
@@ -283,7 +290,8 @@ mod tests {
             assert!(constraint.is_met(&node()), "{text}");
             let other = Constraint { equal: !constraint.equal, ..constraint.clone() };
             assert!(!other.is_met(&node()), "{other}");
-            assert_eq!(constraint.to_string().parse::<Constraint>().unwrap(), constraint);
+            assert_eq!(constraint.to_string(), text);
+            assert_eq!(text.replace(' ', "").parse::<Constraint>().unwrap(), constraint);
         }
     }
 
@@ -298,8 +306,9 @@ mod tests {
             ("10.1.2.3", "10.1.2.300", [false, false]),
         ] {
             let node = Node { address: address.into(), ..node() };
-            let is_met = |equal| Constraint { attribute: Attribute::Ip, equal, value: value.into() }.is_met(&node);
-            assert_eq!([true, false].map(is_met), expected, "{value}");
+            let is_met =
+                |operator: &str| format!("node.ip{operator}{value}").parse::<Constraint>().unwrap().is_met(&node);
+            assert_eq!(["==", "!="].map(is_met), expected, "{value}");
         }
     }
 

@@ -3,10 +3,7 @@
 mod moves;
 mod restore;
 
-use model::{
-    Attribute, CACHE_VOLUME_LABEL, Constraint, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec,
-    TaskState,
-};
+use model::{CACHE_VOLUME_LABEL, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec, TaskState};
 
 use super::schedule;
 use crate::state::codec::{decode_state, encode_state};
@@ -108,8 +105,7 @@ fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
 fn services_that_share_volumes_run_on_one_node() {
     let mut world = cluster();
     let mut backup = with_volumes("z", 1, &["aa", "bb"]);
-    backup.placement.constraints =
-        vec![Constraint { attribute: Attribute::Hostname, equal: false, value: "n1".into() }];
+    backup.placement.constraints = vec!["node.hostname!=n1".parse().unwrap()];
     deploy(&mut world, [with_volumes("a", 2, &["aa"]), with_volumes("b", 1, &["bb"]), backup]);
     assert_eq!(["a", "b", "z"].map(|key| nodes(&world, key)).concat(), [Some(node(2)); 4]);
 }

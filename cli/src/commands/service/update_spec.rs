@@ -273,6 +273,7 @@ impl UpdateArgs {
         // The merge ignores a grace period that equals the default, but a flag makes it explicit.
         spec.container.stop_grace_period = self.common.stop_grace_period.or(spec.container.stop_grace_period);
         self.edit_list(&mut spec.ports, &[], port_ranges);
+        self.edit_list(&mut spec.placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
         spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
         self.common.apply_extensions(&mut spec, current)?;
@@ -368,8 +369,6 @@ impl UpdateArgs {
         task.force_update += u64::from(self.force);
 
         let placement = &mut task.placement;
-        let removed: Vec<String> = self.constraint_rm.iter().map(ToString::to_string).collect();
-        self.edit_list(&mut placement.constraints, &removed, self.constraint_add.iter().map(ToString::to_string));
         self.edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
 
         let generic = &mut task.resources.reservations.generic_resources;

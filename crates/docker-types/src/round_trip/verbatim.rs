@@ -1,5 +1,4 @@
-//! Returns parts of a spec as the client wrote them, such as the spaces in `node.role == manager`, which
-//! `docker service update --constraint-rm` compares, or a driver option that has no effect.
+//! Returns parts of a spec as the client wrote them, such as a placement preference or driver option that has no effect.
 
 use model::Network;
 use serde::{Deserialize, Serialize};

@@ -109,7 +109,7 @@ fn unsuitable_target_is_rejected_before_a_task_stops() {
     assert_eq!(prepare(&world.state, ID, "data", node(1), None).unwrap().target, node(3));
     report_volumes(&mut world, 2, &[]);
     start(&mut world, "data").unwrap();
-    let excluded = Constraint { attribute: Attribute::Hostname, equal: false, value: "n2".into() };
+    let excluded = "node.hostname!=n2".parse().unwrap();
     world.update("db", |spec| spec.placement.constraints = vec![excluded]);
     world.finish();
     let running = world.live("db");

@@ -116,12 +116,12 @@ prop_compose! {
     fn placement()(
         node in maybe(id(NodeId::from_random)),
         label in "[a-z]{1,8}",
-        equal in any::<bool>(),
+        operator in " ?[=!]= ?",
         value in "[a-z0-9]{1,8}",
         max_replicas in any::<u32>(),
         platforms in proptest::collection::vec(text(), 0..2),
     ) -> Placement {
-        let constraint = Constraint { attribute: Attribute::NodeLabel(label.clone()), equal, value };
+        let constraint = format!("node.labels.{label}{operator}{value}").parse::<Constraint>().unwrap();
         let preferences = vec![Attribute::EngineLabel(label)];
         Placement { node, constraints: vec![constraint], preferences, max_replicas, platforms }
     }
