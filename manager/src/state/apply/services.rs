@@ -60,6 +60,11 @@ impl Draft<'_> {
         if spec.name != before.spec.name || spec.stack != before.spec.stack {
             return Err(immutable("name and stack"));
         }
+        // Docker's clients find the members of a stack by this label.
+        let label = before.spec.stack.as_ref().and(before.spec.labels.get(model::STACK_LABEL));
+        if label.is_some() && label != spec.labels.get(model::STACK_LABEL) {
+            return Err(immutable("label com.docker.stack.namespace"));
+        }
         if spec.mode.as_str() != before.spec.mode.as_str() {
             return Err(immutable("mode"));
         }

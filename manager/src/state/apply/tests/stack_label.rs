@@ -79,3 +79,16 @@ fn scaling_clears_the_status_of_a_completed_update() {
     world.update("web", |spec| spec.mode = replicas(2));
     assert_eq!(world.service("web").update, None);
 }
+
+#[test]
+fn member_cannot_lose_or_change_its_stack_label() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([ServiceSpec { labels: label(STACK), ..rolling("web", |_| ()) }])).unwrap();
+
+    for labels in [BTreeMap::new(), label("blog")] {
+        let web = world.service("web");
+        let spec = Box::new(ServiceSpec { labels, ..web.spec.clone() });
+        let update = Command::UpdateService { service: web.id, spec, expected_version: web.meta.version };
+        assert!(matches!(world.try_apply([update]), Err(ApplyError::Immutable { .. })));
+    }
+}
