@@ -167,6 +167,7 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Chunk>) -> Result<JoinHand
         let path = path.to_path_buf();
         move |source| Error::File { action: "write", path, source }
     };
+    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed(path))?;
     let mut out: Box<dyn Write + Send> = match path == Path::new("-") {
         true => Box::new(std::io::stdout()),
         false => Box::new(std::fs::File::create(path).map_err(failed(path))?),
@@ -179,4 +180,18 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Chunk>) -> Result<JoinHand
         }
         out.flush().map_err(failed(&path))
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn archive_is_written_into_a_new_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("dist/o.tar");
+
+        Sink::open(&Output::Tar(path.clone())).unwrap().finish().await.unwrap();
+        assert!(path.is_file());
+    }
 }
