@@ -34,6 +34,12 @@ impl ServiceSpec {
             container, network, placement, balancing, verbatim
         );
 
+        // The image label only repeats the image.
+        let [old, new] = [self, after].map(|it| it.labels.iter().filter(|(key, _)| *key != crate::STACK_IMAGE_LABEL));
+        if old.eq(new) {
+            words.retain(|key| *key != "deploy.labels");
+        }
+
         words.extend(self.container.changed_keys(&after.container));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
@@ -85,6 +91,7 @@ mod tests {
         assert!(before.differences(&after).is_empty());
         after.container.env.insert("PASSWORD".into(), "tiger".into());
         after.container.image = "b".into();
+        after.labels.insert(crate::STACK_IMAGE_LABEL.into(), "b".into());
         after.mode = ServiceMode::Replicated { replicas: 3 };
         after.placement.max_replicas = 1;
 
