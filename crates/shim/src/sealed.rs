@@ -3,15 +3,20 @@
 //! A process in a container can open the executable of any process that enters the container, and could otherwise
 //! overwrite it (CVE-2019-5736). A sealed memfd cannot be written to. The copy also preserves the code of running shims
 //! when the file on disk is upgraded.
+//!
+//! A restarted daemon takes over the copy that its shims run. A new one would delay the daemon's first heartbeat, and
+//! each copy stays in memory until its last shim exits.
 
+use std::collections::BTreeSet;
 use std::ffi::CString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rustix::fs::{CWD, SealFlags, fcntl_add_seals};
+use rustix::fs::{CWD, SealFlags, fcntl_add_seals, fcntl_get_seals};
 use rustix::mount::{OpenTreeFlags, open_tree};
 
 use crate::error::{Result, ShimError};
@@ -19,6 +24,12 @@ use crate::userns::{UNCHANGED, set_attributes};
 
 /// The memfd_create(2) flag that requests an executable memfd. Available since Linux 6.3.
 const MFD_EXEC: libc::c_uint = 0x10;
+
+/// The seals that make the content of a memfd final.
+const SEALS: SealFlags = SealFlags::WRITE.union(SealFlags::GROW).union(SealFlags::SHRINK).union(SealFlags::SEAL);
+
+/// The target of `/proc/PID/exe` for a process that runs a copy.
+const COPY_LINK: &str = "/memfd:orca-shim (deleted)";
 
 /// A write-protected executable from which shims are started.
 #[derive(Debug)]
@@ -32,7 +43,7 @@ pub enum SealedBinary {
 }
 
 impl SealedBinary {
-    /// Creates a sealed copy of the running executable.
+    /// Returns a sealed copy of the running executable.
     ///
     /// # Errors
     /// Fails if there is not enough memory.
@@ -40,17 +51,23 @@ impl SealedBinary {
         Self::from_path(Path::new("/proc/self/exe"))
     }
 
-    /// Creates a sealed copy of `executable`.
+    /// Returns a sealed copy of `executable`: one that a shim already runs, or else a new one.
     ///
     /// # Errors
     /// Fails if the file cannot be read or there is not enough memory.
     pub fn from_path(executable: &Path) -> Result<Self> {
-        let Some(fd) = create_memfd()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
         let mut source = File::open(executable).map_err(ShimError::io("open", executable))?;
+        if let Some(copy) = running_copies().find(|copy| has_same_content(copy, &source).unwrap_or(false)) {
+            return Ok(Self::Memory(copy.into()));
+        }
+
+        let Some(fd) = create_memfd()? else { return read_only_mount(executable).map(Self::ReadOnlyMount) };
         let mut copy = File::from(fd);
         io::copy(&mut source, &mut copy).map_err(ShimError::io("copy", executable))?;
-        let seals = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
-        fcntl_add_seals(&copy, seals).map_err(ShimError::system("seal the executable's copy"))?;
+
+        // A container that reaches the copy could clear its execute bits. Linux has a seal against that since 6.3.
+        let sealed = fcntl_add_seals(&copy, SEALS | SealFlags::EXEC).or_else(|_| fcntl_add_seals(&copy, SEALS));
+        sealed.map_err(ShimError::system("seal the executable's copy"))?;
         Ok(Self::Memory(copy.into()))
     }
 
@@ -91,6 +108,45 @@ impl SealedBinary {
     }
 }
 
+/// Returns each sealed, executable copy that belongs to root and runs in this PID namespace.
+fn running_copies() -> impl Iterator<Item = File> {
+    let namespace = fs::read_link("/proc/self/ns/pid").ok();
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    let shims = processes
+        .filter(|process| fs::read_link(process.join("exe")).is_ok_and(|link| link == Path::new(COPY_LINK)))
+        .filter(move |process| fs::read_link(process.join("ns/pid")).ok() == namespace);
+
+    let mut seen = BTreeSet::new();
+    shims
+        .filter_map(|process| File::open(process.join("exe")).ok())
+        .filter(|copy| fcntl_get_seals(copy).is_ok_and(|seals| seals.contains(SEALS)))
+        .filter(move |copy| {
+            copy.metadata()
+                .is_ok_and(|file| file.uid() == 0 && file.mode() & 0o7777 == 0o777 && seen.insert(file.ino()))
+        })
+}
+
+fn has_same_content(one: &File, other: &File) -> io::Result<bool> {
+    const CHUNK_BYTES: usize = 64 << 10;
+
+    let size = one.metadata()?.len();
+    if size != other.metadata()?.len() {
+        return Ok(false);
+    }
+
+    let mut left = vec![0; CHUNK_BYTES];
+    let mut right = vec![0; CHUNK_BYTES];
+    for offset in (0..size).step_by(CHUNK_BYTES) {
+        let count = usize::try_from(size - offset).map_or(CHUNK_BYTES, |rest| rest.min(CHUNK_BYTES));
+        one.read_exact_at(&mut left[..count], offset)?;
+        other.read_exact_at(&mut right[..count], offset)?;
+        if left != right {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 fn read_only_mount(executable: &Path) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mount = open_tree(CWD, executable, flags).map_err(ShimError::io("mount", executable))?;
@@ -124,7 +180,7 @@ fn create_memfd() -> Result<Option<OwnedFd>> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     use super::*;
 
@@ -138,6 +194,31 @@ mod tests {
         let error = File::options().write(true).open(format!("/proc/self/fd/{}", mount.as_raw_fd())).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem);
         assert!(SealedBinary::ReadOnlyMount(mount).shim(Path::new("/nowhere")).status().unwrap().success());
+    }
+
+    #[test]
+    fn running_copy_is_reused_only_for_the_same_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let seal = |last_byte: &[u8]| {
+            let path = dir.path().join("cat");
+            let unique = path.as_os_str().as_encoded_bytes();
+            fs::write(&path, [&fs::read("/bin/cat").unwrap(), unique, last_byte].concat()).unwrap();
+            SealedBinary::from_path(&path).unwrap()
+        };
+        let inode = |binary: &SealedBinary| {
+            let (SealedBinary::Memory(fd) | SealedBinary::ReadOnlyMount(fd)) = binary;
+            rustix::fs::fstat(fd).unwrap().st_ino
+        };
+
+        let first = seal(b"1");
+        let mut cat = first.subcommand("-").stdin(Stdio::piped()).spawn().unwrap();
+        // `spawn` may return before the kernel has switched the child's executable.
+        cat.stdin.as_mut().unwrap().write_all(b"x").unwrap();
+        cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+        assert_eq!(inode(&seal(b"1")), inode(&first));
+        assert_ne!(inode(&seal(b"2")), inode(&first));
+        cat.wait().unwrap();
     }
 
     #[test]
