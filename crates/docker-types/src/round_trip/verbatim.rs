@@ -1,4 +1,4 @@
-//! Returns parts of a spec as the client wrote them, such as a placement preference or driver option that has no effect.
+//! Returns parts of a spec as the client wrote them, such as a preference or driver option without effect.
 
 use model::Network;
 use serde::{Deserialize, Serialize};
