@@ -5,15 +5,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::AsRawFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use image::MergedRoot;
 use model::{ContainerSpec, MountSource, clean_container_path};
 use oci::manifest::RunConfig;
+use sys::fs::Durability;
 
 use super::Volumes;
 use super::spec_mounts::open_subpath;
-use super::volumes::{make_dir, remove_tree};
+use super::volumes::{make_dir, remove_tree, sync_dir};
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
@@ -25,6 +26,8 @@ pub struct VolumeCopy<'a> {
     pub target: &'a str,
     /// The directory in the volume that is mounted, if not its root.
     pub subpath: Option<&'a str>,
+    /// Whether the copied files must survive a power loss.
+    pub durability: Durability,
 }
 
 /// Returns the cleaned paths of the image's `VOLUME`s that no mount of `spec` replaces.
@@ -45,7 +48,10 @@ pub fn volume_copies(record: &ContainerRecord) -> impl Iterator<Item = VolumeCop
             _ => None,
         });
         let (no_copy, subpath) = options.unwrap_or_default();
-        (!no_copy).then_some(VolumeCopy { volume: &volume.name, target: &volume.target, subpath })
+
+        let is_temporary = record.auto_remove && volume.anonymous;
+        let durability = if is_temporary { Durability::Unsynced } else { Durability::Synced };
+        (!no_copy).then_some(VolumeCopy { volume: &volume.name, target: &volume.target, subpath, durability })
     })
 }
 
@@ -62,35 +68,91 @@ impl Volumes {
         }
 
         self.with_source(copy.volume, holder, |data, staging| {
-            // The same goes for a subpath.
+            if let Some(staging) = staging {
+                move_into_place(&complete_copy(staging, data)?, data, copy.durability)?;
+            }
+
+            // An invalid subpath is also reported when it is mounted.
             let Ok(directory) = open_subpath(data, copy.subpath.unwrap_or(".")) else { return Ok(()) };
-            let opened = format!("/proc/self/fd/{}/.", directory.as_raw_fd());
-            if !fs::read_dir(&opened).is_ok_and(|mut entries| entries.next().is_none()) {
+            let opened = PathBuf::from(format!("/proc/self/fd/{}/.", directory.as_raw_fd()));
+            if !is_empty(&opened) {
                 return Ok(());
             }
-            match staging.filter(|_| copy.subpath.is_none()) {
-                Some(staging) => copy_through(staging, root, copy.target, data),
+
+            match staging {
+                // Files cannot be renamed to another disk.
+                Some(staging) if copy.subpath.is_none() && !self.has_own_disk(copy.volume)? => {
+                    copy_through(staging, root, copy, data)
+                }
                 // As in Docker, an interruption leaves the directory half-populated.
-                None => Ok(root.copy_tree(copy.target, Path::new(&opened)).map(drop)?),
+                _ => copy_files(root, copy, &opened),
             }
         })
     }
 }
 
-/// Copies `target` to `staging` and then moves the files to `data`, so that a crash during the copy leaves the volume
+fn is_empty(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn copy_files(root: &MergedRoot, copy: VolumeCopy<'_>, to: &Path) -> Result<()> {
+    // Opened before the first write, because syncfs(2) may not report earlier write errors.
+    let disk = fs::File::open(to).map_err(Error::io("open", to))?;
+    root.copy_tree(copy.target, to)?;
+
+    if copy.durability == Durability::Synced && !is_empty(to) {
+        rustix::fs::syncfs(&disk).map_err(Error::io("sync", to))?;
+    }
+    Ok(())
+}
+
+/// Copies the files to `staging` and then moves them to `data`, so that a crash during the copy leaves the volume
 /// empty. `data` itself is not replaced, because another container may have mounted it.
-fn copy_through(staging: &Path, root: &MergedRoot, target: &str, data: &Path) -> Result<()> {
+fn copy_through(staging: &Path, root: &MergedRoot, copy: VolumeCopy<'_>, data: &Path) -> Result<()> {
     remove_tree(staging)?;
     make_dir(staging)?;
-    root.copy_tree(target, staging)?;
-    // Set the attributes first: once the volume has a file, it counts as populated.
-    root.copy_attributes(target, data)?;
-    for entry in fs::read_dir(staging).map_err(Error::io("read", staging))? {
-        let entry = entry.map_err(Error::io("read", staging))?;
-        let moved = data.join(entry.file_name());
-        sys::fs::rename(entry.path(), &moved).map_err(Error::io("move into place", &moved))?;
+    if let Err(error) = copy_files(root, copy, staging) {
+        // The partial copy may have filled the disk.
+        let _ = remove_tree(staging);
+        return Err(error);
     }
-    remove_tree(staging)
+
+    // Set the attributes first: once the volume has a file, it counts as populated.
+    root.copy_attributes(copy.target, data)?;
+    if is_empty(staging) {
+        return remove_tree(staging);
+    }
+
+    let complete = complete_copy(staging, data)?;
+    sys::fs::rename(staging, &complete).map_err(Error::io("create", &complete))?;
+    move_into_place(&complete, data, copy.durability)
+}
+
+/// Returns the name that `staging` gets once it has all files. It includes the inode number of `data`, so that an
+/// interrupted move does not resume into a restored volume.
+fn complete_copy(staging: &Path, data: &Path) -> Result<PathBuf> {
+    let inode = rustix::fs::stat(data).map_err(Error::io("inspect", data))?.st_ino;
+    Ok(staging.with_extension(inode.to_string()))
+}
+
+/// Moves the entries that `data` lacks out of `complete`, if that exists. Another call resumes an interrupted one.
+fn move_into_place(complete: &Path, data: &Path, durability: Durability) -> Result<()> {
+    if !complete.exists() {
+        return Ok(());
+    }
+
+    for entry in fs::read_dir(complete).map_err(Error::io("read", complete))? {
+        let entry = entry.map_err(Error::io("read", complete))?;
+        let moved = data.join(entry.file_name());
+        if fs::symlink_metadata(&moved).is_err() {
+            sys::fs::rename(entry.path(), &moved).map_err(Error::io("move into place", &moved))?;
+        }
+    }
+
+    if durability == Durability::Synced {
+        sync_dir(data)?;
+    }
+    remove_tree(complete)
 }
 
 #[cfg(test)]
@@ -100,6 +162,30 @@ mod tests {
     use model::{Timestamp, VolumeSpec};
 
     use super::*;
+
+    #[test]
+    fn interrupted_move_is_resumed_and_overwrites_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let layer = dir.path().join("layer");
+        fs::create_dir_all(layer.join("srv")).unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+        volumes.create(Some("site".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+
+        let data = volumes.mountpoint("site");
+        let complete = volumes.with_source("site", "test", |data, staging| complete_copy(staging.unwrap(), data));
+        let complete = complete.unwrap();
+        fs::create_dir(&complete).unwrap();
+        fs::write(complete.join("missing"), "from the image").unwrap();
+        fs::write(complete.join("written"), "from the image").unwrap();
+        fs::write(data.join("written"), "changed").unwrap();
+
+        let copy = VolumeCopy { volume: "site", target: "/srv", subpath: None, durability: Durability::Synced };
+        volumes.populate(copy, &MergedRoot::new(vec![layer]), "test").unwrap();
+
+        assert_eq!(fs::read_to_string(data.join("missing")).unwrap(), "from the image");
+        assert_eq!(fs::read_to_string(data.join("written")).unwrap(), "changed");
+        assert!(!complete.exists());
+    }
 
     #[test]
     fn only_an_empty_volume_is_populated() {
@@ -118,7 +204,8 @@ mod tests {
         for (volume, driver_opts) in [("plain", BTreeMap::new()), ("bound", bound)] {
             let spec = VolumeSpec { driver_opts, ..VolumeSpec::default() };
             volumes.create(Some(volume.into()), spec, Timestamp(1)).unwrap();
-            let populate = |subpath| volumes.populate(VolumeCopy { volume, target: "/srv", subpath }, &image, "test");
+            let copy = VolumeCopy { volume, target: "/srv", subpath: None, durability: Durability::Synced };
+            let populate = |subpath| volumes.populate(VolumeCopy { subpath, ..copy }, &image, "test");
             let source = volumes.source(volume, "test").unwrap();
             let inode = rustix::fs::stat(&source).unwrap().st_ino;
             populate(None).unwrap();
