@@ -118,7 +118,12 @@ pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
     let partial = data_dir.join(PARTIAL);
     remove(&partial)?;
     // A mount point cannot be renamed.
-    remove(if sys::fs::rename(&raft, &partial).is_ok() { &partial } else { &raft })
+    if sys::fs::rename(&raft, &partial).is_err() {
+        return remove(&raft);
+    }
+
+    fs::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(|error| Error::file("sync", data_dir, error))?;
+    remove(&partial)
 }
 
 /// Makes this node the only manager of its cluster, keeping every entry in its log. The manager must not be running.

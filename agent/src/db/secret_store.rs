@@ -82,10 +82,7 @@ impl SecretStore {
     /// Returns [`Error::Io`] if the key file cannot be removed.
     pub fn delete_key(&mut self) -> Result<()> {
         self.cipher = None;
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", &self.path)(error)),
-            _ => Ok(()),
-        }
+        sys::fs::remove_synced(&self.path).map_err(Error::io("remove", &self.path))
     }
 }
 

@@ -68,8 +68,8 @@ impl Volumes {
         }
 
         self.ids.lock().remove(name);
-        let mut files = [self.disk_file(name), self.id_path(name)].into_iter().filter(|file| file.exists());
-        files.try_for_each(|file| fs::remove_file(&file).map_err(Error::io("remove", &file)))
+        let mut files = [self.disk_file(name), self.id_path(name)].into_iter();
+        files.try_for_each(|file| sys::fs::remove_synced(&file).map_err(Error::io("remove", &file)))
     }
 
     /// Reads a volume's ID from disk. Returns `None` if the ID, the files or their disk is gone.

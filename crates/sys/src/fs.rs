@@ -139,6 +139,17 @@ pub fn rename_synced(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
+/// Removes a file if it exists, so that a power loss does not bring it back.
+///
+/// # Errors
+/// Fails if the file cannot be removed or its directory cannot be synced.
+pub fn remove_synced(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_parent(path)),
+    }
+}
+
 fn sync_parent(path: &Path) -> io::Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match File::open(dir).and_then(|dir| dir.sync_all()) {

@@ -191,10 +191,7 @@ fn read(path: &Path) -> Result<Option<String>> {
 }
 
 fn remove(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", path)(error)),
-        _ => Ok(()),
-    }
+    sys::fs::remove_synced(path).map_err(failed("remove", path))
 }
 
 impl StateFiles {
