@@ -208,7 +208,7 @@ fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
         std::os::unix::fs::DirBuilderExt::mode(builder.recursive(true), 0o700).create(directory).map_err(error)?;
     }
 
-    let file = AtomicFile::create_concurrent(path, 0o600, Durability::Unsynced).map_err(error)?;
+    let file = AtomicFile::create_concurrent(path, 0o600, Durability::Synced).map_err(error)?;
     file.commit_with((text + "\n").as_bytes()).map_err(error)
 }
 

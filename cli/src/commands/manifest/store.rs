@@ -49,7 +49,7 @@ pub fn write(name: &Reference, list: &ManifestList) -> Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;
     let bytes = serde_json::to_vec(list).map_err(|error| failed(error.into()))?;
 
-    let file = AtomicFile::create_concurrent(&path, 0o600, Durability::Unsynced).map_err(failed)?;
+    let file = AtomicFile::create_concurrent(&path, 0o600, Durability::Synced).map_err(failed)?;
     file.commit_with(&bytes).map_err(failed)
 }
 

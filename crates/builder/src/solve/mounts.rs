@@ -344,7 +344,9 @@ impl Builder {
         let created = blocking("creating a cache mount", move || {
             std::fs::create_dir_all(&new).map_err(Error::io("create", &new))?;
             if let Some(first) = first.filter(|first| !first.is_empty()) {
+                let disk = std::fs::File::open(&new).map_err(Error::io("open", &new))?;
                 first.copy_tree("/", &new)?;
+                rustix::fs::syncfs(&disk).map_err(Error::io("sync", &new))?;
             }
 
             std::os::unix::fs::chown(&new, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &new))?;

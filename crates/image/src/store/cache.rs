@@ -158,7 +158,9 @@ impl Store {
         let failed = |error| Error::io("write", path.display(), error);
         fs::create_dir_all(&dir).map_err(|error| Error::io("create", dir.display(), error))?;
 
-        let file = AtomicFile::create_via(staged, &path, 0o666, Durability::Unsynced).map_err(failed)?;
+        // A step without a record only runs again, but a cache mount without one could never be pruned.
+        let durability = if record.is_mount() { Durability::Synced } else { Durability::Unsynced };
+        let file = AtomicFile::create_via(staged, &path, 0o666, durability).map_err(failed)?;
         file.commit_with(&to_json("cache record", record)?).map_err(failed)
     }
 
