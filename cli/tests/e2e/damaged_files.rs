@@ -9,13 +9,14 @@ use std::process::{Output, Stdio};
 use crate::support::{Node, orca_binary};
 
 /// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
-const STATELESS: [&str; 9] = [
+const STATELESS: [&str; 10] = [
     "daemon.lock",
     "init",
     "origin",
     "reserve",
     "image/lock",
     "image/index.created",
+    "image/index.spare",
     "projects/raft/log.created",
     "raft/log.created",
     "swarm/member",

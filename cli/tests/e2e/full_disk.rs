@@ -120,6 +120,18 @@ fn network_connect_is_rolled_back_if_it_cannot_be_saved() {
 }
 
 #[test]
+fn image_is_removed_on_a_full_disk() {
+    let mut node = Node::prepare(&[]);
+    node.mount_disk("96m");
+    node.start_daemon();
+    let node = node.with_busybox();
+    fill_disk(&node.data_dir().join("ballast"));
+
+    node.ok(&["rmi", "busybox"]);
+    assert_eq!(node.ok(&["image", "ls", "-q", "busybox"]), "");
+}
+
+#[test]
 fn daemon_starts_repeatedly_on_a_full_disk() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("160m");

@@ -18,6 +18,7 @@ mod multi_platform;
 mod pull;
 mod remove;
 pub(crate) mod save;
+mod spare;
 #[cfg(test)]
 mod tests;
 mod trash;
@@ -50,7 +51,7 @@ use oci::{Digest, chain_ids};
 
 use crate::archive::Limits;
 use crate::catalog::{Catalog, ImageRecord, NeededImages};
-use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob};
+use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
 use crate::error::{Error, Result};
 use crate::gc::{self, GcRefs};
 use crate::rootfs::MergedRoot;
@@ -398,11 +399,17 @@ impl Store {
     fn write_catalog(&self, bytes: &[u8]) -> Result<()> {
         let path = self.root.join(CATALOG_FILE);
         let staged = self.root.join("staging/index.json");
-        let failed = |error| Error::io("write", path.display(), error);
-        let file = AtomicFile::create_via(staged, &path, 0o666, Durability::Synced).map_err(failed)?;
-        file.commit_with(bytes).map_err(failed)?;
+        let written = AtomicFile::create_via(staged, &path, 0o666, Durability::Synced)
+            .and_then(|file| file.commit_with(bytes))
+            .map_err(|error| Error::io("write", path.display(), error));
 
-        // The change is durable and must not fail now. The next change retries the marker.
+        if written.as_ref().is_err_and(Error::is_disk_full) && spare::replace(&path, bytes).is_ok() {
+            return sync_dir(&self.root);
+        }
+        written?;
+
+        // The change is durable and must not fail now. The next change retries both files.
+        let _ = spare::reserve(&path, bytes.len() as u64);
         let _ = File::create(self.root.join(CATALOG_MARKER));
         Ok(())
     }
