@@ -332,6 +332,7 @@ impl Agent {
     /// Releases node-wide resources, such as the secrets tmpfs and the node's cgroups. Called during a reset, after all
     /// containers are removed.
     pub fn clean_up(&self) {
+        let _ = std::fs::remove_file(self.paths.init());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);

@@ -190,6 +190,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         () = signals.wait() => tracing::info!("shutting down; containers keep running"),
         () = reset.notified() => {
             agent.clean_up();
+            start_reserve::remove(&data_dir);
             tracing::info!("shutting down after a reset");
         }
         Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),

@@ -57,6 +57,13 @@ pub fn refill(data_dir: &Path) {
     }
 }
 
+/// Deletes the reserve. The next start creates it again.
+pub fn remove(data_dir: &Path) {
+    if let Err(error) = sys::fs::remove_synced(&data_dir.join(FILE)) {
+        tracing::warn!(%error, "failed to release the reserved disk space");
+    }
+}
+
 /// Returns whether the reserve is complete.
 fn try_fill(file: &File) -> io::Result<bool> {
     if free_bytes(file)? >= AMPLE_BYTES {
