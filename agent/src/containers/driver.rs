@@ -516,16 +516,7 @@ impl ContainerManager {
             Recovered::Failed { generation } => shared.executor.release_network(id, generation).await,
         }
 
-        let again = {
-            let state = shared.state.lock();
-            let Some(entry) = state.entries.get(&id) else { return };
-            entry.record.task.is_none()
-                && entry.machine.is_stopped()
-                && entry.machine.policy().starts_with_daemon()
-                && !entry.machine.is_active()
-        };
-
-        shared.dispatch(id, if again { Event::Run } else { Event::Tick });
+        shared.dispatch(id, Event::Recovered);
         if let Some(entry) = shared.state.lock().entries.get_mut(&id).filter(|entry| entry.boot == Boot::Recovering) {
             entry.boot = Boot::Recovered;
         }

@@ -31,6 +31,8 @@ pub enum Event {
         /// How to stop the current run.
         options: StopOptions,
     },
+    /// A new daemon has reported what became of the container's last run.
+    Recovered,
     /// Another task has adopted the container.
     Adopted {
         /// The new task's restart counter. These restarts count as already done.

@@ -38,6 +38,8 @@ pub struct StateMachine {
     pub(super) rerun: bool,
     /// The monotonic time until which a client delays that run. It is not saved, because the client loses its daemon.
     pub(super) held_until: Option<Duration>,
+    /// Whether the container is a previous daemon's, and has since neither run nor been started by a user.
+    pub(super) is_restoring: bool,
     /// The options for the current or next stop.
     pub(super) options: StopOptions,
     pub(super) stopping: Option<Stopping>,
@@ -137,6 +139,7 @@ impl StateMachine {
             stopped,
             rerun,
             held_until: None,
+            is_restoring: generation > 0,
             options: StopOptions::default(),
             stopping: None,
             paused: false,
@@ -223,6 +226,7 @@ impl StateMachine {
                 self.handle_start_request();
                 self.rerun = true;
             }
+            Event::Recovered => self.restore_intent(),
             Event::Adopted { restarts } => self.adopted(restarts),
             Event::Prepared if self.state == ContainerState::Preparing => {
                 self.state = ContainerState::Prepared;
@@ -300,14 +304,15 @@ impl StateMachine {
         }
     }
 
-    /// Resets the restart policy's counters.
+    /// Resets the restart policy's counters, and ends the unlimited retries after a boot.
     fn reset_restart_counters(&mut self) {
+        self.is_restoring = false;
         (self.attempts, self.restart_count) = (0, 0);
         self.restarted_at.clear();
     }
 
     /// Handles a user's request to start the container.
-    fn handle_start_request(&mut self) {
+    pub(super) fn handle_start_request(&mut self) {
         if matches!(self.desired_state, DesiredState::Created) {
             self.desired_state = DesiredState::Run;
         }
@@ -350,6 +355,11 @@ impl StateMachine {
             self.rerun = false;
         }
 
+        // The starts that failed while the host was not ready do not count against the container.
+        if std::mem::take(&mut self.is_restoring) && !adopted && self.error.is_some() {
+            self.reset_restart_counters();
+        }
+
         self.generation = generation;
         self.state = ContainerState::Running { pid, started_at };
         self.run_started_at = Some(now.monotonic.saturating_sub(now.wall.since(started_at)));
@@ -387,10 +397,7 @@ impl StateMachine {
             return;
         }
 
-        // No user sees the error of a start by the restart policy. The managers replace a swarm task instead.
-        let is_unattended = self.is_policy_restart() && self.should_run() && self.policy.stops_on_user_signal();
-        let restarts = self.counted_restarts(now.wall);
-        if is_unattended && !self.user_signaled && self.policy.should_restart(true, restarts) {
+        if self.should_retry_start(now.wall) {
             self.count_restart(now.wall);
             let delay = self.policy.delay(self.attempts).max(MIN_START_RETRY_DELAY);
             self.state = ContainerState::Waiting { until: now.monotonic + delay };

@@ -10,6 +10,7 @@
 //! Every step ends in `reconcile`, which considers only the desired and current state. An action lost in a daemon crash
 //! is therefore repeated by the next daemon.
 
+mod boot;
 mod drain;
 mod event;
 mod hooks;

@@ -70,9 +70,4 @@ impl Policy {
     pub fn window(&self) -> Option<Duration> {
         self.restart.max_attempts.and(self.restart.window).filter(|window| !window.is_zero())
     }
-
-    /// Returns whether the container starts with the daemon even if a user had stopped it (Docker's `always`).
-    pub fn starts_with_daemon(&self) -> bool {
-        self.restart.condition == RestartCondition::Always
-    }
 }

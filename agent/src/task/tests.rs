@@ -1,3 +1,4 @@
+mod boot;
 mod holds;
 mod readiness;
 mod restarts;

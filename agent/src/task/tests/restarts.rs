@@ -182,7 +182,7 @@ fn task_that_hangs_in_its_start_can_be_shut_down_and_is_not_restarted() {
     assert_eq!(harness.step(Event::StartFailed { generation: 1, code: 128, error: String::new() }), []);
 }
 
-fn fail_start(harness: &mut Harness) {
+pub(super) fn fail_start(harness: &mut Harness) {
     let generation = harness.machine.generation();
     assert_eq!(harness.step(Event::StartFailed { generation, code: 128, error: "no such device".into() }), []);
 }

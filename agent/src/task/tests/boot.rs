@@ -1,0 +1,100 @@
+//! Tests of what starts with the daemon.
+
+use model::RestartCondition::{Always, No, OnFailure, UnlessStopped};
+
+use super::restarts::fail_start;
+use super::*;
+
+fn standalone(condition: RestartCondition) -> Policy {
+    let mut policy = Policy { standalone: true, ..policy(condition) };
+    policy.restart.max_attempts = (condition == OnFailure).then_some(1);
+    policy
+}
+
+fn stopped(condition: RestartCondition) -> Harness {
+    let mut harness = Harness::running(standalone(condition));
+    harness.step(Event::Stop(StopOptions::default()));
+    harness.exited(143);
+    harness
+}
+
+/// Lets the longest backoff pass, and returns whether the container is starting.
+fn starts(harness: &mut Harness) -> bool {
+    harness.after(60 * SECOND);
+    harness.machine.state() == ContainerState::Starting
+}
+
+/// Reboots the host, and returns whether the container is starting.
+fn starts_at_boot(harness: &mut Harness) -> bool {
+    let was_running = harness.machine.phase() == ContainerPhase::Running;
+    harness.machine = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
+    if was_running {
+        harness.exited(255);
+    }
+
+    harness.step(Event::Recovered);
+    starts(harness)
+}
+
+#[test]
+fn failed_start_at_boot_is_retried_until_it_works() {
+    let compose = Policy { standalone: false, ..standalone(OnFailure) };
+    let running = [standalone(Always), standalone(UnlessStopped), standalone(OnFailure), compose].map(Harness::running);
+
+    for mut harness in running.into_iter().chain([stopped(Always)]) {
+        assert!(starts_at_boot(&mut harness));
+        fail_start(&mut harness);
+        assert!(starts_at_boot(&mut harness));
+        for _ in 0..20 {
+            fail_start(&mut harness);
+            assert!(starts(&mut harness), "{:?}", harness.machine);
+        }
+
+        harness.started();
+        assert_eq!(harness.machine.restart_count(), 0);
+        assert_eq!(harness.machine.task_state(), TaskState::Running);
+    }
+}
+
+#[test]
+fn only_always_overrides_a_stop() {
+    for condition in [No, OnFailure, UnlessStopped, Always] {
+        assert_eq!(starts_at_boot(&mut stopped(condition)), condition == Always, "{condition:?}");
+    }
+}
+
+#[test]
+fn failed_start_by_a_user_is_final_until_the_next_boot() {
+    for condition in [No, OnFailure, UnlessStopped, Always] {
+        let mut harness = stopped(condition);
+        starts_at_boot(&mut harness);
+        harness.step(Event::Run);
+        fail_start(&mut harness);
+
+        assert!(!starts(&mut harness), "{condition:?}");
+        assert_eq!(starts_at_boot(&mut harness), condition != No, "{condition:?}");
+    }
+}
+
+#[test]
+fn container_that_never_ran_does_not_start_at_boot() {
+    let mut harness = Harness::new(standalone(Always), DesiredState::Run);
+    harness.step(Event::Tick);
+    harness.step(Event::Prepared);
+    fail_start(&mut harness);
+    assert!(!starts_at_boot(&mut harness));
+}
+
+#[test]
+fn container_that_succeeded_or_used_up_its_attempts_does_not_start_at_boot() {
+    let mut harness = Harness::running(standalone(OnFailure));
+    harness.exited(0);
+    assert!(!starts_at_boot(&mut harness));
+
+    let mut harness = Harness::running(standalone(OnFailure));
+    harness.exited(1);
+    assert!(starts(&mut harness));
+    harness.started();
+    harness.exited(1);
+    assert!(!starts_at_boot(&mut harness));
+}
