@@ -210,7 +210,7 @@ enum Command {
     Plan(Box<plan::PlanArgs>),
     /// Apply a saved plan, unless the changes it would make are now different
     Apply(plan::ApplyArgs),
-    /// Explain the current state of a service, task or node
+    /// Explain the current state of a service, task, node or container
     Why(why::Args),
     /// View and operate this node or its cluster in the browser
     Dashboard(dashboard::DashboardArgs),

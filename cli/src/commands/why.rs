@@ -1,10 +1,10 @@
-//! `orca why`: explains the state of a service, task or node in plain text.
+//! `orca why`: explains the state of a service, task, node or container in plain text.
 
 use std::collections::BTreeSet;
 
 use api::control::ListTasksRequest;
 use client::routes::RouteTable;
-use explain::why::{Explainer, routes};
+use explain::why::{Explainer, container, routes};
 use explain::{ClusterState, pulls};
 use model::{Service, ServiceId, Task};
 
@@ -16,15 +16,20 @@ use crate::output::format;
 /// Arguments of `orca why`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name or ID of a service, task or node, or the host of a route
-    #[arg(value_name = "SERVICE|TASK|NODE")]
+    /// Name or ID of a service, task, node or container, or the host of a route
+    #[arg(value_name = "NAME")]
     name: String,
 }
 
-/// Prints an explanation of the state of the named service, task or node.
+/// Prints an explanation of the state of the named service, task, node or container.
 pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = services::connect_to_owner(host, &args.name).await?;
-    let services = services::list_all(&mut client, None).await?;
+    let services = match services::list_all(&mut client, None).await {
+        Ok(services) => services,
+        // A node knows its own containers without a manager.
+        Err(error) => return print_container_or(&mut client, &args.name, error).await,
+    };
+
     let mut state = fetch_state(&mut client, &services).await?;
     if let Ok(found) = services::find(&services, &args.name) {
         return print_services(&mut client, &mut state, &[found]).await;
@@ -52,9 +57,19 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     let tasks: Vec<&Task> = state.tasks().filter(|task| task_matches(&state, task, &args.name)).collect();
     match tasks.as_slice() {
         [task] if !args.name.is_empty() => format::write(&(explainer(&client, &state, &tasks).await.task(task) + "\n")),
-        [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
+        [] | [_] => {
+            let error = Error::NotFound { kind: "service, task, node or container", name: args.name.clone() };
+            print_container_or(&mut client, &args.name, error).await
+        }
         several => Err(Error::Usage(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
+}
+
+/// Explains the node's container `name`, or returns `error` if it cannot be inspected.
+async fn print_container_or(client: &mut Client, name: &str, error: Error) -> Result<()> {
+    let Ok(found) = client::containers::inspect(client, name).await else { return Err(error) };
+    let state = client::containers::describe(client, &found).await?.state;
+    format::write(&(container::explain(&found.name, &state, found.stopped_by_user) + "\n"))
 }
 
 async fn fetch_state(client: &mut Client, services: &[Service]) -> Result<ClusterState> {

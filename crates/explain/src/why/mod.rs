@@ -1,5 +1,6 @@
-//! Explains why a service, task or node is in its current state.
+//! Explains why a service, task, node or container is in its current state.
 
+pub mod container;
 mod node;
 pub mod routes;
 mod service;
