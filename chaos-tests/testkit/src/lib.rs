@@ -5,6 +5,7 @@
 
 mod cluster;
 mod command;
+mod guest;
 mod host_dir;
 mod mutator;
 mod random;
@@ -13,6 +14,7 @@ mod wait;
 
 pub use cluster::{Cluster, Host};
 pub use command::{netns_command, stdout_of};
+pub use guest::Guest;
 pub use host_dir::HostDir;
 pub use mutator::rounds;
 pub use random::Random;

@@ -1,5 +1,7 @@
 //! Tests that the files of `make dist` install a working Orca.
 
+mod reboot;
+
 use std::path::Path;
 use std::process::Command;
 
