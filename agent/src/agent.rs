@@ -126,7 +126,9 @@ impl Agent {
         })
         .await?;
 
-        crate::cgroup::vacate_namespace_root();
+        if let Err(error) = cgroup::vacate_namespace_root() {
+            tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
+        }
         let mut host = executor::host(&runtimes);
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {
@@ -341,10 +343,8 @@ impl Agent {
         // The staging directory only has mounts inside the shims' mount namespaces.
         let _ = std::fs::remove_dir(executor::staging_dir(&self.identity.key));
         let name = format!("orca-{}", self.identity.key);
-        let Ok(hierarchies) = std::fs::read_dir("/sys/fs/cgroup") else { return };
-        let below = hierarchies.flatten().map(|hierarchy| hierarchy.path().join(&name));
-        for cgroup in below.chain([std::path::Path::new("/sys/fs/cgroup").join(&name)]) {
-            remove_empty_cgroups(&cgroup);
+        if let Err(error) = cgroup::Cgroup::new(name.as_ref()).remove() {
+            tracing::debug!(%error, "the node's cgroup is still in use");
         }
     }
 
@@ -404,17 +404,6 @@ fn watch_advertise_addr(
             }
         }
     }
-}
-
-/// Removes a cgroup and the child cgroups created for `--cgroup-parent`. Cgroups that are still in use are left in
-/// place.
-fn remove_empty_cgroups(cgroup: &std::path::Path) {
-    for entry in std::fs::read_dir(cgroup).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove_empty_cgroups(&entry.path());
-        }
-    }
-    let _ = std::fs::remove_dir(cgroup);
 }
 
 #[cfg(test)]

@@ -194,6 +194,8 @@ pub enum Error {
     Log(#[from] model::LogError),
     #[error("cannot {action} {}: {source}", path.display())]
     Io { action: &'static str, path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Cgroup(#[from] cgroup::Error),
     #[error("a worker thread exited unexpectedly while {0}")]
     Thread(&'static str),
 }

@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cgroup::Cgroup;
+use cgroup::Cgroup;
 
 /// A cgroup v1 memory limit above this many bytes means "no limit". The kernel reports an unlimited cgroup as
 /// `i64::MAX` rounded to pages.

@@ -1,6 +1,6 @@
 //! Block I/O limits.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use model::{BlockIo, ContainerSpec, DeviceRate, Setting};
 use oci_spec::runtime::{
@@ -8,7 +8,6 @@ use oci_spec::runtime::{
     LinuxWeightDeviceBuilder,
 };
 
-use super::HostInfo;
 use super::validate::invalid_spec;
 use crate::Result;
 
@@ -27,14 +26,10 @@ pub fn placeholder_numbers(spec: &ContainerSpec) -> DeviceNumbers {
     devices(&spec.resources.limits.block_io).map(|path| (path.to_owned(), (0, 0))).collect()
 }
 
-/// The OCI block I/O limits, and raw values to write to cgroup v2 files.
-pub type BlockIoLimits = (Option<LinuxBlockIo>, Option<HashMap<String, String>>);
-
-/// Converts block I/O limits to their OCI form. The cgroup v2 weight is returned separately, because the runtime
-/// converts it from the v1 scale incorrectly.
-pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> Result<BlockIoLimits> {
+/// Converts block I/O limits to their OCI form.
+pub fn limits(block_io: &BlockIo, numbers: &DeviceNumbers) -> Result<Option<LinuxBlockIo>> {
     if *block_io == BlockIo::default() {
-        return Ok((None, None));
+        return Ok(None);
     }
 
     let weight = weight(block_io)?;
@@ -45,18 +40,10 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
         .throttle_write_iops_device(throttles(&block_io.write_iops, numbers)?)
         .weight_device(weights(&block_io.weight_devices, numbers)?);
 
-    let mut unified = None;
-    match (weight, host.unified_cgroups, &host.io_weight) {
-        (Some(weight), true, Some(file)) => {
-            // The v1 range 10 to 1000 maps to 1 to 10000 on v2. BFQ's weight file keeps the v1 scale.
-            let scaled = 1 + (u32::from(weight) - 10) * 9999 / 990;
-            let value = if file.contains("bfq") { u32::from(weight) } else { scaled };
-            unified = Some(HashMap::from([(file.clone(), value.to_string())]));
-        }
-        (Some(weight), ..) => builder = builder.weight(weight),
-        (None, ..) => {}
+    if let Some(weight) = weight {
+        builder = builder.weight(weight);
     }
-    Ok((Some(builder.build()?), unified))
+    Ok(Some(builder.build()?))
 }
 
 fn weight(block_io: &BlockIo) -> Result<Option<u16>> {

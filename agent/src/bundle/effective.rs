@@ -98,9 +98,11 @@ impl DiscardLog {
             self.discard::<BlockIo>(Setting::BlockIoLimit, &mut limits.block_io, &reason);
         }
 
+        let reason = "this kernel has no I/O scheduler that supports weights (BFQ)";
         if host.io_weight.is_none() {
-            let reason = "this kernel has no I/O scheduler that supports weights (BFQ)";
             self.discard(Setting::BlkioWeight, &mut limits.block_io.weight, reason);
+        }
+        if matches!(host.io_weight.as_deref(), None | Some("io.weight")) {
             self.discard(Setting::DeviceBlkioWeight, &mut limits.block_io.weight_devices, reason);
         }
     }

@@ -33,13 +33,8 @@ pub fn resources(
     if let Some(pids) = limits.pids.filter(|pids| *pids > 0) {
         builder = builder.pids(LinuxPidsBuilder::default().limit(pids).build()?);
     }
-
-    let (block_io, unified) = block_io::limits(&limits.block_io, host, numbers)?;
-    if let Some(block_io) = block_io {
+    if let Some(block_io) = block_io::limits(&limits.block_io, numbers)? {
         builder = builder.block_io(block_io);
-    }
-    if let Some(unified) = unified {
-        builder = builder.unified(unified);
     }
     Ok(builder.build()?)
 }

@@ -195,11 +195,8 @@ fn shared_namespaces_and_all_limits_match_golden() {
     let block_io = model::BlockIo { weight: Some(300), read_bps: rate(1), ..Default::default() };
     let limits = Limits { block_io, ..Limits::default() };
     let spec = ContainerSpec { resources: Resources { limits, ..Resources::default() }, ..ContainerSpec::default() };
-    let weight = |file: &str| {
-        let host = HostInfo { io_weight: Some(file.into()), ..self::host(true) };
-        config(&spec, &root(), &host)["linux"]["resources"]["unified"][file].clone()
-    };
-    assert_eq!((weight("io.weight"), weight("io.bfq.weight")), (Value::from("2930"), Value::from("300")));
+    let host = HostInfo { io_weight: Some("io.weight".into()), ..self::host(true) };
+    assert_eq!(config(&spec, &root(), &host)["linux"]["resources"]["blockIO"]["weight"], 300);
 }
 
 #[test]

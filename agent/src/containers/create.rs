@@ -42,7 +42,7 @@ impl ContainerManagerInner {
         let mut warnings = check_ports(&network, &mut ports)?;
         let effective = bundle::EffectiveSpec::new(&spec, self.executor.host());
         warnings.extend(effective.discarded.iter().map(ToString::to_string));
-        warnings.extend(crate::cgroup::reservation::warning(spec.resources.reservations.memory));
+        warnings.extend(cgroup::reservation::warning(spec.resources.reservations.memory));
 
         if let NetworkMode::Networks(specs) = &network {
             warnings.extend(specs.iter().filter_map(|on| self.executor.networks().ignored_address_warning(on)));

@@ -15,7 +15,7 @@ use crate::task::{DesiredState, Event};
 pub(crate) struct ForcedStop {
     since: Instant,
     /// The processes that have been sent `SIGKILL`. One that is blocked on the disk stays, but runs no more code.
-    killed: BTreeSet<u32>,
+    killed: BTreeSet<i32>,
 }
 
 impl ContainerManager {
@@ -49,7 +49,7 @@ impl ContainerManager {
             if is_gone {
                 self.shared.dispatch(record.id, Event::Tick);
             } else if stop.since.elapsed() >= record.spec.stop_grace() {
-                stop.killed = self.shared.executor.cgroup(&record).kill();
+                stop.killed = self.shared.executor.cgroup(&record).send_kill();
             }
         }
     }

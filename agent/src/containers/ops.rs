@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use cgroup::Cgroup;
 use model::{ContainerId, NetworkMode, check_object_name};
 
 use super::state::Entry;
 use super::{ContainerManager, wait};
-use crate::cgroup::Cgroup;
 use crate::record::BUILD_LABEL;
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result, signal, top};
@@ -199,6 +199,6 @@ impl ContainerManager {
             ensure_running(entry)?;
             self.shared.executor.cgroup(&entry.record)
         };
-        Ok(top::list(&columns, &cgroup.processes()))
+        Ok(top::list(&columns, &cgroup.processes().into_iter().map(i32::cast_unsigned).collect()))
     }
 }

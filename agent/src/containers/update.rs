@@ -6,7 +6,7 @@ use super::ContainerManager;
 use super::create::check_auto_remove;
 use crate::offload::blocking;
 use crate::task::ContainerState;
-use crate::{Error, Result, bundle, cgroup};
+use crate::{Error, Result, bundle};
 
 /// An update to a container's limits. Fields that are `None` stay unchanged.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +19,15 @@ pub struct LimitChange {
 }
 
 impl LimitChange {
+    fn warnings(&self, host: &bundle::HostInfo) -> Vec<String> {
+        let mut given = ContainerSpec::default();
+        self.apply(&mut given);
+
+        let discarded = bundle::EffectiveSpec::new(&given, host).discarded;
+        let ignored = self.memory_reservation.and_then(cgroup::reservation::warning);
+        discarded.iter().map(ToString::to_string).chain(ignored).collect()
+    }
+
     /// Applies this update to `spec`.
     fn apply(&self, spec: &mut ContainerSpec) {
         spec.resources.limits.update(self.limits.clone());
@@ -34,11 +43,11 @@ impl LimitChange {
 
 impl ContainerManager {
     /// Updates a container's limits. A value of 0 or -1 removes a limit. The new limits are in effect when this
-    /// returns, and apply to all later runs.
+    /// returns, and apply to all later runs. Returns a warning for each given limit that has no effect on this host.
     ///
     /// # Errors
     /// Fails if a limit is invalid or the kernel rejects it. The record is unchanged in that case.
-    pub async fn update(&self, id: ContainerId, change: LimitChange) -> Result<()> {
+    pub async fn update(&self, id: ContainerId, change: LimitChange) -> Result<Vec<String>> {
         let executor = &self.shared.executor;
         let (before, network, running) = {
             let state = self.shared.state.lock();
@@ -60,19 +69,17 @@ impl ContainerManager {
         // The exposed ports now include the image's, which need not be valid.
         executor.check(&ContainerSpec { exposed: Vec::new(), ..spec.clone() }, &network).await?;
         if let Some(cgroup) = running {
-            let host = executor.host();
-            let settings = |spec: &ContainerSpec| {
-                let resources = bundle::resources(spec, host)?;
-                Ok::<_, Error>(cgroup::settings(&resources, cgroup.is_unified(), host.io_weight.as_deref()))
-            };
-            let mut wanted = settings(&spec)?;
-            wanted.extend(cgroup::reset_removed(settings(&before)?, &wanted));
+            let before = bundle::resources(&before, executor.host())?;
+            let wanted = bundle::resources(&spec, executor.host())?;
 
             let has_child = cgroup.is_unified() && bundle::systemd::has_delegated_cgroup(&spec);
             let set = move || {
-                cgroup.set(&wanted)?;
+                cgroup.set_limits(Some(&before), &wanted)?;
                 // The child has copies of the limits, which would otherwise still apply if the new ones are higher.
-                if has_child { cgroup.delegated_child().set(&wanted) } else { Ok(()) }
+                if has_child {
+                    cgroup.delegated_child().set_limits(Some(&before), &wanted)?;
+                }
+                Ok::<_, Error>(())
             };
             blocking("changing limits", set).await?;
         }
@@ -89,6 +96,7 @@ impl ContainerManager {
 
         self.shared.emit_event(id, "update", &[]);
         self.shared.notify_changed(id, false);
-        self.shared.db.flush().await
+        self.shared.db.flush().await?;
+        Ok(change.warnings(executor.host()))
     }
 }

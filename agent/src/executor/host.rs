@@ -5,20 +5,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use model::NodeDescription;
+use model::cgroup::ROOT;
 
 use super::apparmor;
 use crate::bundle::{HostInfo, capabilities, parse_cpuset};
 
-/// `CGROUP2_SUPER_MAGIC` (statfs(2)).
-const CGROUP2_MAGIC: i128 = 0x6367_7270;
 /// The field of `/proc/self/status` with the capabilities that this process can grant (proc_pid_status(5)).
 const BOUNDING_SET: &str = "CapBnd:";
 
 /// Detects the host's properties. `runtimes` are the configured OCI runtimes. A feature that cannot be read counts as
 /// absent.
 pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
-    let unified = rustix::fs::statfs("/sys/fs/cgroup").is_ok_and(|fs| i128::from(fs.f_type) == CGROUP2_MAGIC);
+    let unified = cgroup::is_unified();
     let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
+    // Until a cgroup has the memory controller, there is no way to tell.
+    let swap_v2 = unified && (!any_child_has(ROOT, "memory.max") || any_child_has(ROOT, "memory.swap.max"));
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bounding = status.lines().find_map(|line| line.strip_prefix(BOUNDING_SET));
     let bits = bounding.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or(0);
@@ -30,7 +31,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     HostInfo {
         thermal_paths: thermal_paths.filter(|path| Path::new(path).exists()).collect(),
         unified_cgroups: unified,
-        swap_accounting: unified || swap_v1,
+        swap_accounting: swap_v2 || swap_v1,
         architecture: std::env::consts::ARCH.into(),
         kernel: kernel_version(&names.release().to_string_lossy()),
         capabilities: capabilities::from_bits(bits),
@@ -99,16 +100,18 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     found
 }
 
-/// Returns the name of the block I/O weight file that the kernel provides. Searches child cgroups, because the root
-/// cgroup has no such file.
+/// Returns the name of the block I/O weight file that the kernel provides.
 fn io_weight(unified: bool) -> Option<String> {
     let (root, files) = match unified {
         true => ("/sys/fs/cgroup", ["io.bfq.weight", "io.weight"]),
         false => ("/sys/fs/cgroup/blkio", ["blkio.weight", "blkio.bfq.weight"]),
     };
-    let groups: Vec<PathBuf> = fs::read_dir(root).ok()?.flatten().map(|entry| entry.path()).collect();
-    let known = files.into_iter().find(|file| groups.iter().any(|group| group.join(file).exists()));
-    known.map(str::to_owned)
+    files.into_iter().find(|file| any_child_has(root, file)).map(str::to_owned)
+}
+
+/// Returns whether a child of the cgroup `root` has `file`. The root cgroup itself has no files for limits.
+fn any_child_has(root: &str, file: &str) -> bool {
+    fs::read_dir(root).into_iter().flatten().flatten().any(|child| child.path().join(file).exists())
 }
 
 fn online(path: &str) -> BTreeSet<u32> {

@@ -30,12 +30,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cgroup::Cgroup;
 use image::Unpacker;
 use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode};
 
 use crate::bundle::HostInfo;
-use crate::cgroup::Cgroup;
 use crate::health::{Check, Probe, truncate_output};
 use crate::images::ImageSources;
 use crate::keyed_lock::KeyedLocks;

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use cgroup::Cgroup;
 use model::ContainerId;
 
 use super::Executor;
-use crate::cgroup::Cgroup;
 use crate::shim_client::{self, ShimClientError};
 
 /// How long to wait for killed processes. One that is blocked on a disk stays, but runs no more code.
@@ -39,7 +39,7 @@ impl Executor {
         let cgroup = Cgroup::new(&self.cgroup).find(&id.to_string());
         let cgroup = cgroup.filter(|cgroup| !cgroup.processes().is_empty())?;
         tracing::warn!(container = %id.short(), "killing a running container that has no record or no shim");
-        poll(EXIT_TIMEOUT, || cgroup.kill().is_empty()).await;
+        poll(EXIT_TIMEOUT, || cgroup.send_kill().is_empty()).await;
 
         // The shim's cleanup must not hit the next run, which has the same cgroup.
         poll(SHIM_TIMEOUT, || !self.paths.shim_state(id).exists()).await;

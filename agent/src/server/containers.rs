@@ -169,8 +169,7 @@ pub async fn update_container(
         memory_reservation,
         restart: restart.map(TryInto::try_into).transpose()?,
     };
-    service.containers().update(id, change).await?;
-    let warnings = memory_reservation.and_then(crate::cgroup::reservation::warning).into_iter().collect();
+    let warnings = service.containers().update(id, change).await?;
     Ok(wire::UpdateContainerResponse { warnings })
 }
 

@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use api::node::SettingFinding;
+use cgroup::reservation;
 use model::{ContainerSpec, LogError, MountSource, ServiceSpec, Setting};
 use tonic::Status;
 
 use super::{NodeService, blocking};
 use crate::Error;
 use crate::bundle::{Discarded, EffectiveSpec};
-use crate::cgroup::reservation;
 
 /// Returns the settings that are invalid or have no effect.
 pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Vec<SettingFinding>, Status> {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::node::{BlockCounter, InterfaceUsage, TrafficCounters, UsageDetails};
+use cgroup::Cgroup;
 
 use super::{Reader, value_of};
-use crate::cgroup::Cgroup;
 
 impl Reader {
     /// Samples a container's detailed counters. The arguments are those of [`container`](Self::container).

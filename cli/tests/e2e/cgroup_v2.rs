@@ -34,6 +34,11 @@ fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
     let low = (32 << 20).to_string();
     let swap = (64 << 20).to_string();
     assert_eq!(lines("limits"), ["0::/", &memory, &low, &swap, "50000 100000", "59", "33"], "{all_output}");
+    assert_eq!(lines("limits-run"), [memory.as_str(), &low, "0", "20000 100000", "174", "33"], "{all_output}");
+    assert_eq!(lines("limits-lifted"), ["max", "0", "max", "max 100000", "100", "max"], "{all_output}");
+    assert_eq!(lines("limits-updated"), lines("limits-run"), "{all_output}");
+    assert_has("limits-warning", "cpuset has no effect");
+
     assert_has("cgroup-is-read-only", "refused");
     assert_has("cgroup-is-read-only", "alone");
     assert_has("cgroup-is-read-only", "divided");

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use cgroup::Cgroup;
 use model::shim::{ERROR_FILE, EXIT_FILE, ExitRecord, SPEC_VERSION};
 
 use crate::bundle::Bundle;
-use crate::cgroup::Cgroup;
 use crate::error::{Result, ShimError};
 
 /// Cleans up after the dead shim of the bundle at `path`. Idempotent.
@@ -17,7 +17,8 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let bundle = Bundle::open(path)?;
     let spec = bundle.spec()?;
     let _lock = bundle.lock()?;
-    let cgroup = Cgroup::from_path(&spec.cgroup)?;
+    crate::cgroup::check_path(&spec.cgroup)?;
+    let cgroup = Cgroup::new(&spec.cgroup);
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
     cgroup.kill(|| {})?;
     cgroup.remove()?;

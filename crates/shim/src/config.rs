@@ -8,7 +8,6 @@ use model::shim::ShimSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cgroup::CgroupMode;
 use crate::error::{Result, ShimError};
 
 const DEV_DIR: &str = "/dev";
@@ -129,7 +128,8 @@ struct NamespaceView {
 /// The host properties that a configuration is validated against.
 #[derive(Debug, Clone, Copy)]
 pub struct HostInfo {
-    pub cgroup_mode: CgroupMode,
+    /// Whether the host uses only cgroup v2.
+    pub unified_cgroups: bool,
     /// The shim's `oom_score_adj`.
     pub oom_score_adj: i64,
     /// Whether the shim may lower `oom_score_adj`, which requires `CAP_SYS_RESOURCE`.
@@ -223,7 +223,7 @@ impl ConfigView {
         }
 
         // cgroup v1 hierarchies are mounted writable in the container regardless of the mount options.
-        if host.cgroup_mode != CgroupMode::Unified
+        if !host.unified_cgroups
             && let Some(mount) = self.mounts.iter().find(|mount| mount.is_of_type("cgroup"))
         {
             return Err(ShimError::CgroupMount(mount.destination.clone()));
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn config_is_validated_against_host_and_shim_spec() {
         let spec = spec();
-        let host = HostInfo { cgroup_mode: CgroupMode::Hybrid, oom_score_adj: 0, may_lower_oom_score: false };
+        let host = HostInfo { unified_cgroups: false, oom_score_adj: 0, may_lower_oom_score: false };
         let check =
             |config: &Value| serde_json::from_value::<ConfigView>(config.clone()).unwrap().validate(&spec, host);
         let mut config = sample();

@@ -204,23 +204,12 @@ pub enum ShimError {
     /// An unknown capability name.
     #[error("unknown capability {0:?}: expected a name such as CAP_NET_ADMIN")]
     Capability(String),
-    /// Processes remain in the cgroup after SIGKILL.
-    #[error("cannot empty cgroup {}: {left} processes remain after SIGKILL (they may be blocked in uninterruptible I/O)", path.display())]
-    CgroupBusy {
-        path: PathBuf,
-        /// The number of remaining processes.
-        left: usize,
-    },
     /// An invalid device rule.
     #[error("invalid device rule in config.json: {0}")]
     DeviceRule(String),
-    /// The host lacks a required cgroup controller.
-    #[error("cannot {action}: this host has no {controller} cgroup for the container")]
-    NoController {
-        /// The failed operation.
-        action: &'static str,
-        controller: &'static str,
-    },
+    /// An operation on the container's cgroup failed.
+    #[error(transparent)]
+    Cgroup(#[from] cgroup::Error),
 }
 
 impl ShimError {
@@ -259,8 +248,7 @@ impl ShimError {
             | Self::NotShared { .. }
             | Self::MountBelowShared { .. }
             | Self::Runtime { .. }
-            | Self::CgroupBusy { .. }
-            | Self::NoController { .. } => ErrorClass::Runtime,
+            | Self::Cgroup(_) => ErrorClass::Runtime,
         }
     }
 

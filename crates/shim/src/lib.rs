@@ -23,7 +23,7 @@
 //! - [`init`]: PID 1 for containers created with `--init`
 //! - [`env_exec`]: runs a command with environment variables read from files
 //! - [`selinux`]: SELinux labels that mount options cannot set
-//! - [`cgroup`]: freezes, signals, reads and removes cgroups
+//! - [`cgroup`]: applies the limits and the device filter
 //! - [`time`]: produces timestamps
 //! - [`error`]: the error type
 #![cfg_attr(test, allow(clippy::unwrap_used))]

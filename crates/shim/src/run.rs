@@ -4,12 +4,12 @@ use std::cell::OnceCell;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use cgroup::Cgroup;
 use model::shim::{CONFIG_FILE, ERROR_FILE, EXIT_FILE, Report, SOCKET_FILE, ShimSpec};
 use serde_json::{Value, json};
 
 use crate::binds::PendingBinds;
 use crate::bundle::Bundle;
-use crate::cgroup::{Cgroup, CgroupMode};
 use crate::config::{ConfigView, HostInfo, label_mounts, replace_dev_bind, update_mounts};
 use crate::error::{Result, ShimError};
 use crate::log::Log;
@@ -87,7 +87,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let bytes = bundle.read(CONFIG_FILE)?;
     let mut view: ConfigView = parse(&bundle, &bytes)?;
     let host = HostInfo {
-        cgroup_mode: CgroupMode::detect()?,
+        unified_cgroups: cgroup::is_unified(),
         oom_score_adj: daemonize::oom_score_adj(),
         may_lower_oom_score: daemonize::may_lower_oom_score(),
     };
@@ -108,7 +108,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     namespaces::unmount_others(&spec.namespace_dirs, joined)?;
 
     // This reads the mount table, so do it only after the other containers' namespace mounts have been removed.
-    let cgroup = Cgroup::from_path(&spec.cgroup)?;
+    let cgroup = Cgroup::new(&spec.cgroup);
     let root = view.root(bundle.path());
     let users = spec.users.as_ref().map(userns::UserNamespace::open).transpose()?;
     if let Some(users) = &spec.users {
@@ -145,14 +145,17 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
         Some(_) => Ok(launched),
         None => {
             view.mount_label().map_or(Ok(()), |label| selinux::label_mqueue(launched.pid, label))?;
-            cgroup.apply_extra_settings(&bytes).map(|()| launched)
+            crate::cgroup::apply_resources(&cgroup, &bytes, view.has_delegated_cgroup(&spec)).map(|()| launched)
         }
     };
 
     let confirm = |launched| namespace_sources.ensure_alive().map(|()| launched);
     let apply_binds = |launched: crate::runtime::Launched| binds.apply(launched.pid).map(|()| launched);
     let delegate = |launched| match view.has_delegated_cgroup(&spec) {
-        true => cgroup.delegate_child(spec.users.as_ref().map(|users| &users.map)).map(|()| launched),
+        true => cgroup
+            .delegate_child(spec.users.as_ref().map(|users| &users.map))
+            .map(|()| launched)
+            .map_err(ShimError::from),
         false => Ok(launched),
     };
     let created =
@@ -222,6 +225,7 @@ fn prepare_runtime(
         config["process"]["cwd"] = json!(external::check_process(&rootfs, view.cwd(), view.additional_gids())?);
         Box::new(External::new(program, &spec.container_id, &dir, state_dir, template))
     } else {
+        crate::cgroup::remove_limits(&mut config);
         label_mounts(&mut config);
         replace_dev_bind(&mut config, spec);
         let setup = RootfsSetup::take(&mut config, view, &rootfs, spec)?;

@@ -23,11 +23,11 @@ use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
+use cgroup::Cgroup;
 use model::shim::{ExitRecord, Failure, Report, ShimSpec};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::bundle::Bundle;
-use crate::cgroup::Cgroup;
 use crate::daemonize;
 use crate::error::{Result, ShimError};
 use crate::error_pipe;

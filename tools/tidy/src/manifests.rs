@@ -5,8 +5,8 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net`. The shim is the parent of every container and depends only on `model` and `sys`. `daemon`
-/// assembles a node from these crates.
+/// agent drives `net`. The shim is the parent of every container and depends only on `model`, `cgroup` and `sys`.
+/// `daemon` assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
     ("api", &["model", "sys"]),
@@ -19,14 +19,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("manager", &["model", "api", "oci", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
-    ("agent", &["model", "api", "net", "registry", "image", "oci", "template", "sys"]),
+    ("agent", &["model", "api", "cgroup", "net", "registry", "image", "oci", "template", "sys"]),
     ("builder", &["model", "api", "agent", "client", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),
     ("net", &["model", "sys"]),
     ("proxy", &["model", "sys"]),
     ("registry", &["model", "image", "oci", "sys"]),
     ("image", &["model", "oci", "sys"]),
     ("oci", &[]),
-    ("shim", &["model", "sys"]),
+    ("cgroup", &["model"]),
+    ("shim", &["model", "cgroup", "sys"]),
     ("sys", &[]),
     ("template", &[]),
     ("testkit", &[]),

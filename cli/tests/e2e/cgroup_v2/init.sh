@@ -25,6 +25,19 @@ section controllers; cat /sys/fs/cgroup/cgroup.controllers
 section limits
 run -m 64m --memory-reservation 32m --cpus 0.5 --cpu-shares 512 --pids-limit 33 busybox \
   sh -c 'cd /sys/fs/cgroup; cat /proc/self/cgroup memory.max memory.low memory.swap.max cpu.max cpu.weight pids.max'
+section limits-run
+flags='-m 64m --memory-swap 64m --memory-reservation 32m --cpu-quota 20000 --cpu-shares 2048 --pids-limit 33'
+limits() { (cd /sys/fs/cgroup/orca-*/"$id" && cat memory.max memory.low memory.swap.max cpu.max cpu.weight pids.max); }
+id=$(orca run -d --network host $flags busybox sleep 1000)
+limits
+section limits-lifted
+orca update -m 0 --memory-swap=-1 --memory-reservation 0 --cpu-quota=-1 --cpu-shares 1024 --pids-limit=-1 "$id" >/dev/null
+limits
+section limits-warning
+orca update $flags --cpuset-cpus 0 "$id"
+section limits-updated
+limits
+orca rm -f "$id" >/dev/null
 section cgroup-is-read-only
 run busybox sh -c 'echo 99 >/sys/fs/cgroup/pids.max || echo refused; ls -d /sys/fs/cgroup/orca-* || echo alone'
 run --security-opt writable-cgroups=true busybox sh -c 'mkdir /sys/fs/cgroup/part && echo divided'

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cgroup::Cgroup;
 use libcontainer::config::YoukiConfig;
 use libcontainer::container::builder::ContainerBuilder;
 use libcontainer::container::{Container, ContainerStatus, State};
@@ -21,7 +22,6 @@ use super::init_process::{InitExecutor, InitProcess};
 use super::process::{ExecPlan, ExecTemplate, Isolation};
 use super::seccomp::Filter;
 use super::{Launched, ProcessIo, Runtime};
-use crate::cgroup::Cgroup;
 use crate::daemonize::{oom_score_adj, set_oom_score_adj};
 use crate::error::{Result, ShimError};
 use crate::error_pipe;

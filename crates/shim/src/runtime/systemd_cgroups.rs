@@ -17,7 +17,7 @@ pub struct SystemdCgroups {
 
 impl SystemdCgroups {
     /// Takes over the creation of the cgroup namespace from `config`, because the namespace is rooted at the cgroups
-    /// that a process is in at that moment. `files` come from [`crate::cgroup::Cgroup::create_for_systemd`].
+    /// that a process is in at that moment. `files` come from [`cgroup::Cgroup::create_for_systemd`].
     pub fn take(config: &mut Value, files: Vec<File>) -> Self {
         let namespaces = config.pointer_mut("/linux/namespaces").and_then(Value::as_array_mut);
         let Some(namespaces) = namespaces.filter(|_| !files.is_empty()) else { return Self::default() };

@@ -195,7 +195,9 @@ impl Supervisor {
         }
 
         if all {
-            self.cgroup.signal(signal);
+            for pid in self.cgroup.processes() {
+                crate::cgroup::send_signal(pid, signal);
+            }
         } else {
             // The process is an unreaped child of the shim, so its PID cannot have been reused.
             crate::cgroup::send_signal(self.pid, signal);

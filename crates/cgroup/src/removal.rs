@@ -1,5 +1,6 @@
 //! Kills the processes in a container's cgroups and removes the cgroups from every hierarchy.
 
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
 use std::io;
@@ -7,48 +8,50 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{AtFlags, Dir, DirEntry, FileType, Mode, OFlags, open, openat, unlinkat};
+use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Cgroup, CgroupMode};
-use crate::error::{Result, ShimError};
+use crate::Cgroup;
+use crate::error::{Error, Result};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry the removal of a cgroup that is still busy.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cgroup {
+    /// Sends `SIGKILL` to every process in the cgroup without waiting, and returns their PIDs.
+    pub fn send_kill(&self) -> BTreeSet<i32> {
+        let processes = self.processes();
+        for pid in processes.iter().copied().filter_map(Pid::from_raw) {
+            // The process may have exited.
+            let _ = kill_process(pid, Signal::KILL);
+        }
+
+        // cgroup.kill (Linux 5.14) also reaches the processes that were forked meanwhile. On cgroup v1, a frozen
+        // process dies only once it is thawed.
+        let (file, value) = if self.unified { ("cgroup.kill", "1") } else { ("freezer.state", "THAWED") };
+        if let Some(dir) = self.directory("freezer").filter(|_| !processes.is_empty()) {
+            let _ = fs::write(dir.join(file), value);
+        }
+        processes
+    }
+
     /// Kills every process in the cgroup and waits until it is empty. `reap` is called between polls, because a zombie
     /// child of the caller still counts as a member.
     ///
     /// # Errors
-    /// Returns [`ShimError::CgroupBusy`] if processes remain after ten seconds.
+    /// Returns [`Error::Busy`] if processes remain after ten seconds.
     pub fn kill(&self, mut reap: impl FnMut()) -> Result<()> {
         let deadline = Instant::now() + KILL_TIMEOUT;
         let mut pause = Duration::from_micros(100);
-        let mut first = true;
         loop {
-            let left = self.processes().len();
+            let left = self.send_kill().len();
             if left == 0 {
                 return Ok(());
             }
 
             if Instant::now() > deadline {
-                let path = self.dirs.first().map(|dir| dir.path.clone()).unwrap_or_default();
-                return Err(ShimError::CgroupBusy { path, left });
-            }
-
-            if self.mode == CgroupMode::Unified
-                && let Some(dir) = self.directory("")
-            {
-                // cgroup.kill exists since Linux 5.14. On older kernels the loop has the same effect, but not
-                // atomically.
-                let _ = fs::write(dir.join("cgroup.kill"), "1");
-            }
-
-            self.signal(libc::SIGKILL);
-            if first {
-                // On cgroup v1 a frozen process dies only once it is thawed. A missing freezer is not an error.
-                let _ = self.set_frozen(false);
-                first = false;
+                let path = self.directories().next().unwrap_or_default();
+                return Err(Error::Busy { path, left });
             }
 
             reap();
@@ -63,9 +66,10 @@ impl Cgroup {
     /// # Errors
     /// Returns the first error.
     pub fn remove(&self) -> Result<()> {
+        let mut deadline = Instant::now() + BUSY_TIMEOUT;
         let mut result = Ok(());
-        for dir in &self.dirs {
-            let removed = remove_tree(&dir.path).map_err(ShimError::io("remove cgroup", &dir.path));
+        for dir in self.directories() {
+            let removed = remove_tree(&dir, &mut deadline).map_err(Error::io("remove cgroup", &dir));
             if result.is_ok() {
                 result = removed;
             }
@@ -76,17 +80,16 @@ impl Cgroup {
 
 /// Removes the cgroup `root` and its descendants. Uses descriptors and no recursion, because a container that manages
 /// cgroups can nest them deeper than the longest path.
-fn remove_tree(root: &Path) -> io::Result<()> {
-    let mut deadline = Instant::now() + BUSY_TIMEOUT;
+fn remove_tree(root: &Path, deadline: &mut Instant) -> io::Result<()> {
     loop {
         let error = match fs::remove_dir(root) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => error,
             _ => return Ok(()),
         };
-        if remove_descendants(root, &mut deadline).is_err() && !root.exists() {
+        if remove_descendants(root, deadline).is_err() && !root.exists() {
             return Ok(());
         }
-        if Instant::now() > deadline {
+        if Instant::now() > *deadline {
             return Err(error);
         }
 

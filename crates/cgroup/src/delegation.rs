@@ -7,8 +7,8 @@ use std::os::unix::fs::chown;
 use model::cgroup::DELEGATED_CHILD;
 use model::shim::IdMap;
 
-use super::{Cgroup, CgroupMode};
-use crate::error::{Result, ShimError};
+use crate::Cgroup;
+use crate::error::{Error, Result};
 
 /// The cgroup v2 files in which a runtime sets limits and weights.
 const LIMIT_FILES: [&str; 11] = [
@@ -35,13 +35,14 @@ impl Cgroup {
     /// Fails if a cgroup cannot be created in a writable hierarchy.
     pub fn create_for_systemd(&self) -> Result<Vec<File>> {
         let mut files = Vec::new();
-        for dir in self.dirs.iter().filter(|dir| self.mode == CgroupMode::Hybrid && dir.hierarchy.is_for_systemd()) {
-            match fs::create_dir_all(&dir.path) {
+        for hierarchy in self.hierarchies.iter().filter(|hierarchy| !self.unified && hierarchy.is_for_systemd()) {
+            let dir = self.directory_in(hierarchy);
+            match fs::create_dir_all(&dir) {
                 Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => continue,
-                created => created.map_err(ShimError::io("create cgroup", &dir.path))?,
+                created => created.map_err(Error::io("create cgroup", &dir))?,
             }
-            let path = dir.join_file();
-            files.push(File::options().write(true).open(&path).map_err(ShimError::io("open", &path))?);
+            let path = self.join_file(hierarchy);
+            files.push(File::options().write(true).open(&path).map_err(Error::io("open", &path))?);
         }
         Ok(files)
     }
@@ -52,18 +53,18 @@ impl Cgroup {
     /// # Errors
     /// Fails if a limit cannot be copied. The container must not start in that case.
     pub fn delegate_child(&self, users: Option<&IdMap>) -> Result<()> {
-        let parent = self.directory("").ok_or(ShimError::NoController { action: "delegate", controller: "cgroup2" })?;
+        let parent = self.require("cgroup2", "delegate")?;
         let child = parent.join(DELEGATED_CHILD);
         let write = |file: &str, value: &str| {
             let path = parent.join(file);
-            fs::write(&path, value).map_err(ShimError::io("write", &path))
+            fs::write(&path, value).map_err(Error::io("write", &path))
         };
 
         for file in LIMIT_FILES {
             let path = child.join(file);
             let limits = match fs::read_to_string(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                read => read.map_err(ShimError::io("read", &path))?,
+                read => read.map_err(Error::io("read", &path))?,
             };
             // The I/O files have a line for each device, and accept one line per write.
             limits.lines().filter(|line| !line.is_empty()).try_for_each(|line| write(file, line))?;
@@ -73,7 +74,7 @@ impl Cgroup {
         let Some(users) = users else { return Ok(()) };
         for file in ["", "cgroup.procs", "cgroup.subtree_control", "cgroup.threads"] {
             let path = child.join(file);
-            chown(&path, users.uid(0), users.gid(0)).map_err(ShimError::io("set the owner of", &path))?;
+            chown(&path, users.uid(0), users.gid(0)).map_err(Error::io("set the owner of", &path))?;
         }
         Ok(())
     }

@@ -1,0 +1,211 @@
+//! A container's cgroup on v1, hybrid and v2 hosts (cgroups(7)): its limits, processes, freezer and removal. The agent
+//! and the shim share this crate, so a start and an update write the same values. Linux only.
+#![forbid(unsafe_code)]
+
+mod delegation;
+mod error;
+mod limits;
+mod removal;
+pub mod reservation;
+mod settings;
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use model::cgroup::{DELEGATED_CHILD, Hierarchy, ROOT};
+
+pub use crate::error::Error;
+use crate::error::Result;
+
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
+/// `CGROUP2_SUPER_MAGIC` from `linux/magic.h`.
+const CGROUP2_MAGIC: rustix::fs::FsWord = 0x6367_7270;
+
+/// Returns whether the host uses only cgroup v2.
+pub fn is_unified() -> bool {
+    static UNIFIED: LazyLock<bool> =
+        LazyLock::new(|| rustix::fs::statfs(ROOT).is_ok_and(|stat| stat.f_type == CGROUP2_MAGIC));
+    *UNIFIED
+}
+
+/// Makes the controllers usable if the daemon runs in a container on cgroup v2. Does nothing on a real host.
+///
+/// The root of a container's cgroup namespace is an ordinary cgroup, which cannot have both processes and children with
+/// controllers. Its processes are therefore moved to a child, as the entrypoint of Docker's `dind` image does.
+///
+/// # Errors
+/// Fails if the child cannot be created.
+pub fn vacate_namespace_root() -> io::Result<()> {
+    let root = Path::new(ROOT);
+    // The real root has no `cgroup.type`.
+    if !root.join("cgroup.type").exists() {
+        return Ok(());
+    }
+
+    // Repeat, because the processes may fork meanwhile.
+    for _ in 0..10 {
+        let pids = fs::read_to_string(root.join("cgroup.procs")).unwrap_or_default();
+        if pids.is_empty() {
+            break;
+        }
+        fs::create_dir_all(root.join("init"))?;
+        for pid in pids.lines() {
+            // The process may have exited.
+            let _ = fs::write(root.join("init/cgroup.procs"), pid);
+        }
+    }
+    Ok(())
+}
+
+/// A cgroup's directories in all hierarchies.
+#[derive(Debug, Clone)]
+pub struct Cgroup {
+    unified: bool,
+    hierarchies: &'static [Hierarchy],
+    relative_path: PathBuf,
+}
+
+impl Cgroup {
+    /// Creates a handle for the cgroup at `path` below each hierarchy's root. The cgroup does not need to exist. The
+    /// first call reads the mount table.
+    pub fn new(path: &Path) -> Self {
+        static HIERARCHIES: LazyLock<Vec<Hierarchy>> = LazyLock::new(|| {
+            let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
+            model::cgroup::hierarchies(&String::from_utf8_lossy(&mountinfo))
+        });
+
+        let relative_path = path.strip_prefix("/").unwrap_or(path).to_owned();
+        Self { unified: is_unified(), hierarchies: HIERARCHIES.as_slice(), relative_path }
+    }
+
+    /// Returns whether all controllers are on cgroup v2.
+    pub fn is_unified(&self) -> bool {
+        self.unified
+    }
+
+    /// Returns the directory of `controller` on cgroup v1, if it is mounted, or the only directory on v2.
+    pub fn directory(&self, controller: &str) -> Option<PathBuf> {
+        let wanted = |hierarchy: &&Hierarchy| if self.unified { hierarchy.is_v2() } else { hierarchy.has(controller) };
+        self.hierarchies.iter().find(wanted).map(|hierarchy| self.directory_in(hierarchy))
+    }
+
+    /// Returns the [directory](Self::directory) of a controller without which `action` is impossible.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoController`] if the controller is not mounted.
+    pub fn require(&self, controller: &'static str, action: &'static str) -> Result<PathBuf> {
+        self.directory(controller).ok_or(Error::NoController { action, controller })
+    }
+
+    fn directory_in(&self, hierarchy: &Hierarchy) -> PathBuf {
+        hierarchy.mount_point.join(&self.relative_path)
+    }
+
+    fn directories(&self) -> impl Iterator<Item = PathBuf> {
+        self.hierarchies.iter().map(|hierarchy| self.directory_in(hierarchy))
+    }
+
+    fn child(&self, name: &str) -> Self {
+        Self { relative_path: self.relative_path.join(name), ..*self }
+    }
+
+    /// Returns the child cgroup in which a container with systemd runs on cgroup v2.
+    pub fn delegated_child(&self) -> Self {
+        self.child(DELEGATED_CHILD)
+    }
+
+    /// Returns the container cgroup called `name` below this one. Does not look inside other containers, which may
+    /// create cgroups of any name.
+    pub fn find(&self, name: &str) -> Option<Self> {
+        let dirs = self.directories().flat_map(|dir| children(&dir));
+        let names: BTreeSet<String> = dirs.filter_map(|dir| dir.file_name()?.to_str().map(str::to_owned)).collect();
+        if names.contains(name) {
+            return Some(self.child(name));
+        }
+
+        let mut parents = names.iter().filter(|it| it.parse::<model::ContainerId>().is_err());
+        parents.find_map(|parent| self.child(parent).find(name))
+    }
+
+    /// Returns the files to which a process with one thread writes `0` to join this cgroup.
+    pub fn join_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.hierarchies.iter().map(|hierarchy| self.join_file(hierarchy)).filter(|file| file.exists())
+    }
+
+    fn join_file(&self, hierarchy: &Hierarchy) -> PathBuf {
+        // Moving a single thread avoids a global lock, but cgroup v2 moves only processes.
+        self.directory_in(hierarchy).join(if hierarchy.is_v2() { "cgroup.procs" } else { "tasks" })
+    }
+
+    /// Returns the PIDs of all processes in the cgroup and its descendants, except the calling process.
+    pub fn processes(&self) -> BTreeSet<i32> {
+        let mut pids = BTreeSet::new();
+        for dir in self.directories() {
+            collect_processes(&dir, &mut pids);
+        }
+        pids.remove(&rustix::process::getpid().as_raw_nonzero().get());
+        pids.remove(&0);
+        pids
+    }
+
+    /// Returns how many processes in the cgroup the OOM killer has killed.
+    pub fn oom_kills(&self) -> Option<u64> {
+        let file = if self.unified { "memory.events" } else { "memory.oom_control" };
+        let text = fs::read_to_string(self.directory("memory")?.join(file)).ok()?;
+        text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok())
+    }
+
+    /// Freezes or thaws the cgroup and waits for the change to take effect.
+    ///
+    /// # Errors
+    /// Fails if the host has no freezer, or after a timeout of two seconds. If freezing times out, the cgroup is thawed
+    /// again.
+    pub fn set_frozen(&self, frozen: bool) -> Result<()> {
+        let action = if frozen { "pause" } else { "resume" };
+        let dir = self.require("freezer", action)?;
+        let (file, value, state, reached) = match (self.unified, frozen) {
+            (true, true) => ("cgroup.freeze", "1", "cgroup.events", "frozen 1"),
+            (true, false) => ("cgroup.freeze", "0", "cgroup.events", "frozen 0"),
+            (false, true) => ("freezer.state", "FROZEN", "freezer.state", "FROZEN"),
+            (false, false) => ("freezer.state", "THAWED", "freezer.state", "THAWED"),
+        };
+
+        let path = dir.join(file);
+        let deadline = Instant::now() + FREEZE_TIMEOUT;
+        loop {
+            fs::write(&path, value).map_err(Error::io("write", &path))?;
+            if fs::read_to_string(dir.join(state)).is_ok_and(|text| text.lines().any(|line| line == reached)) {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                if frozen {
+                    self.set_frozen(false)?;
+                }
+                return Err(Error::Io { action, path, source: io::ErrorKind::TimedOut.into() });
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+fn collect_processes(dir: &Path, pids: &mut BTreeSet<i32>) {
+    if let Ok(text) = fs::read_to_string(dir.join("cgroup.procs")) {
+        pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
+    }
+    // A directory has two links, and one more for each subdirectory. Listing a cgroup's many files costs much more.
+    if fs::metadata(dir).is_ok_and(|metadata| metadata.nlink() == 2) {
+        return;
+    }
+    for child in children(dir) {
+        collect_processes(&child, pids);
+    }
+}
+
+fn children(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path()).collect()
+}
