@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::dispatcher::Barrier;
 use tokio::sync::watch;
 
 use crate::managers::ManagerEndpoints;
@@ -14,13 +15,13 @@ pub struct DescriptionBarrier {
     managers: watch::Receiver<ManagerEndpoints>,
     /// The number of the latest request.
     pub(crate) requested: watch::Sender<u64>,
-    /// The number of the latest request that the managers have confirmed.
-    pub(crate) confirmed: watch::Sender<u64>,
+    /// The managers' latest reply.
+    pub(crate) confirmed: watch::Sender<Barrier>,
 }
 
 impl DescriptionBarrier {
     pub(crate) fn new(managers: watch::Receiver<ManagerEndpoints>) -> Self {
-        Self { managers, requested: watch::Sender::new(0), confirmed: watch::Sender::new(0) }
+        Self { managers, requested: watch::Sender::new(0), confirmed: watch::Sender::default() }
     }
 
     /// Waits until the managers know this node's volumes. Returns a message for the user on a timeout.
@@ -29,19 +30,24 @@ impl DescriptionBarrier {
             return None;
         }
 
-        self.requested.send_modify(|number| *number += 1);
-        let number = *self.requested.borrow();
-        let mut confirmed = self.confirmed.subscribe();
-        let is_late = tokio::time::timeout(TIMEOUT, confirmed.wait_for(|latest| *latest >= number)).await.is_err();
-
-        is_late.then(|| {
+        self.pass(TIMEOUT).await.is_none().then(|| {
             "the managers have not confirmed the change to this node's volumes; do not deploy a service that uses \
              them, or remove a node, until `orca volume ls --cluster` shows it"
                 .to_owned()
         })
     }
 
-    fn is_in_cluster(&self) -> bool {
+    /// Waits until the managers have committed the node's current description. Returns `None` on a timeout.
+    pub(crate) async fn pass(&self, timeout: Duration) -> Option<Barrier> {
+        self.requested.send_modify(|number| *number += 1);
+        let number = *self.requested.borrow();
+
+        let mut confirmed = self.confirmed.subscribe();
+        let reply = tokio::time::timeout(timeout, confirmed.wait_for(|latest| latest.number >= number)).await;
+        Some(*reply.ok()?.ok()?)
+    }
+
+    pub(crate) fn is_in_cluster(&self) -> bool {
         let managers = self.managers.borrow();
         managers.identity.is_some() && !managers.is_removed
     }

@@ -415,8 +415,8 @@ impl Session {
             if std::mem::replace(&mut last_sent, description.clone()) != description {
                 send(outgoing, ToManager::Description(outgoing::description(description))).await?;
             }
-            if number > *self.barrier.confirmed.borrow() {
-                send(outgoing, ToManager::Barrier(Barrier { number })).await?;
+            if number > self.barrier.confirmed.borrow().number {
+                send(outgoing, ToManager::Barrier(Barrier { number, is_evacuating: false })).await?;
             }
         }
     }
@@ -454,8 +454,8 @@ impl Session {
                     send(outgoing, ToManager::ChallengeResponse(ChallengeResponse {})).await?;
                     continue;
                 }
-                Some(FromManager::Barrier(Barrier { number })) => {
-                    self.barrier.confirmed.send_replace(number);
+                Some(FromManager::Barrier(reply)) => {
+                    self.barrier.confirmed.send_replace(reply);
                     continue;
                 }
                 Some(FromManager::DialRequest(called)) => {

@@ -360,6 +360,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
 
     avoid_down_nodes(state, &mut backends);
     avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::has_failed_disk));
+    avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::is_stopping));
     avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
     let mut endpoint = ServiceEndpoint {
         networks,

@@ -141,6 +141,7 @@ impl Detector {
             disk_failed: self.write.is_set,
             peer_unreachable: sample.has_unreachable_peer,
             cloned: sample.has_clone,
+            stopping: false,
         }
     }
 }

@@ -64,7 +64,7 @@ impl Monitor {
         let memory = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_meminfo(&text));
 
         let unreachable = self.links.unreachable();
-        let now = self.detector.step(Sample {
+        let mut now = self.detector.step(Sample {
             disk,
             memory,
             is_mesh_silent,
@@ -77,11 +77,15 @@ impl Monitor {
         if unreachable != *self.node.unreachable_peers.borrow() {
             self.node.unreachable_peers.send_replace(unreachable);
         }
-        let before = *self.node.conditions.borrow();
-        if now != before {
-            self.node.conditions.send_replace(now);
-            self.announce(before, now);
-        }
+
+        let mut before = now;
+        self.node.conditions.send_if_modified(|published| {
+            // This condition is not measured. A shutdown may set it at any moment.
+            now.stopping = published.stopping;
+            before = std::mem::replace(published, now);
+            before != now
+        });
+        self.announce(before, now);
 
         if now.disk_failed {
             self.node.containers.stop_without_disk(&mut self.stops);

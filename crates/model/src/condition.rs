@@ -22,6 +22,8 @@ pub struct NodeConditions {
     pub peer_unreachable: bool,
     /// Another machine is trying to connect with this node's identity.
     pub cloned: bool,
+    /// The node is shutting down (ADR 86).
+    pub stopping: bool,
 }
 
 /// One of the [`NodeConditions`], for display.
@@ -47,7 +49,7 @@ impl NodeConditions {
     }
 
     /// Returns every condition, active or not, in a fixed order.
-    pub fn all(self) -> [NodeCondition; 7] {
+    pub fn all(self) -> [NodeCondition; 8] {
         let Self {
             disk_pressure,
             memory_pressure,
@@ -56,6 +58,7 @@ impl NodeConditions {
             disk_failed,
             peer_unreachable,
             cloned,
+            stopping,
         } = self;
 
         [
@@ -66,6 +69,7 @@ impl NodeConditions {
             (disk_failed, "DiskFailed", "writes to the data directory hang or fail; see `dmesg` there"),
             (peer_unreachable, PEER_UNREACHABLE, "the link to another node is broken; run `orca network doctor`"),
             (cloned, CLONED, "another machine has this node's identity; run `orca swarm leave --force` on the clone"),
+            (stopping, "Stopping", "the host is shutting down, or `orca system stop` was run there"),
         ]
         .map(|(is_active, name, message)| NodeCondition { name, message, is_active })
     }
@@ -118,6 +122,11 @@ impl Node {
     /// Returns whether the node is connected but cannot write to its data directory.
     pub fn has_failed_disk(&self) -> bool {
         self.state == NodeState::Ready && self.description.conditions.disk_failed
+    }
+
+    /// Returns whether the node has announced its shutdown, and is not marked down yet.
+    pub fn is_stopping(&self) -> bool {
+        self.state != NodeState::Down && self.description.conditions.stopping
     }
 
     /// Returns whether this node cannot reach `peer`, although both are ready and reach other nodes.

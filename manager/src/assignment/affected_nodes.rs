@@ -342,8 +342,9 @@ impl AffectedNodes {
     /// Marks the services whose backends depend on a changed property of their node.
     fn add_backends_on(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
         let differs = |property: fn(&Node) -> bool| old.is_some_and(property) != new.is_some_and(property);
-        let health_changed =
-            differs(|node| node.description.conditions.mesh_unreachable) || differs(Node::has_failed_disk);
+        let health_changed = differs(|node| node.description.conditions.mesh_unreachable)
+            || differs(Node::has_failed_disk)
+            || differs(Node::is_stopping);
         let down_changed = differs(|node| node.state == NodeState::Down);
         let is_renamed = old.map(|node| &node.description.hostname) != new.map(|node| &node.description.hostname);
 

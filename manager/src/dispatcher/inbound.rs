@@ -19,6 +19,7 @@ use super::status_batcher::Report;
 use crate::assignment::Event;
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
+use crate::orchestrator::evacuation;
 use crate::state::{Command, State};
 use crate::store::now;
 use crate::worker_input::{Account, Sender, truncated_lists, validate_description, validate_status};
@@ -88,7 +89,7 @@ impl Inbound<'_> {
                     has_warned = has_warned || warn_if_truncated(&state, sender, &description);
                     description_tx.send_replace(Some(validate_description(&state, sender, description)?));
                 }
-                Some(FromAgent::Barrier(Barrier { number })) => drop(self.barrier.send_replace(number)),
+                Some(FromAgent::Barrier(Barrier { number, .. })) => drop(self.barrier.send_replace(number)),
                 Some(FromAgent::CanaryReport(report)) => {
                     self.shared.canaries.record(&self.shared.store, self.node, report)?
                 }
@@ -161,8 +162,10 @@ impl Inbound<'_> {
             }
 
             if std::mem::replace(&mut returned, number) != number {
+                let is_evacuating = evacuation::is_in_progress(&self.shared.store.snapshot(), self.node);
+                let reply = ToAgent::Barrier(Barrier { number, is_evacuating });
                 // The receiving side ends the session if the agent has disconnected.
-                let _ = outgoing.send(Ok(ManagerMessage { message: Some(ToAgent::Barrier(Barrier { number })) })).await;
+                let _ = outgoing.send(Ok(ManagerMessage { message: Some(reply) })).await;
             }
 
             tokio::select! {

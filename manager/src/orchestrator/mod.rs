@@ -7,6 +7,7 @@ mod budget;
 mod canary;
 mod capacity;
 pub mod dependencies;
+pub mod evacuation;
 pub mod jobs;
 mod moves;
 mod occurrences;

@@ -9,7 +9,7 @@ use model::{
 };
 
 use super::restart::{attempts_after, replacement_delay};
-use super::{Plan, capacity, time_after};
+use super::{Plan, capacity, evacuation, time_after};
 use crate::state::running::restarts_forever;
 pub use crate::state::running::{is_running_migration, may_run, restart_count};
 use crate::state::{Command, IdSource, IntentAction, State};
@@ -173,7 +173,7 @@ pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
 
 /// Returns whether the task must leave its node, because the node is drained, no longer satisfies the placement
 /// constraints, or has lost reserved resources. As in SwarmKit's constraint enforcer, changes to a paused node evict
-/// nothing. A task is held only to the constraints of its revision.
+/// nothing. A task is held only to the constraints of its revision. A node that shuts down evicts what can move.
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
@@ -186,7 +186,7 @@ pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
             is_governed && placement.unmet(node).is_some() || capacity::is_exceeded_by(state, node, task)
         }
     };
-    runs && node.is_some_and(is_ineligible)
+    runs && (node.is_some_and(is_ineligible) || evacuation::must_leave(state, service, task))
 }
 
 /// Returns whether the task is still active on a drained node.

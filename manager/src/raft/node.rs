@@ -340,7 +340,7 @@ impl Raft {
     }
 
     /// Tries to transfer leadership to any other member. Returns whether another member is now the leader.
-    async fn step_down(&self) -> bool {
+    pub async fn step_down(&self) -> bool {
         let all: Vec<u64> = self.members().iter().map(|member| member.raft_id).collect();
         self.transfer_leadership(&all).await
     }

@@ -47,6 +47,7 @@ pub fn rejection_reason(
         NodeState::Unknown => return Some("no heartbeat since this manager started".into()),
         NodeState::Down => return Some("down".into()),
         NodeState::Ready if node.has_failed_disk() => return Some("its disk has failed".into()),
+        NodeState::Ready if node.is_stopping() => return Some("shutting down".into()),
         NodeState::Ready => {}
     }
 

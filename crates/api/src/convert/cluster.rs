@@ -92,6 +92,7 @@ messages! {
         disk_failed,
         peer_unreachable,
         cloned,
+        stopping,
     }
 
     RaftMember as "raft_member" { raft, address }

@@ -58,6 +58,8 @@ impl Explainer<'_> {
 
         if node.has_failed_disk() {
             lines.push("The node gets no new tasks until its disk works again.".into());
+        } else if node.is_stopping() {
+            lines.push("The node gets no new tasks until its daemon starts again.".into());
         } else if node.is_impaired(self.state.nodes()) {
             lines.push("New tasks go to other nodes where possible.".into());
         }

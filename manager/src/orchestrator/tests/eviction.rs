@@ -4,6 +4,7 @@ use model::{Availability, NodeDescription, NodeId, ServiceMode, ServiceSpec, Tas
 
 use super::global::update_node;
 use super::placement::{running, set_availability, web};
+use crate::orchestrator::evacuation;
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, description, node, stack};
 
@@ -108,5 +109,40 @@ fn new_leader_replaces_replicas_and_deletes_global_tasks_of_a_removed_node() {
         world.elect(0);
         world.finish();
         assert_eq!((serving(&world), world.live("web").len()), (vec![node(2); count], count));
+    }
+}
+
+fn announce_shutdown(world: &mut TestCluster, node: NodeId) {
+    let mut description = world.state.nodes[&node].description.clone();
+    description.conditions.stopping = true;
+    world.apply([Command::RegisterNode { node, description }]);
+}
+
+#[test]
+fn replicas_leave_a_stopping_node() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let mut world = running(2, web(4, order));
+        announce_shutdown(&mut world, node(1));
+        assert!(evacuation::is_in_progress(&world.state, node(1)));
+
+        world.finish();
+        assert_eq!(serving(&world), [node(2); 4]);
+        assert!(!evacuation::is_in_progress(&world.state, node(1)));
+        assert_eq!(world.state.nodes[&node(1)].spec.availability, Availability::Active);
+    }
+}
+
+#[test]
+fn stopping_node_keeps_replicas_that_fit_nowhere_else() {
+    for nodes in [1, 2] {
+        let mut spec = web(2, UpdateOrder::StopFirst);
+        spec.placement.constraints = vec![format!("node.id=={}", node(1)).parse().unwrap()];
+        let mut world = running(nodes, spec);
+        let before = world.tasks("web");
+
+        announce_shutdown(&mut world, node(1));
+        assert!(!evacuation::is_in_progress(&world.state, node(1)));
+        world.finish();
+        assert_eq!(world.tasks("web"), before);
     }
 }

@@ -158,10 +158,11 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn conditions()(flags in any::<[bool; 7]>()) -> NodeConditions {
+    fn conditions()(flags in any::<[bool; 7]>(), stopping in any::<bool>()) -> NodeConditions {
         let [disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned] = flags;
         NodeConditions {
             disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned,
+            stopping,
         }
     }
 }
