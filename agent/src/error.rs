@@ -61,6 +61,8 @@ pub enum Error {
     BeingRemoved { name: String },
     #[error("cannot create containers while the node is being reset")]
     BeingReset,
+    #[error("cannot create or start containers while the node is shutting down")]
+    NodeStopping,
     #[error("the task of container {name} has ended: start its service or project again instead")]
     TaskEnded { name: String },
     #[error("the task was stopped before its container had started again")]
@@ -257,6 +259,7 @@ impl Error {
             | Self::Running { .. }
             | Self::BeingRemoved { .. }
             | Self::BeingReset
+            | Self::NodeStopping
             | Self::TaskEnded { .. }
             | Self::StoppedBeforeStart
             | Self::NoLog { .. }

@@ -12,7 +12,7 @@ use crate::task::{DesiredState, Drain};
 /// The interval at which open connections are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The extra time that other nodes get to remove a container from their load balancers, after this node has done so.
-const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 impl ContainerRecord {
     /// Returns whether the container's connections are drained before it receives its stop signal.
@@ -140,7 +140,9 @@ impl ContainerManagerInner {
                 DesiredState::Shutdown | DesiredState::Remove { force: false, .. } if record.drains() => {
                     entry.machine.policy().grace
                 }
-                DesiredState::Run if record.drains() && entry.machine.must_stop_unhealthy() => {
+                DesiredState::Run
+                    if record.drains() && (entry.machine.must_stop_unhealthy() || entry.machine.is_interrupted()) =>
+                {
                     entry.machine.policy().grace
                 }
                 _ => return,

@@ -32,7 +32,12 @@ impl ContainerManagerInner {
         let is_periodic = matches!(event, Event::Tick | Event::Probed(_));
         let outcome = {
             let mut state = self.state.lock();
+            let is_stopping = state.is_stopping;
             let Some(entry) = state.entries.get_mut(&id) else { return };
+            if is_stopping {
+                entry.machine.suspend_starts();
+            }
+
             let before = StateSnapshot::capture(&entry.machine);
             let outcome = entry.step(event, clock::now());
             for (action, attributes) in transitions::events_between(before, StateSnapshot::capture(&entry.machine)) {

@@ -25,6 +25,7 @@ mod readiness;
 mod second_writer;
 mod shared_namespaces;
 mod shared_volumes;
+mod shutdown;
 mod start_order;
 mod state;
 mod static_ip;
@@ -58,6 +59,7 @@ use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
 
 pub use create::check_labels;
+pub(crate) use drain::PROPAGATION_DELAY;
 pub use files::{FileScope, FileTask};
 pub use update::LimitChange;
 pub use volume_access::{ExclusiveVolume, VolumeStarts};
@@ -193,6 +195,7 @@ impl ContainerManager {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(Error::BeingReset);
         }
+        self.check_not_stopping()?;
         self.shared.clone().create(request).await
     }
 
@@ -201,6 +204,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::Start`], which carries Docker's exit code for the failure.
     pub async fn start(&self, id: ContainerId) -> Result<()> {
+        self.check_not_stopping()?;
         let progress = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
@@ -278,6 +282,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::Signal`], or any error of [`start`](Self::start).
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
+        self.check_not_stopping()?;
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = {
             let state = self.shared.state.lock();

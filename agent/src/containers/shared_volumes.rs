@@ -86,7 +86,7 @@ fn label<'a>(spec: &'a ContainerSpec, name: &str) -> &'a str {
 }
 
 /// Returns the services in the label `SERVICE:CONDITION:RESTART,...`.
-fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
+pub(super) fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
     label(spec, DEPENDS_ON).split(',').filter_map(|entry| Some(entry.split_once(':')?.0))
 }
 

@@ -93,7 +93,7 @@ impl State {
 }
 
 /// Returns the names or IDs of the containers that `record` links to or takes volumes from.
-fn peer_names(record: &ContainerRecord) -> impl Iterator<Item = &str> {
+pub(super) fn peer_names(record: &ContainerRecord) -> impl Iterator<Item = &str> {
     let links = record.network.attachments().iter().flat_map(|spec| spec.links.values());
     links.chain(&record.volumes_from).filter_map(|name| name.split(':').next())
 }

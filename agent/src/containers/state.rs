@@ -26,6 +26,8 @@ pub struct State {
     pub claims: Claims,
     /// Whether the swarm's tasks have been compared with what a manager assigns since this daemon started.
     pub is_confirmed: bool,
+    /// Whether the node is shutting down, so that no container may start.
+    pub is_stopping: bool,
 }
 
 /// The in-memory state of one container.

@@ -189,6 +189,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         pre_stop_finished,
         stopped_unhealthy,
         post_start_failed,
+        interrupted,
         user_signaled: stop_signaled,
     } = lifecycle;
 
@@ -235,6 +236,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         pre_stopped: pre_stop_finished,
         stopped_unhealthy,
         post_start_failed,
+        interrupted,
         stop_signaled,
     }
 }
@@ -282,6 +284,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
         pre_stop_finished: lifecycle.pre_stopped,
         stopped_unhealthy: lifecycle.stopped_unhealthy,
         post_start_failed: lifecycle.post_start_failed,
+        interrupted: lifecycle.interrupted,
         user_signaled: lifecycle.stop_signaled,
         rerun: lifecycle.rerun,
     })

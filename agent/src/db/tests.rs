@@ -84,6 +84,7 @@ pub(crate) fn record() -> ContainerRecord {
             pre_stop_finished: 0,
             stopped_unhealthy: false,
             post_start_failed: false,
+            interrupted: false,
             user_signaled: false,
             rerun: false,
         },

@@ -42,7 +42,7 @@ struct Desired {
     config: Arc<ProxyConfig>,
     /// Whether `config` was read from disk, because no manager has responded yet.
     is_stored: bool,
-    is_reset: bool,
+    is_stopped: bool,
     /// See [`config::reserved_ports`].
     reserved_ports: BTreeMap<u16, String>,
 }
@@ -99,7 +99,7 @@ impl ProxySupervisor {
             stopping,
             config,
             is_stored: true,
-            is_reset: false,
+            is_stopped: false,
             reserved_ports: BTreeMap::new(),
         };
 
@@ -180,10 +180,15 @@ impl ProxySupervisor {
         }
     }
 
-    /// Kills all proxies and removes their files. No proxy starts afterwards.
-    pub(crate) async fn reset(&self) {
-        self.desired.send_modify(|desired| (desired.revision, desired.is_reset) = (desired.revision + 1, true));
+    /// Kills all proxies. No proxy starts afterwards.
+    pub(crate) async fn stop(&self) {
+        self.desired.send_modify(|desired| (desired.revision, desired.is_stopped) = (desired.revision + 1, true));
         self.wait_applied().await;
+    }
+
+    /// Stops all proxies and removes their files.
+    pub(crate) async fn reset(&self) {
+        self.stop().await;
         for dir in [&self.socket_dir, &self.log_dir] {
             let _ = tokio::fs::remove_dir_all(dir).await;
         }

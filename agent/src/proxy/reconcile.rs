@@ -54,13 +54,13 @@ impl Reconciler {
         Self { supervisor, programs, instances: Vec::new(), listeners: Listeners::default(), next_start }
     }
 
-    /// Runs until the node is reset. Dropping the future leaves the proxy running.
+    /// Runs until the node is stopped or reset. Dropping the future leaves the proxy running.
     pub async fn run(mut self, networks: Arc<NetworkController>) {
         let mut changes = self.supervisor.desired.subscribe();
         self.adopt().await;
         loop {
             let desired = changes.borrow_and_update().clone();
-            if desired.is_reset {
+            if desired.is_stopped {
                 while !self.instances.is_empty() {
                     self.remove(0).await;
                 }

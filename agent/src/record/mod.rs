@@ -253,6 +253,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             ),
             None => "running".into(),
         },
+        (ContainerState::Waiting { .. }, _) if machine.are_starts_suspended() => "stopped with its node".into(),
         (ContainerState::Waiting { .. }, _) => {
             format!("restarting after code {}", container.exit_code.unwrap_or_default())
         }

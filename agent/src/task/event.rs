@@ -19,6 +19,10 @@ pub enum Event {
     Hold(StopOptions),
     /// The client that holds the container is still working.
     RenewHold,
+    /// A shutdown of the node is about to stop the container.
+    Interrupt,
+    /// The interruption is on disk, so the container may be stopped.
+    InterruptSaved,
     /// A user sent a termination signal. The container may take any time to exit and is not restarted.
     UserSignaled,
     /// A user started the container.

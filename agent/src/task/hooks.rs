@@ -93,10 +93,10 @@ impl StateMachine {
     }
 
     /// Returns the timeout for a hook. Hooks of service tasks have a timeout, so that a hung hook cannot block a
-    /// rollout. Hooks of containers started by `up` have none, as in Docker Compose.
+    /// rollout. Hooks of containers started by `up` have none, as in Docker Compose, unless the node shuts down.
     pub fn hook_timeout(&self, phase: HookPhase) -> Duration {
         match phase {
-            _ if !self.policy.restart.ends_unhealthy => Duration::MAX,
+            _ if !self.policy.restart.ends_unhealthy && !self.is_interrupted() => Duration::MAX,
             HookPhase::PostStart => POST_START_TIMEOUT,
             HookPhase::PreStop => {
                 let grace = self.options.grace.unwrap_or_default().max(self.policy.grace);

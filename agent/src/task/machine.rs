@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{Health, TaskState, Timestamp};
 
+use super::interrupt::Interruption;
 use super::policy::BACKOFF_RESET_AFTER;
 use super::{Action, ContainerState, DesiredState, Event, Exit, HookPhase, PersistedState, Policy, StopOptions};
 use crate::clock::Now;
@@ -86,6 +87,10 @@ pub struct StateMachine {
     pub(super) pre_stop_deadline: Option<Duration>,
     /// Whether the last run was stopped for being unhealthy.
     pub(super) stopped_unhealthy: bool,
+    /// Whether new runs are left to the next daemon, because the node is shutting down.
+    pub(super) starts_suspended: bool,
+    /// Set if a shutdown of the node ends the current run.
+    pub(super) interruption: Option<Interruption>,
 }
 
 impl StateMachine {
@@ -120,6 +125,7 @@ impl StateMachine {
             pre_stop_finished,
             stopped_unhealthy,
             post_start_failed,
+            interrupted,
             user_signaled,
         } = saved;
 
@@ -165,6 +171,8 @@ impl StateMachine {
             post_start_failed,
             user_signaled,
             pre_stop_deadline: None,
+            starts_suspended: false,
+            interruption: interrupted.then_some(Interruption::Saved),
             stopped_unhealthy,
         }
     }
@@ -191,6 +199,7 @@ impl StateMachine {
             pre_stop_finished: self.pre_stop_finished,
             stopped_unhealthy: self.stopped_unhealthy,
             post_start_failed: self.post_start_failed,
+            interrupted: self.interruption.is_some(),
             user_signaled: self.user_signaled,
         }
     }
@@ -213,6 +222,8 @@ impl StateMachine {
             Event::Stop(options) => self.stop(options),
             Event::Hold(options) => self.hold(options, now),
             Event::RenewHold => self.renew_hold(now),
+            Event::Interrupt => self.interrupt(),
+            Event::InterruptSaved => self.on_interrupt_saved(),
             Event::UserSignaled => self.on_user_signal(),
             // A finished task is not restarted. A new task adopts the container instead.
             Event::Run | Event::Restart { .. } if self.is_task_finished() => {}
@@ -239,6 +250,9 @@ impl StateMachine {
                 self.advance(TaskState::Rejected);
             }
             Event::Started { generation, pid, started_at } => self.started(generation, pid, started_at, now),
+            Event::StartFailed { generation, .. } if generation == self.generation && self.defers_failed_start() => {
+                self.await_next_daemon();
+            }
             Event::StartFailed { generation, code, error } if generation == self.generation => {
                 self.start_failed(code, error, now);
             }
@@ -428,6 +442,7 @@ impl StateMachine {
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
 
+        let interrupted = self.interruption.take().is_some();
         let run_start = self.run_started_at.take();
         let post_start_done = self.is_post_start_done();
         let post_start_failed = self.post_start_failed;
@@ -458,12 +473,14 @@ impl StateMachine {
         }
 
         let restarts = self.counted_restarts(exit.finished_at);
-        let failed = exit.code != 0 || self.stopped_unhealthy;
+        let failed = exit.code != 0 || self.stopped_unhealthy || interrupted;
         // The managers replace an unhealthy task, so it is not restarted here.
         let stays_stopped =
             self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
 
-        if !stays_stopped && self.policy.should_restart(failed, restarts) {
+        if !stays_stopped && interrupted && self.survives_shutdown() {
+            self.await_next_daemon();
+        } else if !stays_stopped && self.policy.should_restart(failed, restarts) {
             self.count_restart(exit.finished_at);
             if was_missed {
                 self.restart_count = 0;
@@ -557,6 +574,11 @@ impl StateMachine {
     }
 
     fn start_run(&mut self) -> Vec<Action> {
+        if self.starts_suspended {
+            return Vec::new();
+        }
+
+        self.interruption = None;
         self.state = ContainerState::Starting;
         self.rerun = false;
         self.restarts_done = self.restarts_requested;
@@ -578,7 +600,8 @@ impl StateMachine {
         };
 
         // A run whose `post_start` hooks failed is stopped too.
-        if must_stop || self.post_start_killed || self.post_start_failed || self.must_stop_unhealthy() {
+        let has_failed_hook = self.post_start_killed || self.post_start_failed;
+        if must_stop || has_failed_hook || self.is_interrupted() || self.must_stop_unhealthy() {
             return self.stop_run(now);
         }
 

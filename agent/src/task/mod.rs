@@ -14,6 +14,7 @@ mod boot;
 mod drain;
 mod event;
 mod hooks;
+mod interrupt;
 mod machine;
 mod policy;
 mod readiness;

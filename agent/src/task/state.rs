@@ -117,6 +117,8 @@ pub struct PersistedState {
     pub stopped_unhealthy: bool,
     /// Whether a `post_start` hook of the current run has failed.
     pub post_start_failed: bool,
+    /// Whether a shutdown of the node ends the current run.
+    pub interrupted: bool,
     /// Whether a user has sent a termination signal to the current run.
     pub user_signaled: bool,
 }

@@ -11,6 +11,7 @@ impl StateMachine {
     /// Returns the monotonic time at which the next [`Event::Tick`] should be sent.
     pub fn deadline(&self) -> Option<Duration> {
         match self.state {
+            ContainerState::Waiting { .. } if self.starts_suspended => None,
             ContainerState::Waiting { until } => Some(until),
             ContainerState::Running { .. } => match self.stopping {
                 Some(ending) => Some(ending.kill_at),
@@ -27,7 +28,8 @@ impl StateMachine {
     /// precedence.
     pub fn must_stop_unhealthy(&self) -> bool {
         let health = self.monitor.as_ref().map_or(self.restored_health, Monitor::health);
-        self.policy.restart.ends_unhealthy && health == Health::Unhealthy && self.should_run() && !self.rerun
+        let stays = self.should_run() && !self.rerun && self.interruption.is_none();
+        self.policy.restart.ends_unhealthy && health == Health::Unhealthy && stays
     }
 
     /// Returns whether the current run is being stopped.

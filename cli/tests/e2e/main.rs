@@ -82,6 +82,7 @@ mod secrets;
 mod security;
 mod service_ports;
 mod services;
+mod shutdown;
 mod slow_database;
 mod stats_events;
 mod storage;

@@ -134,6 +134,11 @@ impl Node {
     /// Runs `orca system reset` and waits for the daemon to exit.
     pub fn reset(&mut self) {
         self.ok(&["system", "reset", "--force"]);
+        self.wait_for_exit();
+    }
+
+    /// Waits for the daemon to exit, and asserts that it succeeds.
+    pub fn wait_for_exit(&mut self) {
         let status = self.daemon.take().unwrap().wait().unwrap();
         assert!(status.success(), "{}", self.daemon_log());
     }

@@ -1,10 +1,11 @@
-//! Describes a node's membership in a swarm, and resets a node.
+//! Describes a node's membership in a swarm, and stops or resets a node.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use api::client::Connection;
 use api::control::ListServicesRequest;
+use api::daemon::StopRequest;
 use api::node::{ListContainersRequest, ResetRequest};
 use api::swarm::GetSwarmRequest;
 use docker_types::convert;
@@ -40,6 +41,14 @@ pub async fn swarm_info(client: &mut Connection) -> Result<SwarmInfo, Status> {
         Err(_) => {}
     }
     Ok(info)
+}
+
+/// Stops a node's containers and its daemon, and removes nothing. Returns what did not stop properly.
+///
+/// # Errors
+/// Fails if the request is denied or the connection is lost. A stop that has begun continues.
+pub async fn stop(client: &mut Connection) -> Result<Vec<String>> {
+    Ok(client.daemon.stop(StopRequest {}).await?.into_inner().failures)
 }
 
 /// Removes all of Orca's data from a node and stops its daemon. Returns what could not be removed.

@@ -9,6 +9,7 @@
 //! - `audit`: records local changes and denied requests
 //! - `conditions`: monitors the node for problems such as disk pressure
 //! - `start_reserve`: disk space for starting on a full disk
+//! - `stop`: stops the whole node
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
@@ -33,6 +34,7 @@ mod sd_notify;
 mod serve;
 mod socket;
 mod start_reserve;
+mod stop;
 mod tcp;
 pub mod upgrade;
 

@@ -27,22 +27,22 @@ use crate::socket::{Access, listen};
 use crate::upgrade::{self, DaemonApi};
 use crate::{demo_image, sd_notify, start_reserve};
 
-/// A new binary that is to replace this daemon.
-struct PendingUpgrade {
-    /// The path of the new binary.
-    next: PathBuf,
-    /// The path of the running daemon's binary, which the new binary replaces.
-    program: PathBuf,
+/// What the process does once it has stopped serving.
+enum Ending {
+    /// It exits with this code.
+    Exit(u8),
+    /// It switches to the binary at `next`, which replaces its own at `program`.
+    Upgrade { next: PathBuf, program: PathBuf },
 }
 
-/// Runs the daemon until it is stopped by a signal or a reset. After an upgrade request, replaces this process with the
-/// new binary. Containers, published ports and DNS keep working after the daemon exits.
+/// Runs the daemon until a signal, `system stop` or `system reset` ends it, and returns its exit code. After an upgrade
+/// request, replaces this process with the new binary. After a signal, containers, ports and DNS keep working.
 ///
 /// Requires root. Sets the process's umask and file limit, installs signal handlers and starts a Tokio runtime.
 ///
 /// # Errors
 /// Fails if a component cannot start, or if one of the API servers exits.
-pub fn run(config: Config) -> Result<()> {
+pub fn run(config: Config) -> Result<u8> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
@@ -53,8 +53,8 @@ pub fn run(config: Config) -> Result<()> {
     damage::check(&data_dir)?;
 
     match runtime.block_on(serve(config)).map_err(|error| damage::explain(&data_dir, error))? {
-        None => Ok(()),
-        Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
+        Ending::Exit(code) => Ok(code),
+        Ending::Upgrade { next, program } => Err(upgrade::trampoline::exec(&next, &program)),
     }
 }
 
@@ -65,7 +65,7 @@ fn worker_threads() -> usize {
 }
 
 /// Serves until shutdown. After an upgrade request, returns the binary to switch to.
-async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
+async fn serve(config: Config) -> Result<Ending> {
     let Config {
         data_dir,
         run_dir,
@@ -185,15 +185,20 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     }
     tracing::info!(run_dir = %run_dir.display(), "ready");
     sd_notify::ready();
-    let mut successor = None;
+    let mut ending = Ending::Exit(0);
     tokio::select! {
         () = signals.wait() => tracing::info!("shutting down; containers keep running"),
         () = reset.notified() => {
             agent.clean_up();
             start_reserve::remove(&data_dir);
             tracing::info!("shutting down after a reset");
+            ending = Ending::Exit(sd_notify::final_exit_code());
         }
-        Some(next) = upgrade_rx.recv() => successor = Some(PendingUpgrade { next, program }),
+        () = daemon_api.node_stop().requested() => {
+            daemon_api.node_stop().run(agent.node(), &cluster).await;
+            ending = Ending::Exit(sd_notify::final_exit_code());
+        }
+        Some(next) = upgrade_rx.recv() => ending = Ending::Upgrade { next, program },
         error = servers.failure() => return Err(error),
     }
     // Stop the agent first, which closes its session with the manager. The session's open streams would otherwise block
@@ -203,7 +208,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     }
     cluster.shutdown().await;
     servers.shutdown().await;
-    Ok(successor)
+    Ok(ending)
 }
 
 /// Returns the path that this binary was started from. The file at that path may have been replaced since.

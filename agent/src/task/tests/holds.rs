@@ -64,3 +64,52 @@ fn exit_of_the_predecessors_run_does_not_count_as_a_start() {
     harness.exited(0);
     assert_eq!(harness.machine.task_state(), TaskState::Ready);
 }
+
+/// Returns a container that a shutdown of its node has sent the stop signal.
+fn interrupted(condition: RestartCondition) -> Harness {
+    let mut harness = Harness::running(policy(condition));
+    harness.machine.suspend_starts();
+    assert_eq!(harness.step(Event::Interrupt), []);
+    assert_eq!(harness.step(Event::InterruptSaved), [Action::Signal(15)]);
+    harness
+}
+
+#[test]
+fn interrupted_container_starts_with_the_next_daemon() {
+    for condition in [RestartCondition::OnFailure, RestartCondition::UnlessStopped, RestartCondition::Always] {
+        let mut harness = interrupted(condition);
+        assert_eq!(harness.exited(0), []);
+        assert_eq!(harness.machine.deadline(), None);
+        assert_eq!(harness.machine.restart_count(), 0);
+        assert_eq!(harness.machine.task_state(), TaskState::Running);
+
+        restart_daemon(&mut harness);
+        assert_eq!(harness.step(Event::Tick), [NEXT_RUN]);
+        assert_eq!(harness.started(), []);
+    }
+}
+
+#[test]
+fn interrupted_job_keeps_its_code_but_is_not_complete() {
+    let mut harness = interrupted(RestartCondition::No);
+    harness.exited(0);
+    restart_daemon(&mut harness);
+
+    assert_eq!(harness.step(Event::Tick), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
+    assert_eq!(harness.machine.last_exit().unwrap().code, 0);
+}
+
+#[test]
+fn next_daemon_finishes_an_interruption() {
+    for still_runs in [false, true] {
+        let mut harness = interrupted(RestartCondition::OnFailure);
+        restart_daemon(&mut harness);
+        if still_runs {
+            assert_eq!(harness.started(), [Action::Signal(15)]);
+        }
+
+        assert_eq!(harness.exited(0), [NEXT_RUN]);
+        assert_eq!(harness.machine.restart_count(), 0);
+    }
+}

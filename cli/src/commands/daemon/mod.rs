@@ -214,7 +214,10 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         has_demo: !args.no_demo_image,
         auto_prune: !args.no_auto_prune,
     };
-    daemon::run(config).map_err(|error| Error::Server(error.into()))
+    match daemon::run(config).map_err(|error| Error::Server(error.into()))? {
+        0 => Ok(()),
+        code => Err(Error::Exit(code)),
+    }
 }
 
 /// Runs the hidden `orca formats` command, which a daemon runs to check a new binary before an upgrade.

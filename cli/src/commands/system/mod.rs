@@ -8,6 +8,7 @@ pub mod events;
 mod info;
 mod prune;
 mod reset;
+mod stop;
 mod swarm_info;
 mod version;
 
@@ -36,6 +37,8 @@ pub enum SystemCommand {
     Prune(prune::PruneArgs),
     /// Remove all containers, networks, volumes and images on this node, then stop the daemon
     Reset(reset::ResetArgs),
+    /// Stop all containers on this node in dependency order, then stop the daemon
+    Stop,
 }
 
 /// Runs an `orca system` subcommand.
@@ -48,5 +51,6 @@ pub async fn run_system(host: &DaemonTarget, command: SystemCommand) -> Result<(
         SystemCommand::Events(args) => events::events(host, args).await,
         SystemCommand::Prune(args) => prune::prune(host, args).await,
         SystemCommand::Reset(args) => reset::reset(host, args).await,
+        SystemCommand::Stop => stop::stop(host).await,
     }
 }

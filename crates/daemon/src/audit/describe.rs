@@ -172,6 +172,7 @@ fn daemon(path: &str) -> Option<Action> {
         "Swarm/Leave" => "leave",
         "Swarm/Unlock" => "unlock",
         "Swarm/Restore" => "restore",
+        "Daemon/Stop" => "stop",
         "Daemon/Upgrade" => "upgrade",
         "Node/Reset" => "reset",
         _ => return None,

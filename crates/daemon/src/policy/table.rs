@@ -183,6 +183,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.daemon.v1.Daemon/GetDaemon", VIEWER),
     ("/orca.daemon.v1.Daemon/GetState", VIEWER),
     ("/orca.daemon.v1.Daemon/ListAuditEvents", ADMIN),
+    ("/orca.daemon.v1.Daemon/Stop", ADMIN.audited()),
     ("/orca.daemon.v1.Daemon/Upgrade", ADMIN.audited()),
     // Calls from agents.
     ("/orca.dispatcher.v1.Dispatcher/Session", ADMIN),

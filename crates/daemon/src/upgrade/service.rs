@@ -9,7 +9,7 @@ use std::sync::Arc;
 use api::daemon::daemon_server::{Daemon, DaemonServer};
 use api::daemon::{
     Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, ListAuditEventsRequest,
-    UpgradeRequest, UpgradeResponse,
+    StopRequest, StopResponse, UpgradeRequest, UpgradeResponse,
 };
 use api::types::AuditEvent;
 use futures::stream::BoxStream;
@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{compat, trampoline};
 use crate::audit::Recorder;
 use crate::node::ClusterNode;
+use crate::stop::NodeStop;
 use crate::tcp::TcpConfig;
 
 /// The maximum size of an uploaded binary in bytes.
@@ -38,6 +39,7 @@ struct Inner {
     rollback_reason: String,
     audit: Recorder,
     tcp: Option<TcpConfig>,
+    stop: NodeStop,
     /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. An upload holds the
     /// mutex, so only one upgrade runs at a time.
     upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
@@ -61,7 +63,13 @@ impl DaemonApi {
         }
         let started_at = agent::clock::wall();
         let upgrade_tx = Mutex::new(upgrade_tx);
-        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, upgrade_tx }))
+        let stop = NodeStop::default();
+        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, stop, upgrade_tx }))
+    }
+
+    /// Returns the stop that clients request through this service.
+    pub(crate) fn node_stop(&self) -> &NodeStop {
+        &self.0.stop
     }
 
     /// Creates the tonic server for this service.
@@ -113,6 +121,10 @@ impl Daemon for DaemonApi {
         let events = events.map_err(io::Error::other).flatten();
         let events = events.map_err(|error| Status::internal(format!("cannot read the audit log: {error}")))?;
         Ok(Response::new(Box::pin(futures::stream::iter(events.map(Ok)))))
+    }
+
+    async fn stop(&self, _: Request<StopRequest>) -> Result<Response<StopResponse>, Status> {
+        Ok(Response::new(StopResponse { failures: self.0.stop.request().await }))
     }
 
     async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeResponse>, Status> {

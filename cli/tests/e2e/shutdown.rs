@@ -1,0 +1,39 @@
+//! Tests for `orca system stop`.
+
+use crate::support::Node;
+
+/// Logs its start, and its stop signal if `db` still resolves. `$0` is the container's name.
+const SCRIPT: &str = "trap 'nslookup -type=a db. && echo stop-$0 >>/out/log; exit 0' USR1; \
+                      echo start-$0 >>/out/log; while :; do sleep 99 & wait; done";
+
+#[test]
+fn containers_stop_in_order_and_return_with_the_daemon() {
+    let mut node = Node::start().with_busybox();
+    let path = node.file("log", "");
+    let log = || std::fs::read_to_string(&path).unwrap();
+    let mount = format!("{}:/out", node.files().display());
+    node.ok(&["network", "create", "net"]);
+
+    for (name, restart, needs) in [("db", "on-failure", ""), ("web", "no", "db:service_started:false")] {
+        let flags = format!(
+            "run -d --name {name} --restart {restart} --network net --stop-signal USR1 --stop-timeout 60 \
+             -l com.docker.compose.project=shop -l com.docker.compose.service={name} \
+             -l com.docker.compose.depends_on={needs}"
+        );
+        let mut args = Vec::from_iter(flags.split(' '));
+        args.extend(["-v", mount.as_str(), "busybox", "sh", "-c", SCRIPT, name]);
+        node.ok(&args);
+        node.wait_for("the container handles its signal", || log().contains(name));
+    }
+
+    node.ok(&["system", "stop"]);
+    node.wait_for_exit();
+    let stopped = log();
+    node.start_daemon();
+    assert_eq!(stopped, "start-db\nstart-web\nstop-web\nstop-db\n");
+
+    let inspect = |name: &str, format: &str| node.ok(&["inspect", "-f", format, name]).trim().to_owned();
+    node.wait_for("db runs again", || inspect("db", "{{.State.Status}}") == "running");
+    assert_eq!(inspect("db", "{{.RestartCount}}"), "0");
+    assert_eq!(inspect("web", "{{.State.Status}} {{.State.ExitCode}}"), "exited 0");
+}
