@@ -75,7 +75,6 @@ pub struct AgentConfig {
 pub struct Agent {
     identity: Identity,
     current_id: CurrentId,
-    description: NodeDescription,
     paths: Paths,
     node: Arc<Node>,
     loops: JoinSet<()>,
@@ -199,7 +198,6 @@ impl Agent {
             programs,
             key: identity.key.clone(),
             logging,
-            runtimes: runtimes.clone(),
             contents: contents_receiver,
             sources: image_sources.clone(),
             api_sockets,
@@ -221,7 +219,8 @@ impl Agent {
             unreachable_peers: watch::Sender::default(),
             last_clone: watch::Sender::default(),
             default_log,
-            runtimes,
+            description: watch::Sender::new(description),
+            config_warnings: parking_lot::Mutex::default(),
             build_caches: KeyedLocks::default(),
         });
 
@@ -266,7 +265,7 @@ impl Agent {
             source: Source::Primary,
             tunnel: Arc::new(ReverseTunnel::new(services_rx)),
             local_id: identity.id,
-            description: description.clone(),
+            description: node.description.subscribe(),
             conditions: node.conditions.subscribe(),
             unreachable_peers: node.unreachable_peers.subscribe(),
             last_clone: node.last_clone.clone(),
@@ -287,7 +286,7 @@ impl Agent {
 
         loops.spawn(session_loop.clone().run_for_projects(run_dir.join(PROJECTS_SOCKET)));
         loops.spawn(session_loop.run());
-        Ok(Self { identity, current_id, description, paths: own_paths, node, loops, mover, services })
+        Ok(Self { identity, current_id, paths: own_paths, node, loops, mover, services })
     }
 
     /// Returns this node's local ID, which does not change when the node joins a cluster.
@@ -304,11 +303,6 @@ impl Agent {
     /// Returns the key that prefixes the names of this node's network interfaces, cgroups and nftables tables.
     pub fn key(&self) -> &NodeKey {
         &self.identity.key
-    }
-
-    /// Returns the description that this node reports to managers.
-    pub fn description(&self) -> &NodeDescription {
-        &self.description
     }
 
     /// Returns the components that request handlers work with.

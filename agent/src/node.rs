@@ -1,7 +1,6 @@
 //! The components of a running node.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use image::{Store, Unpacker};
@@ -43,8 +42,10 @@ pub struct Node {
     pub host: Arc<HostInfo>,
     /// The log configuration for containers that do not specify a log driver.
     pub default_log: LogConfig,
-    /// The paths of additional OCI runtimes, keyed by name.
-    pub runtimes: BTreeMap<String, PathBuf>,
+    /// The part of the node's description that comes from the host and the daemon's configuration.
+    pub description: tokio::sync::watch::Sender<model::NodeDescription>,
+    /// Warnings about the daemon's configuration, for `info`.
+    pub config_warnings: parking_lot::Mutex<Vec<String>>,
     /// Locks for the build cache directories, which persist across builds.
     pub build_caches: KeyedLocks<String, tokio::sync::Mutex<()>>,
 }

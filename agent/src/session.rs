@@ -91,8 +91,8 @@ pub struct Session {
     pub source: Source,
     /// This node's local ID, which it uses unless [`ManagerEndpoints::node`] is set.
     pub local_id: NodeId,
-    /// The static part of the node's description.
-    pub description: NodeDescription,
+    /// The part of the node's description that comes from the host and the daemon's configuration.
+    pub description: watch::Receiver<NodeDescription>,
     /// The node's conditions, which are part of its description.
     pub conditions: watch::Receiver<model::NodeConditions>,
     /// The nodes that do not respond through the mesh, which are part of the description.
@@ -307,7 +307,7 @@ impl Session {
                 conditions: *self.conditions.borrow(),
                 port_conflicts: self.networks.port_conflicts(),
                 proxy: self.proxy.status(),
-                ..self.description.clone()
+                ..self.description.borrow().clone()
             };
         }
 
@@ -342,7 +342,7 @@ impl Session {
             move_reports,
             attached,
             images,
-            ..self.description.clone()
+            ..self.description.borrow().clone()
         }
     }
 
@@ -363,6 +363,7 @@ impl Session {
         mut last_sent: NodeDescription,
     ) -> Result<()> {
         let mut managers = self.managers.clone();
+        let mut configured = self.description.clone();
         let mut conditions = self.conditions.clone();
         let mut unreachable_peers = self.unreachable_peers.clone();
 
@@ -382,6 +383,7 @@ impl Session {
             let mut subnets = last_sent.subnets.clone();
             let changed = tokio::select! {
                 changed = mesh.changed() => changed,
+                changed = configured.changed() => changed,
                 changed = conditions.changed() => changed,
                 changed = unreachable_peers.changed() => changed,
                 changed = managers.changed() => changed,

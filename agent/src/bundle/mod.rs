@@ -34,6 +34,7 @@ mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use model::shim::IdMap;
 use model::user::ExecUser;
@@ -66,7 +67,7 @@ pub const DEFAULT_PROFILE: &str = "docker-default";
 pub const UNCONFINED: &str = "unconfined";
 
 /// The properties of the host that affect container configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct HostInfo {
     /// Whether only cgroup v2 is mounted.
     pub unified_cgroups: bool,
@@ -103,8 +104,8 @@ pub struct HostInfo {
     pub default_profile: bool,
     /// Whether SELinux is enabled.
     pub selinux: bool,
-    /// The names of the configured runtimes, excluding the built-in runtime.
-    pub runtimes: BTreeSet<String>,
+    /// The paths of additional OCI runtimes, keyed by name. A reload of the configuration replaces them.
+    pub runtimes: Arc<parking_lot::RwLock<BTreeMap<String, PathBuf>>>,
     /// The directories that contain CDI specifications.
     pub cdi: Vec<PathBuf>,
     /// The UID and GID mappings for `--userns-remap`, if enabled.
@@ -117,7 +118,8 @@ impl HostInfo {
     /// Returns whether `name` selects the built-in runtime. Docker's names for its default runtime do, unless the
     /// daemon has a runtime of that name.
     pub fn is_built_in_runtime(&self, name: &str) -> bool {
-        name == BUILT_IN_RUNTIME || matches!(name, "runc" | "io.containerd.runc.v2") && !self.runtimes.contains(name)
+        name == BUILT_IN_RUNTIME
+            || matches!(name, "runc" | "io.containerd.runc.v2") && !self.runtimes.read().contains_key(name)
     }
 }
 

@@ -29,7 +29,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         apparmor: false,
         default_profile: false,
         selinux: false,
-        runtimes: ["crun".to_owned()].into(),
+        runtimes: std::sync::Arc::new(parking_lot::RwLock::new([("crun".into(), "/usr/bin/crun".into())].into())),
         users: None,
         idmapped_binds: false,
         cdi: Vec::new(),

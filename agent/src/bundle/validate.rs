@@ -91,10 +91,11 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
 }
 
 fn runtime(name: &str, host: &HostInfo) -> Result<()> {
-    if host.runtimes.contains(name) {
+    let runtimes = host.runtimes.read();
+    if runtimes.contains_key(name) {
         return Ok(());
     }
-    let known: BTreeSet<&str> = host.runtimes.iter().map(String::as_str).chain([super::BUILT_IN_RUNTIME]).collect();
+    let known: BTreeSet<&str> = runtimes.keys().map(String::as_str).chain([super::BUILT_IN_RUNTIME]).collect();
     let known: Vec<&str> = known.into_iter().collect();
     let reason =
         format!("available runtimes: {}; register others with orca daemon --add-runtime NAME=PATH", known.join(", "));

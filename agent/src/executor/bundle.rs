@@ -192,10 +192,10 @@ impl Executor {
     fn runtime(&self, record: &ContainerRecord) -> Result<Option<PathBuf>> {
         match record.spec.runtime.as_deref().filter(|name| !self.host.is_built_in_runtime(name)) {
             None => Ok(None),
-            Some(name) => match self.runtimes.get(name) {
+            Some(name) => match self.host.runtimes.read().get(name) {
                 Some(program) => Ok(Some(program.clone())),
                 None => {
-                    let reason = "this daemon was not started with --add-runtime for this runtime".into();
+                    let reason = "it is not among the runtimes in the daemon's configuration".into();
                     Err(Error::Spec { key: Setting::Runtime, value: name.into(), reason })
                 }
             },

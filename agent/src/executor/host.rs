@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use model::NodeDescription;
 use model::cgroup::ROOT;
@@ -49,7 +50,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         apparmor: apparmor::is_active(),
         default_profile: false,
         selinux: crate::mounts::has_selinux(),
-        runtimes: runtimes.keys().cloned().collect(),
+        runtimes: Arc::new(runtimes.clone().into()),
         users: None,
         idmapped_binds: false,
         cdi: super::cdi::DIRECTORIES.map(PathBuf::from).to_vec(),

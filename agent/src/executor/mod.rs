@@ -24,7 +24,6 @@ mod shim;
 mod strays;
 mod userns;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -69,8 +68,6 @@ pub struct Executor {
     /// The staging directory, where shims mount the paths that a container with a user namespace must reach.
     staging_dir: PathBuf,
     logging: Logging,
-    /// The paths of additional OCI runtimes, keyed by name.
-    runtimes: BTreeMap<String, PathBuf>,
     /// The secrets and configs from the latest assignments.
     contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
@@ -104,8 +101,6 @@ pub struct ExecutorDeps {
     /// The node key, from which the cgroup and staging paths are derived.
     pub key: net::plan::NodeKey,
     pub logging: Logging,
-    /// The paths of additional OCI runtimes, keyed by name.
-    pub runtimes: BTreeMap<String, PathBuf>,
     /// The secrets and configs from the latest assignments.
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
@@ -117,8 +112,7 @@ pub struct ExecutorDeps {
 impl Executor {
     /// Creates an executor.
     pub fn new(deps: ExecutorDeps) -> Arc<Self> {
-        let ExecutorDeps { paths, host, images, unpacker, volumes, networks, programs, key, logging, runtimes, .. } =
-            deps;
+        let ExecutorDeps { paths, host, images, unpacker, volumes, networks, programs, key, logging, .. } = deps;
         let cgroup = PathBuf::from(format!("/orca-{key}"));
         let stage = staging_dir(&key);
         let start_locks = KeyedLocks::default();
@@ -134,7 +128,6 @@ impl Executor {
             cgroup,
             staging_dir: stage,
             logging,
-            runtimes,
             contents: deps.contents,
             sources: deps.sources,
             api_sockets: deps.api_sockets,

@@ -42,7 +42,7 @@ use api::exec_fastpath::PipeBroker;
 use api::files::files_server::FilesServer;
 use api::node as wire;
 use api::node::node_server::{self, NodeServer};
-use model::{ContainerId, NodeDescription};
+use model::ContainerId;
 use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -62,8 +62,6 @@ pub struct NodeParts {
     pub node: Arc<Node>,
     /// The node's current ID.
     pub id: crate::managers::CurrentId,
-    /// The description that the node reports about itself.
-    pub description: NodeDescription,
     /// The daemon's data directory.
     pub data_dir: PathBuf,
     /// Notified when a reset completes, which makes the daemon exit.

@@ -23,7 +23,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
         local_id: parts.id.local.to_string(),
-        description: Some(parts.description.clone().into()),
+        description: Some(parts.node.description.borrow().clone().into()),
         data_dir: parts.data_dir.display().to_string(),
         containers_running: count(containers.iter().filter(|view| view.is_up()).count()),
         containers_total: count(containers.len()),
@@ -33,7 +33,8 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         operating_system: std::fs::read_to_string("/etc/os-release").map(|text| pretty_name(&text)).unwrap_or_default(),
         security_options: security_options(&parts.node.host),
         logging_driver: default.driver.name().into(),
-        runtimes: parts.node.runtimes.iter().map(runtime).collect(),
+        runtimes: parts.node.host.runtimes.read().iter().map(runtime).collect(),
+        config_warnings: parts.node.config_warnings.lock().clone(),
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),

@@ -223,7 +223,6 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
     NodeService::new(NodeParts {
         node: Arc::clone(agent.node()),
         id: agent.current_id(),
-        description: agent.description().clone(),
         data_dir,
         shutdown,
         apply_change: builder::dockerfile::apply_change,

@@ -35,7 +35,14 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
     let version = env!("CARGO_PKG_VERSION").into();
     info.client_info = Some(ClientInfo { version, context: host.context.clone(), ..ClientInfo::default() });
     let object = json!(info);
-    format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || render_text(&object))
+    format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || render_text(&object))?;
+
+    if args.format.is_none() {
+        for warning in info.warnings.iter().flatten() {
+            eprintln!("{warning}");
+        }
+    }
+    Ok(())
 }
 
 /// Prints a security option such as `name=seccomp,profile=builtin` in Docker's layout.

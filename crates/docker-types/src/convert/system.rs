@@ -80,7 +80,7 @@ pub fn system_info(
         security_options: node.security_options.clone(),
         firewall_backend: FirewallInfo { driver: "nftables".into() },
         cdi_spec_dirs: node.cdi_dirs.clone(),
-        warnings: None,
+        warnings: non_empty(node.config_warnings.iter().map(|text| format!("WARNING: {text}")).collect::<Vec<_>>()),
         client_info: None,
         swarm,
     }

@@ -45,7 +45,7 @@ impl Registries {
 
     /// Returns a client for the repository of `image` on another node.
     pub(super) fn node_client(&self, dialer: &TunnelDialer, image: &Reference) -> Result<Arc<Repository>> {
-        let http = HttpClient::via_tunnel(Arc::clone(&self.settings), Arc::clone(dialer));
+        let http = HttpClient::via_tunnel(self.settings(), Arc::clone(dialer));
         let base = Url::parse("http://node/").map_err(|_| Error::Internal("looking for a node"))?;
         Ok(Arc::new(Repository::for_node(Arc::new(http), base, image.clone())))
     }

@@ -114,8 +114,8 @@ impl Registries {
 
     /// Fetches an optional API endpoint. Returns `None` if the registry does not support it.
     async fn get_optional(&self, url: &Url) -> Result<Option<Vec<u8>>> {
-        let http = HttpClient::new(self.settings.clone());
-        let insecure = super::endpoint::may_be_insecure(url, &self.settings.insecure);
+        let http = HttpClient::new(self.settings());
+        let insecure = super::endpoint::may_be_insecure(url, &http.settings().insecure);
         with_retries(|| async {
             let call = HttpRequest::new(Method::GET, url.clone(), insecure).header(ACCEPT, "application/json");
             let response = http.get(&call).await?;

@@ -73,6 +73,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use url::Url;
 
@@ -122,7 +123,7 @@ pub struct Settings {
 
 /// A node's client for all registries.
 pub struct Registries {
-    settings: Arc<Settings>,
+    settings: RwLock<Arc<Settings>>,
     /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
     #[cfg(target_os = "linux")]
@@ -157,7 +158,7 @@ impl From<Digest> for Resolved {
 impl Registries {
     pub fn new(settings: Settings) -> Registries {
         Registries {
-            settings: Arc::new(settings),
+            settings: RwLock::new(Arc::new(settings)),
             cluster: None,
             #[cfg(target_os = "linux")]
             transfers: transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS),
@@ -171,8 +172,17 @@ impl Registries {
         Registries { cluster: Some(dialer), ..self }
     }
 
-    pub fn settings(&self) -> &Settings {
-        &self.settings
+    /// Returns the current settings.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.settings.read().clone()
+    }
+
+    /// Replaces the mirrors and the insecure registries. Transfers in progress keep the previous ones.
+    pub fn set_endpoints(&self, mirrors: Vec<Url>, insecure: Vec<InsecureRegistry>) {
+        let mut current = self.settings.write();
+        let settings = Arc::make_mut(&mut *current);
+        settings.mirrors = mirrors;
+        settings.insecure = insecure;
     }
 
     /// Logs in to the registry `domain`. Returns an identity token to store instead of the password, if the registry
@@ -181,8 +191,8 @@ impl Registries {
     /// # Errors
     /// Returns [`Error::Login`] if the credentials are rejected, or the error of the request.
     pub async fn login(&self, domain: &str, credentials: Credentials) -> Result<Option<String>> {
-        let http = http::HttpClient::new(Arc::clone(&self.settings));
-        let endpoint = endpoint::endpoints(domain, &[], &self.settings.insecure)?.pop();
+        let http = http::HttpClient::new(self.settings());
+        let endpoint = endpoint::endpoints(domain, &[], &http.settings().insecure)?.pop();
         let endpoint =
             endpoint.ok_or(Error::InvalidSetting { text: domain.to_owned(), reason: "not a valid registry host" })?;
         repository::login(&http, &endpoint, credentials).await
@@ -222,8 +232,8 @@ impl Registries {
         reference: &Reference,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<Arc<repository::Repository>>> {
-        let http = Arc::new(http::HttpClient::new(Arc::clone(&self.settings)));
-        let endpoints = endpoint::endpoints(reference.domain(), &self.settings.mirrors, &self.settings.insecure)?;
+        let http = Arc::new(http::HttpClient::new(self.settings()));
+        let endpoints = endpoint::endpoints(reference.domain(), &http.settings().mirrors, &http.settings().insecure)?;
         let repository = |endpoint: endpoint::Endpoint| {
             let credentials = credentials.filter(|_| !endpoint.mirror).cloned();
             Arc::new(repository::Repository::new(Arc::clone(&http), endpoint, reference.clone(), credentials))

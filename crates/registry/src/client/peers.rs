@@ -257,8 +257,7 @@ impl Registries {
 
     fn repository(&self, peer: &Peer, name: &Reference, minimum: Option<MinimumRate>) -> Option<Repository> {
         let base = Url::parse(&format!("https://{}/", peer.address)).ok()?;
-        let http =
-            HttpClient::for_node(Arc::clone(&self.settings), Arc::clone(&peer.config)).with_minimum_rate(minimum);
+        let http = HttpClient::for_node(self.settings(), Arc::clone(&peer.config)).with_minimum_rate(minimum);
         Some(Repository::for_node(Arc::new(http), base, name.clone()))
     }
 
