@@ -43,6 +43,9 @@ pub enum Error {
         /// The reason why the value is invalid, usually naming the expected form.
         reason: String,
     },
+    /// The daemon's configuration file is invalid.
+    #[error("{}:{line}: {reason}", path.display())]
+    ConfigFile { path: PathBuf, line: usize, reason: String },
     /// The flags describe an invalid request. The Engine API gives the same message.
     #[error(transparent)]
     InvalidRequest(#[from] docker_types::parse::ValueError),

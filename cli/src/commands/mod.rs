@@ -324,11 +324,18 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
         return Err(compat::BAD_FLAG);
     }
 
+    let daemon_flags = daemon::given_flags(&matches);
     let global = GlobalArgs::from_arg_matches_mut(&mut matches);
-    global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?))).map_err(|error| {
+    let parsed = global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?)));
+    let (global, mut command) = parsed.map_err(|error| {
         let _ = error.print();
         compat::BAD_FLAG
-    })
+    })?;
+
+    if let Command::Daemon(args) = &mut command {
+        args.set_given(daemon_flags);
+    }
+    Ok((global, command))
 }
 
 /// Parses the command line, runs the command and reports any error.

@@ -4,6 +4,7 @@ mod rate_limit;
 mod rotation;
 
 use std::path::Path;
+use std::sync::OnceLock;
 
 use clap::Args;
 use tracing_subscriber::Registry;
@@ -41,6 +42,18 @@ const ORCA_CRATES: &[&str] = &[
     "registry",
     "shim",
 ];
+
+type FilterSetter = Box<dyn Fn(EnvFilter) + Send + Sync>;
+
+/// Replaces the filter of the global subscriber.
+static FILTER_SETTER: OnceLock<FilterSetter> = OnceLock::new();
+
+/// Replaces the filter that logging was initialized with.
+pub fn set_filter(filter: EnvFilter) {
+    if let Some(set) = FILTER_SETTER.get() {
+        set(filter);
+    }
+}
 
 /// The logging flags of the CLI. Nothing is logged by default.
 #[derive(Debug, Clone, Default, Args)]
@@ -146,6 +159,12 @@ fn init(
     rotation: Option<LogRotation>,
     format: impl FormatEvent<Registry, EscapedFields> + Send + Sync + 'static,
 ) {
+    let (filter, handle) = tracing_subscriber::reload::Layer::new(filter);
+    let _ = FILTER_SETTER.set(Box::new(move |filter: EnvFilter| {
+        // This fails only if the subscriber is gone.
+        let _ = handle.reload(filter);
+    }));
+
     let writer = move || {
         if let Some(rotation) = &rotation {
             // The lock keeps other threads from writing between the copy and the truncation.

@@ -19,11 +19,3 @@ pub struct AddressFlags {
     #[arg(long = "data-path-addr", value_name = "ADDRESS", default_value = "", hide_default_value = true)]
     pub data_path: String,
 }
-
-impl AddressFlags {
-    /// Converts the values back to command-line arguments.
-    pub fn to_args(&self) -> Vec<String> {
-        let given = [("advertise", &self.advertise), ("listen", &self.listen), ("data-path", &self.data_path)];
-        given.iter().filter(|(_, text)| !text.is_empty()).map(|(what, text)| format!("--{what}-addr={text}")).collect()
-    }
-}

@@ -34,6 +34,7 @@ mod compose_watch;
 mod container_commands;
 mod containers;
 mod crash_points;
+mod daemon_config;
 mod damaged_files;
 mod docs;
 mod doctor;

@@ -22,7 +22,7 @@ const INSTALL: &str = r#"
     done
     # Hide the host's systemd from the maintainer scripts, and the dpkg settings that skip man pages.
     mount -t tmpfs tmpfs /run
-    rm -rf /etc/dpkg/dpkg.cfg.d
+    rm -rf /etc/dpkg/dpkg.cfg.d /etc/orca
     export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
     rm -f /usr/local/bin/docker* /usr/bin/docker* /usr/sbin/docker*
 
@@ -46,6 +46,7 @@ const INSTALL: &str = r#"
     mkdir -p /run/systemd/system /etc/systemd/system
     ln -sf /bin/true /usr/local/bin/systemctl
     orca-*/bin/orca daemon --run-dir /run/orca install
+    grep -q '"exec-root": "/run/orca"' /etc/orca/daemon.json
     grep -q ^orca: /etc/group
     docker system dial-stdio --help
     link_socket=$(sed -n 's/\$\$/\\$/; s/^ExecStartPre=-//p' /etc/systemd/system/orca.service)

@@ -10,6 +10,7 @@
 //! - `conditions`: monitors the node for problems such as disk pressure
 //! - `start_reserve`: disk space for starting on a full disk
 //! - `stop`: stops the whole node
+//! - `reload`: applies a changed configuration on SIGHUP
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
@@ -29,6 +30,7 @@ mod node;
 mod policy;
 mod quota;
 mod reexec;
+mod reload;
 mod router;
 mod sd_notify;
 mod serve;
@@ -45,5 +47,6 @@ pub use config::Config;
 pub use error::{Error, Result};
 pub use node::AddressSpec;
 pub use reexec::NETD_LOG;
+pub use reload::{ConfigSource, Reloaded};
 pub use serve::run;
 pub use tcp::TcpConfig;

@@ -23,6 +23,7 @@ use crate::grpc::Servers;
 use crate::metrics::Metrics;
 use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
+use crate::reload::{self, ConfigSource};
 use crate::socket::{Access, listen};
 use crate::upgrade::{self, DaemonApi};
 use crate::{demo_image, sd_notify, start_reserve};
@@ -42,7 +43,7 @@ enum Ending {
 ///
 /// # Errors
 /// Fails if a component cannot start, or if one of the API servers exits.
-pub fn run(config: Config) -> Result<u8> {
+pub fn run(config: Config, source: Arc<dyn ConfigSource>) -> Result<u8> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
@@ -52,7 +53,7 @@ pub fn run(config: Config) -> Result<u8> {
     let data_dir = config.data_dir.clone();
     damage::check(&data_dir)?;
 
-    match runtime.block_on(serve(config)).map_err(|error| damage::explain(&data_dir, error))? {
+    match runtime.block_on(serve(config, source)).map_err(|error| damage::explain(&data_dir, error))? {
         Ending::Exit(code) => Ok(code),
         Ending::Upgrade { next, program } => Err(upgrade::trampoline::exec(&next, &program)),
     }
@@ -65,7 +66,7 @@ fn worker_threads() -> usize {
 }
 
 /// Serves until shutdown. After an upgrade request, returns the binary to switch to.
-async fn serve(config: Config) -> Result<Ending> {
+async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> {
     let Config {
         data_dir,
         run_dir,
@@ -86,6 +87,7 @@ async fn serve(config: Config) -> Result<Ending> {
     } = config;
     // From here on, signals trigger a graceful shutdown, even during startup.
     let mut signals = ShutdownSignals::new()?;
+    let hangups = signal(SignalKind::hangup()).map_err(Error::Signals)?;
     upgrade::reap()?;
     create_run_dir(&run_dir)?;
     let listening = remote.iter().flat_map(|remote| remote.addresses.iter().copied()).chain(metrics).collect();
@@ -135,6 +137,7 @@ async fn serve(config: Config) -> Result<Ending> {
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));
+    reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
     if let Some(address) = metrics {
         Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
@@ -165,7 +168,7 @@ async fn serve(config: Config) -> Result<Ending> {
     tokio::spawn(node.pipe_broker().serve(pipe_listener));
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let audit = Recorder::new(&data_dir);
-    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, audit.clone(), remote);
+    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, audit.clone(), remote, source);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
     let proxied_routes = proxied_routes.add_service(images.clone().into_server());

@@ -1,11 +1,13 @@
 //! `orca daemon install`: installs the daemon as a systemd service.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
-use model::{LogConfig, LogDriver};
+use sys::fs::Durability;
 
+use super::{DEFAULT_RUN_DIR, DaemonArgs, absolute, config};
 use crate::error::{Error, Result};
 
 /// Arguments of `orca daemon install`.
@@ -18,6 +20,20 @@ pub struct InstallArgs {
 
 const UNIT: &str = "/etc/systemd/system/orca.service";
 
+/// The places of the package's unit, which [`UNIT`] would hide.
+const PACKAGED_UNITS: [&str; 2] = ["/usr/lib/systemd/system/orca.service", "/lib/systemd/system/orca.service"];
+const PACKAGED_PROGRAM: &str = "/usr/bin/orca";
+
+/// The drop-in that tells the package's unit about another run directory or configuration file.
+const DROP_IN: &str = "/etc/systemd/system/orca.service.d/10-paths.conf";
+
+/// Stops the containers of the daemon at `$0` if the host is shutting down. It runs the daemon's own binary, so that
+/// only `ExecStart` depends on where Orca is installed. `$MAINPID` is unset if the daemon has exited.
+const STOP_AT_SHUTDOWN: &str = concat!(
+    r#"test -z "$MAINPID" || test "$(systemctl is-system-running)" != stopping || "#,
+    r#"exec /proc/$MAINPID/exe -H "unix://$0" system stop"#
+);
+
 /// Links Docker's socket path to `$0` unless Docker is installed. Runs at every start, because `/run` is a tmpfs.
 const LINK_SOCKET: &str =
     r#"command -v dockerd >/dev/null || test -e /run/docker.sock || ln -sf "$0" /run/docker.sock"#;
@@ -26,34 +42,54 @@ const LINK_SOCKET: &str =
 ///
 /// Shims, netd and the proxy must outlive the daemon, so `KillMode=process` leaves them running when it stops.
 /// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup. See systemd.resource-control(5).
-fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String]) -> String {
+///
+/// Units stop in reverse order, so `After=` keeps the network, name resolution and remote mounts until the containers
+/// have stopped. The daemon exits with 100 after `system stop` and `system reset`, and must then stay down.
+///
+/// There is no start limit, because a disk or an address may be late. Unlike Docker's, the unit does not enable core
+/// dumps, which would contain secrets.
+fn unit(commands: &str) -> String {
     format!(
         "[Unit]\n\
          Description=Orca container orchestrator\n\
-         After=network-online.target\n\
+         Documentation=man:orca-daemon(1)\n\
+         After=network.target network-online.target nss-lookup.target systemd-resolved.service remote-fs.target\n\
+         After=firewalld.service time-set.target\n\
          Wants=network-online.target\n\
+         StartLimitIntervalSec=0\n\
          \n\
          [Service]\n\
          Type=notify\n\
-         ExecStartPre=-/bin/sh -c \"{}\" \"{}/orca.sock\"\n\
-         ExecStart=\"{}\" daemon \"--data-dir={}\" \"--run-dir={}\"{}{}\n\
+         {commands}\
+         ExecReload=/bin/sh -c \"kill -s HUP $$MAINPID\"\n\
+         TimeoutStartSec=0\n\
          KillMode=process\n\
          Delegate=yes\n\
          Restart=always\n\
          RestartSec=1\n\
+         SuccessExitStatus=100\n\
+         RestartPreventExitStatus=100\n\
          OOMScoreAdjust=-500\n\
          LimitNOFILE=1048576\n\
+         LimitNPROC=infinity\n\
          TasksMax=infinity\n\
          \n\
          [Install]\n\
-         WantedBy=multi-user.target\n",
+         WantedBy=multi-user.target\n"
+    )
+}
+
+/// Renders the lines of the unit that contain paths.
+fn commands(program: &Path, run_dir: &Path, config_file: Option<&Path>) -> String {
+    let socket = escape(&absolute(&run_dir.join("orca.sock")));
+    let flag = config_file.map(|path| format!(" \"--config-file={}\"", escape(&absolute(path)))).unwrap_or_default();
+    format!(
+        "ExecStartPre=-/bin/sh -c \"{}\" \"{socket}\"\n\
+         ExecStart=\"{}\" daemon{flag}\n\
+         ExecStop=/bin/sh -c \"{}\" \"{socket}\"\n",
         escape(LINK_SOCKET),
-        escape(&super::absolute(run_dir)),
-        escape(&program.display().to_string()),
-        escape(&super::absolute(data_dir)),
-        escape(&super::absolute(run_dir)),
-        log_flags(log),
-        flags.iter().map(|flag| format!(" \"{}\"", escape(flag))).collect::<String>()
+        escape(&absolute(program)),
+        escape(STOP_AT_SHUTDOWN),
     )
 }
 
@@ -62,20 +98,66 @@ fn escape(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$")
 }
 
-/// Returns the `--log-driver` and `--log-opt` arguments for non-default settings.
-fn log_flags(log: &LogConfig) -> String {
-    let driver = (log.driver != LogDriver::Default).then(|| format!(" --log-driver {}", log.driver.name()));
-    let options = log.options.iter().map(|(key, value)| format!(" --log-opt \"{}={}\"", escape(key), escape(value)));
-    driver.into_iter().chain(options).collect()
+/// Replaces a file atomically. An existing file keeps its permissions, and a symbolic link is followed.
+fn write(path: &Path, text: &str) -> Result<()> {
+    let failed = |source: std::io::Error| Error::File { action: "write", path: path.into(), source };
+    let target = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(failed)?;
+    let mode = match target.metadata() {
+        Ok(existing) if existing.is_file() => existing.permissions().mode() & 0o777,
+        // A masked unit is a link to /dev/null.
+        Ok(_) => return Err(failed(std::io::Error::other(format!("{} is not a regular file", target.display())))),
+        Err(_) => 0o644,
+    };
+
+    if let Some(parent) = target.parent() {
+        std::fs::create_dir_all(parent).map_err(failed)?;
+    }
+    sys::fs::write_atomic(&target, text.as_bytes(), mode, Durability::Synced).map_err(failed)
 }
 
-/// Writes the unit, then enables and starts it.
-pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String], args: InstallArgs) -> Result<()> {
+/// Writes the unit. If the package has one, writes at most a drop-in, so that updates of the package take effect.
+fn write_unit(program: &Path, run_dir: &Path, config_file: Option<&Path>) -> Result<()> {
+    if Path::new(DROP_IN).exists() {
+        std::fs::remove_file(DROP_IN).map_err(|source| Error::File {
+            action: "remove",
+            path: DROP_IN.into(),
+            source,
+        })?;
+    }
+    if !PACKAGED_UNITS.iter().any(|path| Path::new(path).exists()) {
+        return write(Path::new(UNIT), &unit(&commands(program, run_dir, config_file)));
+    }
+
+    if Path::new(UNIT).exists() {
+        eprintln!("WARNING: {UNIT} hides the package's unit; delete it unless you need it");
+    } else if program != Path::new(PACKAGED_PROGRAM) {
+        eprintln!("WARNING: the service runs the package's {PACKAGED_PROGRAM}, not {}", program.display());
+    }
+
+    if run_dir == Path::new(DEFAULT_RUN_DIR) && config_file.is_none() {
+        return Ok(());
+    }
+    let commands = commands(Path::new(PACKAGED_PROGRAM), run_dir, config_file);
+    write(Path::new(DROP_IN), &format!("[Service]\nExecStartPre=\nExecStart=\nExecStop=\n{commands}"))
+}
+
+/// Saves the flags in the configuration file and writes the unit, then enables and starts the service.
+///
+/// # Errors
+/// Fails before it writes anything if the configuration would be invalid. Also fails if the service does not start.
+pub fn install(daemon: &DaemonArgs, args: &InstallArgs) -> Result<()> {
     let program =
         std::env::current_exe().map_err(|error| Error::Start { action: "be installed", reason: error.to_string() })?;
-    let unit = unit(&program, data_dir, run_dir, log, flags);
+    let config_file = daemon.config_file.as_deref();
+    let path = config_file.unwrap_or(Path::new(config::DEFAULT_PATH));
+    let has_settings = daemon.given.keys().any(|flag| flag != "config-file");
+
+    // Packages are built from this output, so it must not depend on the host's files.
     if args.print {
-        return crate::output::format::write(&unit);
+        if has_settings {
+            eprintln!("WARNING: the unit does not contain the daemon's flags; set their keys in {}", path.display());
+        }
+        return crate::output::format::write(&unit(&commands(&program, &daemon.run_dir, config_file)));
     }
 
     if !Path::new("/run/systemd/system").is_dir() {
@@ -87,7 +169,18 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
         });
     }
 
-    std::fs::write(UNIT, unit).map_err(|source| Error::File { action: "write", path: UNIT.into(), source })?;
+    let (text, loaded) = config::merge(path, &daemon.given)?;
+    for warning in &loaded.warnings {
+        eprintln!("WARNING: {warning}");
+    }
+    if has_settings || !path.exists() {
+        write(path, &text)?;
+    }
+    if has_settings {
+        eprintln!("Saved the flags in {}. If the daemon was running, run `systemctl restart orca`.", path.display());
+    }
+
+    write_unit(&program, &loaded.config.run_dir, config_file)?;
     super::host_setup::prepare(&program);
     for arguments in [&["daemon-reload"][..], &["enable", "--now", "orca.service"]] {
         let status = Command::new("systemctl").args(arguments).status();
@@ -107,21 +200,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unit_keeps_containers_running_and_escapes_flags() {
-        let unit = |log| unit(Path::new("/usr/bin/orca"), Path::new("/var/lib/orca"), Path::new("/run/orca"), log, &[]);
-        let options = [("tag".to_owned(), "a %\"b\"".to_owned())].into();
-        let log = LogConfig { driver: LogDriver::Local, options };
-        let logged = unit(&log);
-        assert!(logged.contains("/run/orca\" --log-driver local --log-opt \"tag=a %%\\\"b\\\"\"\n"), "{logged}");
-
-        let log = LogConfig::default();
-        let unit = unit(&log);
+    fn unit_keeps_containers_running_and_has_no_settings() {
+        let unit = unit(&commands(Path::new("/usr/bin/orca"), Path::new("/run/orca"), None));
         assert!(unit.contains("\nKillMode=process\n"));
         assert!(unit.contains("\nDelegate=yes\n"));
-        assert!(
-            unit.contains(
-                "\nExecStart=\"/usr/bin/orca\" daemon \"--data-dir=/var/lib/orca\" \"--run-dir=/run/orca\"\n"
-            )
-        );
+        assert!(unit.contains("\nExecStart=\"/usr/bin/orca\" daemon\n"));
+        assert!(unit.contains(" system stop\" \"/run/orca/orca.sock\"\nExecReload="));
+    }
+
+    #[test]
+    fn paths_are_escaped() {
+        let lines = commands(Path::new("/orca"), Path::new("/run/orca"), Some(Path::new("/a %\"$b")));
+        assert!(lines.contains(r#" daemon "--config-file=/a %%\"$$b""#), "{lines}");
     }
 }

@@ -1,5 +1,6 @@
-//! The `orca daemon` command: converts its flags to a [`daemon::Config`], or installs or upgrades a daemon.
+//! The `orca daemon` command: converts its settings to a [`daemon::Config`], or installs or upgrades a daemon.
 
+mod config;
 mod host_setup;
 mod install;
 mod metrics;
@@ -10,9 +11,11 @@ mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use api::feature_level::LEVEL;
 use clap::{Args, Subcommand};
+use tracing_subscriber::EnvFilter;
 
 use crate::client::{DaemonTarget, autostart};
 use crate::error::{Error, Result};
@@ -23,21 +26,33 @@ use crate::opts::{flags, service_flags};
 /// The journald socket (`systemd-journald.socket`).
 const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
 
+const DEFAULT_DATA_DIR: &str = "/var/lib/orca";
+const DEFAULT_RUN_DIR: &str = "/run/orca";
+
 /// The default log filter.
 const DEFAULT_LOG_FILTER: &str = "info";
 
 /// Arguments of `orca daemon`.
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
+    /// Daemon configuration file [default: /etc/orca/daemon.json, unless --data-dir or --run-dir is changed]
+    #[arg(long, global = true, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// Validate the configuration and exit
+    #[arg(long)]
+    validate: bool,
     /// Root directory of persistent state, images and volumes
-    #[arg(long, global = true, default_value = "/var/lib/orca", value_name = "DIR")]
+    #[arg(long, global = true, default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
     /// Directory for the daemon's sockets
-    #[arg(long, global = true, default_value = "/run/orca", value_name = "DIR")]
+    #[arg(long, global = true, default_value = DEFAULT_RUN_DIR, value_name = "DIR")]
     run_dir: PathBuf,
     /// Set the logging level: error, warn, info, debug, trace, or a list such as info,openraft=debug
     #[arg(long, default_value = DEFAULT_LOG_FILTER, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
+    /// Enable debug logging, whatever the value of --log
+    #[arg(short = 'D', long)]
+    debug: bool,
     /// Default driver for container logs: json-file, local, journald, syslog, fluentd, gelf, none
     #[arg(long, global = true, value_name = "DRIVER")]
     log_driver: Option<String>,
@@ -61,7 +76,7 @@ pub struct DaemonArgs {
     #[arg(long, global = true, value_name = "USER")]
     userns_remap: Option<String>,
     /// With --userns-remap, use ID-mapped bind mounts so that files have the same owner IDs as on the host
-    #[arg(long, global = true, requires = "userns_remap")]
+    #[arg(long, global = true)]
     idmap_binds: bool,
     /// CDI specification directories; later ones take precedence [default: /etc/cdi, /var/run/cdi]
     #[arg(long, global = true, value_name = "DIR")]
@@ -91,13 +106,16 @@ pub struct DaemonArgs {
     feature_level: u32,
     #[command(subcommand)]
     verb: Option<DaemonCommand>,
+    /// The flags that are on the command line, as opposed to defaults.
+    #[arg(skip)]
+    given: config::Flags,
 }
 
 #[derive(Debug, Subcommand)]
 enum DaemonCommand {
     /// Install the daemon as a systemd service, then enable and start it
     #[command(
-        after_help = "The unit keeps the flags that you give before `install`. See `orca daemon --help` for them."
+        after_help = "Flags before `install` are saved in /etc/orca/daemon.json. See `orca daemon --help` for them."
     )]
     Install(install::InstallArgs),
     /// Replace the binary of a running daemon without interrupting containers, networking or DNS
@@ -109,16 +127,81 @@ impl DaemonArgs {
     pub fn is_client_command(&self) -> bool {
         matches!(self.verb, Some(DaemonCommand::Upgrade(_)))
     }
+
+    /// Records the result of [`given_flags`].
+    pub fn set_given(&mut self, given: config::Flags) {
+        self.given = given;
+    }
+
+    fn log_filter(&self) -> Result<EnvFilter> {
+        let parse = |text: &str| {
+            logging::parse_filter(text).map_err(|error| Error::Flag {
+                flag: "--log",
+                value: text.into(),
+                reason: error.to_string(),
+            })
+        };
+        let filter = parse(&self.log)?;
+        if self.debug { parse("debug") } else { Ok(filter) }
+    }
+
+    /// Validates the flags together. clap cannot, because some of them may come from the configuration file.
+    fn into_config(self) -> Result<daemon::Config> {
+        if self.idmap_binds && self.userns_remap.is_none() {
+            let reason = "it requires --userns-remap".into();
+            return Err(Error::Flag { flag: "--idmap-binds", value: "true".into(), reason });
+        }
+
+        // A copy of Docker's configuration file names Docker's directory, where Orca would take over the volumes.
+        if ["engine-id", "image/overlay2"].iter().any(|name| self.data_dir.join(name).exists()) {
+            let reason = "this is Docker's data directory, which Orca cannot share; choose another one".into();
+            return Err(Error::Flag { flag: "--data-dir", value: self.data_dir.display().to_string(), reason });
+        }
+
+        let default = crate::opts::log_driver::config(self.log_driver.as_deref(), &self.log_opt)?;
+        let AddressFlags { advertise, listen, data_path } = self.addresses;
+        Ok(daemon::Config {
+            data_dir: self.data_dir,
+            run_dir: self.run_dir,
+            networks: self.networks.config()?,
+            logging: daemon::Logging { default, journal: self.journal_socket },
+            registries: self.registries.settings()?,
+            runtimes: self.add_runtime.into_iter().collect(),
+            users: self.userns_remap.map(|remap| daemon::UsernsConfig {
+                remap,
+                idmapped_binds: self.idmap_binds,
+                databases: self.user_databases,
+            }),
+            cdi: Some(self.cdi_spec_dir).filter(|directories| !directories.is_empty()),
+            labels: flags::labels(&self.label),
+            generic: self.node_generic_resource.into_iter().collect(),
+            remote: self.remote.config()?,
+            metrics: self.metrics_addr,
+            addresses: daemon::AddressSpec { advertise, listen, data_path },
+            feature_level: self.feature_level,
+            has_demo: !self.no_demo_image,
+            auto_prune: !self.no_auto_prune,
+        })
+    }
+}
+
+fn are_default_dirs(data_dir: &Path, run_dir: &Path) -> bool {
+    data_dir == Path::new(DEFAULT_DATA_DIR) && run_dir == Path::new(DEFAULT_RUN_DIR)
+}
+
+/// Returns the flags of `orca daemon` that are on the command line. Empty for other commands.
+pub fn given_flags(matches: &clap::ArgMatches) -> config::Flags {
+    match matches.subcommand() {
+        Some(("daemon", daemon)) => config::given_flags(daemon),
+        _ => config::Flags::new(),
+    }
 }
 
 /// Returns the first daemon startup flag given to `orca daemon upgrade`, where such flags have no effect.
 pub fn unused_startup_flag(matches: &clap::ArgMatches) -> Option<String> {
     let (_, daemon) =
         matches.subcommand().filter(|(name, args)| *name == "daemon" && args.subcommand_name() == Some("upgrade"))?;
-    let flags = DaemonArgs::augment_args(clap::Command::new("daemon"));
-    let is_given = |id: &str| daemon.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
-    let given = flags.get_arguments().find(|flag| is_given(flag.get_id().as_str()))?;
-    given.get_long().map(|name| format!("--{name}"))
+    config::given_flags(daemon).into_keys().next().map(|name| format!("--{name}"))
 }
 
 /// Runs a subcommand that connects to a running daemon.
@@ -129,92 +212,54 @@ pub async fn run_client_command(host: &DaemonTarget, args: DaemonArgs) -> Result
     }
 }
 
-/// Parses an `--add-runtime` value in the form `NAME=PATH`.
+/// Parses an `--add-runtime` value in the form `NAME=PATH`. As in Docker, a bare file name is looked up in `$PATH`.
 fn parse_runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
-    let path = PathBuf::from(path);
+    let search = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&search).map(|dir| dir.join(path)).find(|file| file.is_file());
+    let path = found.filter(|_| !path.contains('/')).unwrap_or_else(|| path.into());
+
     if name.is_empty() || name == daemon::BUILT_IN_RUNTIME {
         return Err(format!("{name:?} is reserved for the built-in runtime: choose another name"));
     }
     if !path.is_absolute() || !path.is_file() {
-        return Err(format!("{} is not an absolute path to an executable", path.display()));
+        return Err(format!("{} is neither an absolute path to an executable nor in $PATH", path.display()));
     }
     Ok((name.to_owned(), path))
 }
 
-/// Makes a path absolute for use in a systemd unit, whose working directory is `/`.
+/// Makes a path absolute for use by a systemd service, whose working directory is `/`.
 fn absolute(path: &Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string()
 }
 
-/// Runs the daemon until it is stopped, or installs it as a systemd service.
+/// Runs the daemon until it is stopped, validates its configuration, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
-    let default = crate::opts::log_driver::config(args.log_driver.as_deref(), &args.log_opt)?;
-    let filter = logging::parse_filter(&args.log);
-    let filter =
-        filter.map_err(|error| Error::Flag { flag: "--log", value: args.log.clone(), reason: error.to_string() })?;
-    if let Some(DaemonCommand::Install(install)) = args.verb {
-        // Validate these flags now, instead of installing a unit that fails to start.
-        args.registries.settings()?;
-        args.remote.config()?;
-        args.networks.config()?;
-        let mut unit_args = args.registries.to_args();
-        unit_args.extend(args.remote.to_args());
-        unit_args.extend(args.networks.to_args());
-        unit_args.extend(args.cdi_spec_dir.iter().map(|dir| format!("--cdi-spec-dir={}", absolute(dir))));
-        unit_args
-            .extend(args.add_runtime.iter().map(|(name, path)| format!("--add-runtime={name}={}", path.display())));
-        unit_args.extend(args.label.iter().map(|label| format!("--label={label}")));
-        unit_args
-            .extend(args.node_generic_resource.iter().map(|(kind, n)| format!("--node-generic-resource={kind}={n}")));
-        unit_args.extend((args.log != DEFAULT_LOG_FILTER).then(|| format!("--log={}", args.log)));
-        unit_args.extend(args.metrics_addr.map(|address| format!("--metrics-addr={address}")));
-        unit_args.extend(args.addresses.to_args());
-        unit_args.extend(args.no_auto_prune.then(|| "--no-auto-prune".into()));
-        unit_args.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
-
-        if let Some(user) = &args.userns_remap {
-            unit_args.extend(["--userns-remap".into(), user.clone()]);
-            unit_args.extend(args.idmap_binds.then(|| "--idmap-binds".into()));
+    if args.validate {
+        for warning in config::load(&args)?.warnings {
+            eprintln!("WARNING: {warning}");
         }
-        return install::install(&args.data_dir, &args.run_dir, &default, &unit_args, install);
+        eprintln!("configuration OK");
+        return Ok(());
+    }
+
+    if let Some(DaemonCommand::Install(install)) = &args.verb {
+        return install::install(&args, install);
     }
 
     if !rustix::process::geteuid().is_root() {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
 
-    logging::init_daemon(filter, Path::new(autostart::LOG_PATH));
-    let logging = daemon::Logging { default, journal: args.journal_socket };
-    let runtimes = args.add_runtime.into_iter().collect();
-    let registries = args.registries.settings()?;
-    let idmapped_binds = args.idmap_binds;
-    let users =
-        args.userns_remap.map(|remap| daemon::UsernsConfig { remap, idmapped_binds, databases: args.user_databases });
-    let remote = args.remote.config()?;
-    let cdi = Some(args.cdi_spec_dir).filter(|directories| !directories.is_empty());
-    let labels = flags::labels(&args.label);
-    let generic = args.node_generic_resource.into_iter().collect();
-    let AddressFlags { advertise, listen, data_path } = args.addresses;
-    let config = daemon::Config {
-        data_dir: args.data_dir,
-        run_dir: args.run_dir,
-        networks: args.networks.config()?,
-        logging,
-        registries,
-        runtimes,
-        users,
-        cdi,
-        labels,
-        generic,
-        remote,
-        metrics: args.metrics_addr,
-        addresses: daemon::AddressSpec { advertise, listen, data_path },
-        feature_level: args.feature_level,
-        has_demo: !args.no_demo_image,
-        auto_prune: !args.no_auto_prune,
-    };
-    match daemon::run(config).map_err(|error| Error::Server(error.into()))? {
+    let loaded = config::load(&args)?;
+    let skips_file = config::path(&args).is_none() && Path::new(config::DEFAULT_PATH).exists();
+    let source = Arc::new(config::Source::new(args, &loaded));
+    logging::init_daemon(loaded.filter, Path::new(autostart::LOG_PATH));
+    if skips_file {
+        tracing::info!("with --data-dir or --run-dir, {} is read only if --config-file names it", config::DEFAULT_PATH);
+    }
+
+    match daemon::run(loaded.config, source).map_err(|error| Error::Server(error.into()))? {
         0 => Ok(()),
         code => Err(Error::Exit(code)),
     }

@@ -38,7 +38,7 @@ pub struct NetworkArgs {
     #[arg(long, global = true, value_name = "ADDRESS")]
     default_gateway: Option<Ipv4Addr>,
     /// IPv6 default gateway of containers on the default network [default: the host]
-    #[arg(long, global = true, value_name = "ADDRESS", requires_all = ["ipv6", "fixed_cidr_v6"])]
+    #[arg(long, global = true, value_name = "ADDRESS")]
     default_gateway_v6: Option<Ipv6Addr>,
     /// Name of the bridge that Orca creates for the default network
     #[arg(short, long, global = true, value_name = "NAME", value_parser = parse_bridge)]
@@ -70,39 +70,16 @@ pub struct NetworkArgs {
 }
 
 impl NetworkArgs {
-    /// Returns the non-default settings as command-line arguments for the systemd unit.
-    pub fn to_args(&self) -> Vec<String> {
-        let pool =
-            |AddressPool { base, prefix }: &AddressPool| format!("--default-address-pool=base={base},size={prefix}");
-        let option = |(key, value): &(String, String)| format!("--default-network-opt=bridge={key}={value}");
-        let single = [
-            self.bip.map(|(gateway, subnet)| format!("--bip={gateway}/{}", subnet.prefix())),
-            self.fixed_cidr.map(|range| format!("--fixed-cidr={range}")),
-            self.ipv6.then(|| "--ipv6".into()),
-            self.fixed_cidr_v6.map(|subnet| format!("--fixed-cidr-v6={subnet}")),
-            self.default_gateway.map(|address| format!("--default-gateway={address}")),
-            self.default_gateway_v6.map(|address| format!("--default-gateway-v6={address}")),
-            self.bridge.as_ref().map(|name| format!("--bridge={name}")),
-            (self.mtu != DEFAULT_MTU).then(|| format!("--mtu={}", self.mtu)),
-            (!self.ip.is_unspecified()).then(|| format!("--ip={}", self.ip)),
-            (!self.icc).then(|| "--icc=false".into()),
-            (!self.ip_masq).then(|| "--ip-masq=false".into()),
-        ];
-
-        let lists = self.default_address_pool.iter().map(pool).chain(self.default_network_opt.iter().map(option));
-        let mut args: Vec<String> = lists.chain(single.into_iter().flatten()).collect();
-        args.extend(self.dns.iter().map(|server| format!("--dns={server}")));
-        args.extend(self.dns_search.iter().map(|domain| format!("--dns-search={domain}")));
-        args.extend(self.dns_opt.iter().map(|option| format!("--dns-opt={option}")));
-        args.extend(self.host_gateway_ip.iter().map(|address| format!("--host-gateway-ip={address}")));
-        args
-    }
-
     /// Validates the flags and converts them to the settings for local networks.
     pub fn config(&self) -> Result<LocalNetworkConfig> {
         let invalid = |flag, subnet: IpSubnet, reason: String| Error::Flag { flag, value: subnet.to_string(), reason };
         if let Some(subnet) = self.fixed_cidr_v6.filter(IpSubnet::is_ipv4) {
             return Err(invalid("--fixed-cidr-v6", subnet, "expected an IPv6 subnet".into()));
+        }
+
+        if let Some(address) = self.default_gateway_v6.filter(|_| !self.ipv6 || self.fixed_cidr_v6.is_none()) {
+            let reason = "it requires --ipv6 and --fixed-cidr-v6".into();
+            return Err(Error::Flag { flag: "--default-gateway-v6", value: address.to_string(), reason });
         }
 
         let router_v4 = self.default_gateway.map(IpAddr::V4);
@@ -145,7 +122,8 @@ impl NetworkArgs {
     }
 }
 
-fn parse_pool(text: &str) -> Result<AddressPool, String> {
+/// Parses a `--default-address-pool` value.
+pub fn parse_pool(text: &str) -> Result<AddressPool, String> {
     const EXPECTED: &str = "expected base=SUBNET,size=PREFIX, such as base=10.30.0.0/16,size=24";
     let mut base = None;
     let mut prefix = None;
@@ -212,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn installed_unit_gets_the_same_flags() {
+    fn valid_flags_are_accepted() {
         let all = [
             "--default-address-pool=base=10.30.0.0/16,size=24",
             "--default-network-opt=bridge=com.docker.network.driver.mtu=1300",
@@ -232,8 +210,7 @@ mod tests {
             "--dns-opt=ndots:2",
             "--host-gateway-ip=192.0.2.1",
         ];
-        assert_eq!(parse(&all).unwrap().to_args(), all);
-        assert_eq!(parse(&[]).unwrap().to_args(), [""; 0]);
+        assert!(parse(&all).is_some());
     }
 
     #[test]
@@ -247,6 +224,7 @@ mod tests {
             &["--bip=10.7.0.0/24"],
             &["--dns-search=a b"],
             &["--bridge=none"],
+            &["--ipv6", "--default-gateway-v6=fd00:7::9"],
             &["--bip=10.7.0.1/24", "--default-gateway=10.8.0.1"],
             &["--bip=10.7.0.1/24", "--default-gateway=10.7.0.255"],
             &["--bip=fd00:7::1/64"],

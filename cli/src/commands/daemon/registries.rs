@@ -1,6 +1,6 @@
 //! The daemon's registry flags.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -30,21 +30,6 @@ pub struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    /// Returns the non-default settings as command-line arguments for the systemd unit.
-    pub fn to_args(&self) -> Vec<String> {
-        let texts =
-            |flag: &str, values: &[String]| values.iter().map(|value| format!("{flag}={value}")).collect::<Vec<_>>();
-        let mut args = texts("--registry-mirror", &self.registry_mirror);
-        args.extend(texts("--insecure-registry", &self.insecure_registry));
-        if !self.registry_certs.iter().map(PathBuf::as_path).eq(CERT_DIRS.map(Path::new)) {
-            args.extend(self.registry_certs.iter().map(|dir| format!("--registry-certs={}", super::absolute(dir))));
-        }
-        if self.registry_timeout != DEFAULT_TIMEOUT_SECS {
-            args.push(format!("--registry-timeout={}", self.registry_timeout));
-        }
-        args
-    }
-
     /// Validates the flags and converts them to registry settings.
     pub fn settings(&self) -> Result<Settings> {
         let mirrors = self

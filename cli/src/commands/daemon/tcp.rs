@@ -60,21 +60,6 @@ impl TcpArgs {
         identity.server(ClientAuth::Required)?;
         Ok(Some(identity))
     }
-
-    /// Returns the non-default settings as command-line arguments for the systemd unit.
-    pub fn to_args(&self) -> Vec<String> {
-        let mut args: Vec<String> = self.listen.iter().map(|address| format!("--host={address}")).collect();
-        if self.tlsverify {
-            args.push("--tlsverify".into());
-            let files = [("--tlscacert", &self.tlscacert), ("--tlscert", &self.tlscert), ("--tlskey", &self.tlskey)];
-            args.extend(
-                files
-                    .into_iter()
-                    .filter_map(|(flag, path)| Some(format!("{flag}={}", super::absolute(path.as_ref()?)))),
-            );
-        }
-        args
-    }
 }
 
 fn address(text: &str) -> Result<SocketAddr> {

@@ -22,6 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{compat, trampoline};
 use crate::audit::Recorder;
 use crate::node::ClusterNode;
+use crate::reload::ConfigSource;
 use crate::stop::NodeStop;
 use crate::tcp::TcpConfig;
 
@@ -40,6 +41,7 @@ struct Inner {
     audit: Recorder,
     tcp: Option<TcpConfig>,
     stop: NodeStop,
+    config: Arc<dyn ConfigSource>,
     /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. An upload holds the
     /// mutex, so only one upgrade runs at a time.
     upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
@@ -53,6 +55,7 @@ impl DaemonApi {
         upgrade_tx: mpsc::Sender<PathBuf>,
         audit: Recorder,
         tcp: Option<TcpConfig>,
+        config: Arc<dyn ConfigSource>,
     ) -> Self {
         let rollback_reason = std::env::var(trampoline::ROLLBACK_REASON_VAR).unwrap_or_default();
         if !rollback_reason.is_empty() {
@@ -64,7 +67,7 @@ impl DaemonApi {
         let started_at = agent::clock::wall();
         let upgrade_tx = Mutex::new(upgrade_tx);
         let stop = NodeStop::default();
-        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, stop, upgrade_tx }))
+        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, stop, config, upgrade_tx }))
     }
 
     /// Returns the stop that clients request through this service.
@@ -132,8 +135,16 @@ impl Daemon for DaemonApi {
         let upgrade_tx = upgrade_tx.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
         let next = trampoline::staging_path(&self.0.program);
         let written = receive(&next, request.into_inner()).await;
+
+        // With an invalid configuration, neither the new binary nor the rollback could start.
+        let config = Arc::clone(&self.0.config);
+        let valid = tokio::task::spawn_blocking(move || config.check()).await;
+        let valid = valid.map_err(|error| error.to_string()).flatten().map_err(|reason| {
+            Status::failed_precondition(format!("cannot upgrade until the configuration is valid: {reason}"))
+        });
+
         let level = self.0.cluster.manager().await.map_or(0, |manager| manager.feature_level());
-        let checked = match written {
+        let checked = match written.and(valid) {
             Ok(()) => compat::check(&next, level).await.map_err(|reason| {
                 Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
             }),

@@ -1,0 +1,30 @@
+//! Tests for the daemon's configuration file.
+
+use crate::support::Node;
+
+#[test]
+fn sighup_applies_a_valid_file_and_ignores_an_invalid_one() {
+    let mut node = Node::prepare(&[]);
+    let file = node.file("daemon.json", r#"{"labels": ["zone=old"]}"#);
+    node.add_args(&["--config-file", file.to_str().unwrap()]);
+    node.start_daemon();
+    let info = || node.ok(&["info", "--format", "json"]);
+    let reload = |text: &str| {
+        node.file("daemon.json", text);
+        node.in_host(&["sh", "-c", &format!("kill -HUP {}", node.daemon_pid())]);
+    };
+
+    reload(r#"{"labels": ["zone=new"], "mtu": 1}"#);
+    node.wait_for("the file is rejected", || node.daemon_log().contains("daemon.json:1: mtu"));
+    assert!(info().contains("zone=old"));
+
+    reload(
+        r#"{"labels": ["zone=new"], "mtu": 1400, "insecure-registries": ["plain.test"],
+            "runtimes": {"added": {"path": "/bin/true"}}}"#,
+    );
+    node.wait_for("the file is applied", || info().contains("changed keys: mtu"));
+    let shown = info();
+    for expected in ["zone=new", "plain.test", "/bin/true"] {
+        assert!(shown.contains(expected), "{shown}");
+    }
+}

@@ -1,0 +1,71 @@
+//! Reloads the configuration on SIGHUP.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use agent::Node;
+use tokio::signal::unix::Signal;
+
+/// The origin of a running daemon's configuration. Its methods may block on files.
+pub trait ConfigSource: Send + Sync {
+    /// Returns the warnings about the configuration that the daemon started with.
+    fn initial_warnings(&self) -> Vec<String>;
+
+    /// Checks that a new daemon would accept the configuration as it is now.
+    ///
+    /// # Errors
+    /// Returns a message that says what is invalid.
+    fn check(&self) -> Result<(), String>;
+
+    /// Reads the configuration again, and applies its log level.
+    ///
+    /// # Errors
+    /// Returns a message that says what is invalid. Nothing has changed then.
+    fn reload(&self) -> Result<Reloaded, String>;
+}
+
+/// The settings that take effect without a restart.
+pub struct Reloaded {
+    /// The node's engine labels.
+    pub labels: BTreeMap<String, String>,
+    /// Additional OCI runtimes, by name.
+    pub runtimes: BTreeMap<String, PathBuf>,
+    /// The registry settings, of which the mirrors and the insecure registries are applied.
+    pub registries: registry::Settings,
+    /// Warnings for the log and for `info`.
+    pub warnings: Vec<String>,
+}
+
+/// Publishes the initial warnings, and starts the task that reloads the configuration at each of `hangups`.
+pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, mut hangups: Signal) {
+    publish_warnings(&node, source.initial_warnings());
+
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            let source = Arc::clone(&source);
+            let reloaded = tokio::task::spawn_blocking(move || source.reload()).await;
+            match reloaded.map_err(|error| error.to_string()).flatten() {
+                Ok(reloaded) => apply(&node, reloaded),
+                Err(error) => tracing::error!(%error, "failed to reload the configuration; keeping the previous one"),
+            }
+        }
+    });
+}
+
+fn apply(node: &Node, reloaded: Reloaded) {
+    let Reloaded { labels, runtimes, registries, warnings } = reloaded;
+    node.image_sources.registries().set_endpoints(registries.mirrors, registries.insecure);
+    *node.host.runtimes.write() = runtimes;
+    node.description.send_modify(|description| description.labels = labels);
+
+    publish_warnings(node, warnings);
+    tracing::info!("reloaded the configuration");
+}
+
+fn publish_warnings(node: &Node, warnings: Vec<String>) {
+    for warning in &warnings {
+        tracing::warn!("{warning}");
+    }
+    *node.config_warnings.lock() = warnings;
+}
