@@ -47,25 +47,34 @@ pub fn read_netns_state() -> Result<NetnsState, Error> {
         state.default_routes.extend(header.and_then(family_of));
     })?;
 
+    state.listeners.extend(listening_sockets().into_iter().map(|(protocol, address, _)| (protocol, address)));
+    Ok(state)
+}
+
+/// Returns the protocol, address and inode number of each listening socket in the calling thread's network namespace.
+pub fn listening_sockets() -> Vec<(Protocol, SocketAddr, u64)> {
+    let mut sockets = Vec::new();
     for (file, protocol) in
         [("tcp", Protocol::Tcp), ("tcp6", Protocol::Tcp), ("udp", Protocol::Udp), ("udp6", Protocol::Udp)]
     {
         // Use `thread-self`, because the process as a whole is in another namespace.
         let text = std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
-        state.listeners.extend(listeners(&text, protocol).map(|address| (protocol, address)));
+        sockets.extend(listeners(&text, protocol).map(|(address, inode)| (protocol, address, inode)));
     }
-    Ok(state)
+    sockets
 }
 
-/// Returns the local addresses of the listening sockets in a `/proc/net` socket table (proc(5)).
-fn listeners(text: &str, protocol: Protocol) -> impl Iterator<Item = SocketAddr> {
+/// Returns the local addresses and inode numbers of the listening sockets in a `/proc/net` socket table (proc(5)).
+fn listeners(text: &str, protocol: Protocol) -> impl Iterator<Item = (SocketAddr, u64)> {
     // `TCP_LISTEN` for TCP, and `TCP_CLOSE` for an unconnected UDP socket.
     let state = if protocol == Protocol::Tcp { "0A" } else { "07" };
     text.lines().skip(1).filter_map(move |line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
         let (local, _, found) = (fields.next()?, fields.next()?, fields.next()?);
         let (address, port) = local.split_once(':')?;
-        (found == state).then_some(SocketAddr::new(parse_hex_address(address)?, u16::from_str_radix(port, 16).ok()?))
+        let address = SocketAddr::new(parse_hex_address(address)?, u16::from_str_radix(port, 16).ok()?);
+        let inode = fields.nth(5).and_then(|inode| inode.parse().ok()).unwrap_or(0);
+        (found == state).then_some((address, inode))
     })
 }
 
@@ -93,12 +102,13 @@ mod tests {
     #[test]
     fn parses_listening_sockets_from_proc() {
         let text = "  sl  local_address rem_address   st tx_queue rx_queue\n\
-            0: 0100007F:0050 00000000:0000 0A 00000000:00000000 00:00000000\n\
+            0: 0100007F:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 4711 1\n\
             1: 0500010A:0051 0600010A:9C40 01 00000000:00000000 00:00000000\n";
-        let found: Vec<_> = listeners(text, Protocol::Tcp).map(|address| address.to_string()).collect();
+        let found: Vec<_> = listeners(text, Protocol::Tcp).map(|(address, _)| address.to_string()).collect();
         assert_eq!(found, ["127.0.0.1:80"]);
+        assert_eq!(listeners(text, Protocol::Tcp).next().unwrap().1, 4711);
         let text = "header\n 7: 00000000000000000000000001000000:0035 00000000000000000000000000000000:0000 07 0\n";
-        let found: Vec<_> = listeners(text, Protocol::Udp).map(|address| address.to_string()).collect();
+        let found: Vec<_> = listeners(text, Protocol::Udp).map(|(address, _)| address.to_string()).collect();
         assert_eq!(found, ["[::1]:53"]);
     }
 

@@ -27,7 +27,7 @@ pub use attach::attach;
 pub use bridge::{
     container_has_device, detach, ensure_link, ensure_parent, is_foreign_device, remove_stale_interfaces, try_ipvlan,
 };
-pub use container_state::{NetnsState, read_netns_state};
+pub use container_state::{NetnsState, listening_sockets, read_netns_state};
 pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address, observe, physical_addresses};
 pub use ingress::{ensure_ingress, remove_zone_rules};
 pub use mesh::{add_remote_route, ensure_mesh, remove_remote_route};

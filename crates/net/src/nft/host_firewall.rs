@@ -110,6 +110,40 @@ fn rule_comment(devices: &str) -> String {
 /// block traffic and to which the rules cannot be added. `named_bridges` are the bridges whose names lack the node's
 /// prefix.
 pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<ForwardPolicy, Error> {
+    let (policy, batch) = plan_forwarding(key, named_bridges)?;
+
+    // The batch always contains the begin message.
+    if batch.len() > 1 {
+        commit(batch)?;
+    }
+    Ok(policy)
+}
+
+/// Returns what [`allow_forwarding`] would report, without changing any rule.
+///
+/// # Errors
+/// Fails if the rules cannot be read, which requires `CAP_NET_ADMIN`.
+pub fn inspect_firewall(key: &NodeKey) -> Result<ForwardPolicy, Error> {
+    Ok(plan_forwarding(key, &[])?.0)
+}
+
+/// Returns the part of [`inspect_firewall`] that concerns iptables-legacy. It does not make the kernel load nftables.
+pub fn inspect_legacy_firewall(key: &NodeKey) -> ForwardPolicy {
+    let devices = &key.device_prefix();
+    let mut policy = ForwardPolicy::default();
+    for table in LegacyTable::all() {
+        policy.filters_input = true;
+        policy.blocking.extend(table.blocking_chain(devices).map(|chain| format!("{} {chain}", table.program)));
+        if table.drops(INPUT) {
+            policy.default_deny_input.insert(format!("{} INPUT", table.program));
+        }
+    }
+
+    policy
+}
+
+/// Reads the host firewall. Returns its policy, and the uncommitted transaction that adds this node's rules.
+fn plan_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<(ForwardPolicy, Batch), Error> {
     let own_table = &key.table();
     let devices = &key.device_prefix();
     let mark = rule_comment(devices);
@@ -118,21 +152,13 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
     let named = named_bridges.iter().map(|name| (format!("{name}\0"), format!("{mark} {name}")));
     let patterns = [(devices.clone(), mark.clone())].into_iter().chain(named);
     let wanted: Vec<_> = patterns.flat_map(|it| [(Direction::From, it.clone()), (Direction::To, it)]).collect();
-    let mut policy = ForwardPolicy::default();
+    let mut policy = inspect_legacy_firewall(key);
     let mut batch = begin();
     for chain in chains(INPUT, own_table)? {
         let rules = rules_following_jumps(&chain, devices, MAX_JUMP_DEPTH)?;
         policy.filters_input |= chain.drops || !rules.is_empty();
         if chain.drops || rules.iter().any(|rule| rule.rejects_all) {
             policy.default_deny_input.insert(format!("{} {}", chain.table, chain.name));
-        }
-    }
-
-    for table in LegacyTable::all() {
-        policy.filters_input = true;
-        policy.blocking.extend(table.blocking_chain(devices).map(|chain| format!("{} {chain}", table.program)));
-        if table.drops(INPUT) {
-            policy.default_deny_input.insert(format!("{} INPUT", table.program));
         }
     }
 
@@ -175,11 +201,7 @@ pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<Forwa
         }
     }
 
-    // The batch always contains the begin message.
-    if batch.len() > 1 {
-        commit(batch)?;
-    }
-    Ok(policy)
+    Ok((policy, batch))
 }
 
 /// Where to insert Orca's accept rules into a chain that has an unconditional reject.

@@ -26,7 +26,9 @@ use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
 pub use conntrack::{conntrack_usage, delete_stale_flows};
 pub use dump::{ChainDigests, TableDump};
 pub(crate) use dump::{chains, counted_packets, table_exists};
-pub use host_firewall::{ForwardPolicy, allow_forwarding, remove_forwarding_rules};
+pub use host_firewall::{
+    ForwardPolicy, allow_forwarding, inspect_firewall, inspect_legacy_firewall, remove_forwarding_rules,
+};
 pub(crate) use iptables_legacy::has_legacy_tables;
 
 /// `NFNL_SUBSYS_NFTABLES << 8`.
