@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod dry_run;
+pub mod findings;
 pub mod format;
 pub mod human;
 pub mod options;

@@ -7,11 +7,10 @@ use api::network::{DiagnoseRequest, DiagnoseResponse, Finding, ServiceBackends};
 use api::swarm::GetSwarmRequest;
 use futures::StreamExt;
 use model::{Backend, Node, NodeState, Service};
-use serde_json::json;
-use template::Value;
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
+use crate::output::findings::{self, Row};
 use crate::output::format::{self, Format, Listing};
 
 /// The number of nodes that are checked at the same time. Each needs one of the manager's tunnels.
@@ -220,38 +219,12 @@ async fn diagnose_node(client: Client, node: &Node, is_local: bool, services: Ve
     requests.await.unwrap_or_else(|error| unreachable(error.to_string()))
 }
 
-fn print(args: &Args, findings: Vec<(String, Finding)>) -> Result<()> {
-    let is_broken = |finding: &Finding| !finding.advice.is_empty();
-    let broken: Vec<_> = findings.iter().filter(|(_, finding)| is_broken(finding)).collect();
-    let row = |(node, finding): &(String, Finding)| {
-        Value::row(
-            &json!({
-                "Advice": finding.advice,
-                "Finding": finding.message,
-                "Hop": finding.hop,
-                "Node": node,
-                "Of": finding.subject,
-                "State": if is_broken(finding) { "BROKEN" } else { "ok" },
-            }),
-            BTreeMap::new(),
-        )
-    };
-
-    let shown = findings.iter().filter(|(_, finding)| !args.quiet || is_broken(finding));
-    let rows: Vec<Value> = shown.map(row).collect();
-    if !rows.is_empty() || !args.quiet {
-        LISTING.print(&args.format, &rows)?;
-    }
-    if broken.is_empty() {
-        return Ok(());
-    }
-
-    if args.format == Format::Table {
-        let advice = |(node, finding): &&(String, Finding)| {
-            let of = if finding.subject.is_empty() { String::new() } else { format!(" {}", finding.subject) };
-            format!("\n{node}, {}{of}: {}\n  {}\n", finding.hop, finding.message, finding.advice)
-        };
-        format::write(&broken.iter().map(advice).collect::<String>())?;
-    }
-    Err(Error::CheckFailed(format!("{} of {} checks failed", broken.len(), findings.len())))
+fn print(args: &Args, found: Vec<(String, Finding)>) -> Result<()> {
+    let rows = found.into_iter().map(|(node, finding)| Row {
+        state: if finding.advice.is_empty() { "ok" } else { "BROKEN" },
+        has_failed: !finding.advice.is_empty(),
+        node: Some(node),
+        finding,
+    });
+    findings::report(&LISTING, &args.format, args.quiet, &rows.collect::<Vec<_>>())
 }
