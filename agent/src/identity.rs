@@ -53,7 +53,7 @@ impl Identity {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(Error::DataDirInUse { path: data_dir.into() }),
             Err(errno) => return Err(Error::io("lock", &lock_path)(errno)),
         }
-        let id = read_or_create(data_dir)?;
+        let id = read_id(data_dir)?.map_or_else(|| create_id(&data_dir.join(FILE)), Ok)?;
         Ok(Self { id, key: NodeKey::from_node_id(id), _lock: lock })
     }
 }
@@ -102,11 +102,15 @@ impl Origin {
     }
 }
 
-fn read_or_create(data_dir: &Path) -> Result<NodeId> {
+/// Reads the node's local ID without taking the lock. Returns `None` if no daemon has used the directory.
+///
+/// # Errors
+/// Returns [`Error::Format`], [`Error::Damaged`] or [`Error::Io`] if the identity file cannot be loaded.
+pub fn read_id(data_dir: &Path) -> Result<Option<NodeId>> {
     let path = data_dir.join(FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return create_id(&path),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::io("read", &path)(error)),
     };
 
@@ -115,7 +119,7 @@ fn read_or_create(data_dir: &Path) -> Result<NodeId> {
     if document.format != FORMAT {
         return Err(Error::Format { path, found: document.format, known: FORMAT });
     }
-    Ok(document.id)
+    Ok(Some(document.id))
 }
 
 fn create_id(path: &Path) -> Result<NodeId> {

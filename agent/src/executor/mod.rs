@@ -15,7 +15,7 @@ mod bundle;
 pub(crate) mod cdi;
 mod devices;
 mod files;
-pub(crate) mod host;
+pub mod host;
 mod init_layer;
 mod initialize;
 mod log_server;

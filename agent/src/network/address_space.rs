@@ -20,7 +20,7 @@ const PREFIXES_V6: (u8, u8) = (48, 64);
 const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// Returns the space from which a new network of `node` gets its subnets. `host` lists the host's subnets.
-pub(super) fn address_space(
+pub fn address_space(
     config: &LocalNetworkConfig,
     node: NodeId,
     taken: Vec<UsedSubnet>,
@@ -49,7 +49,7 @@ fn ula_pool(node: NodeId) -> Option<AddressPool> {
 
 /// Returns the single address of `host` that lies in `subnet`, with its interface. Such an address is the host's own or
 /// that of a router, so a network with this subnet could cut the host off.
-pub(super) fn host_address_in(subnet: IpSubnet, host: &[(IpSubnet, String)]) -> Option<&(IpSubnet, String)> {
+pub fn host_address_in(subnet: IpSubnet, host: &[(IpSubnet, String)]) -> Option<&(IpSubnet, String)> {
     host.iter().find(|(other, _)| other.size() == 1 && subnet.overlaps(other))
 }
 

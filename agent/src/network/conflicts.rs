@@ -19,7 +19,16 @@ use crate::offload::blocking;
 /// Returns a warning that another program's firewall `chain` drops forwarded packets, with instructions for allowing
 /// interfaces whose names start with `devices`.
 pub fn firewall_warning(chain: &str, devices: &str) -> String {
-    let remedy = match chain.split_once(' ') {
+    let remedy = firewall_remedy(chain, devices);
+
+    format!(
+        "the host firewall rejects forwarded packets ({chain}): until it allows interfaces {devices}*, containers may be unable to reach external hosts or be reached on published ports; {remedy}"
+    )
+}
+
+/// Returns how to let the interfaces whose names start with `devices` through another program's firewall `chain`.
+pub fn firewall_remedy(chain: &str, devices: &str) -> String {
+    match chain.split_once(' ') {
         Some(("firewalld", _)) => {
             format!("run `firewall-cmd --permanent --zone=trusted --add-interface={devices}+ && firewall-cmd --reload`")
         }
@@ -29,11 +38,7 @@ pub fn firewall_warning(chain: &str, devices: &str) -> String {
             format!("run `for way in i o; do {program} {position_flag} {chain} -$way {devices}+ -j ACCEPT; done`")
         }
         _ => "add an accept rule before the rule that rejects them".into(),
-    };
-
-    format!(
-        "the host firewall rejects forwarded packets ({chain}): until it allows interfaces {devices}*, containers may be unable to reach external hosts or be reached on published ports; {remedy}"
-    )
+    }
 }
 
 /// Maximum number of subnets reported to the managers.
@@ -67,7 +72,7 @@ fn labeled_subnets(network: &ResolvedNetwork) -> Vec<(IpSubnet, String)> {
 }
 
 /// Returns advice on resolving an overlap of this network's subnet.
-fn advice(network: &str) -> &'static str {
+pub fn overlap_remedy(network: &str) -> &'static str {
     match network {
         BRIDGE => {
             "use another network with --network, or restart the daemon, which then chooses another subnet unless --bip is set"
@@ -77,7 +82,7 @@ fn advice(network: &str) -> &'static str {
 }
 
 fn overlap_message(network: &str, subnet: IpSubnet, other: IpSubnet, holder: &str) -> String {
-    let advice = advice(network);
+    let advice = overlap_remedy(network);
     format!(
         "cannot create network {network} on this node: its subnet {subnet} overlaps with {other}, which the node already uses ({holder}); {advice}"
     )
@@ -153,7 +158,7 @@ impl NetworkController {
         let (overlaps, host) =
             blocking("reading the host's routes", move || Ok(kernel.host_overlaps(&networks)?)).await?;
         let overlap_warning = |Overlap { name, subnet, host_subnet, device, .. }: Overlap| {
-            let advice = advice(&name);
+            let advice = overlap_remedy(&name);
             format!(
                 "network {name} conflicts with the host: its subnet {subnet} overlaps with {host_subnet} on interface {device}, so containers and that subnet cannot reach each other; {advice}"
             )

@@ -53,6 +53,11 @@ const PARENT_DRIVERS: [&str; 2] = ["macvlan", "ipvlan"];
 const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
 
 impl NetworkController {
+    /// Returns the daemon's settings for local networks.
+    pub fn config(&self) -> &model::ipam::LocalNetworkConfig {
+        &self.config
+    }
+
     /// Lists all networks available to containers on this node.
     pub fn list(&self) -> Vec<NetworkView> {
         let (own, assigned) = {

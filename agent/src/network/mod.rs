@@ -52,10 +52,11 @@ use crate::paths::Paths;
 use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
 
-pub use address_space::default_network;
 pub(crate) use address_space::used_by;
+pub use address_space::{address_space, default_network, host_address_in};
 pub use attachments::HeldAddresses;
-pub use doctor::{Diagnosis, Finding};
+pub use conflicts::{firewall_remedy, overlap_remedy};
+pub use doctor::{Diagnosis, Finding, check_conntrack};
 pub use drift::DriftReporter;
 use gateway::sort_by_preference;
 pub use local::{NetworkView, mode_network};

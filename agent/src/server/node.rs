@@ -19,16 +19,20 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let proxy_ports = parts.node.networks.assignments().proxy_ports;
+    let data_dir = std::path::absolute(&parts.data_dir).unwrap_or_else(|_| parts.data_dir.clone());
 
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
         local_id: parts.id.local.to_string(),
         description: Some(parts.node.description.borrow().clone().into()),
-        data_dir: parts.data_dir.display().to_string(),
+        data_dir: data_dir.display().to_string(),
         containers_running: count(containers.iter().filter(|view| view.is_up()).count()),
         containers_total: count(containers.len()),
         images: count(images),
         containers_paused: count(containers.iter().filter(|view| view.status.phase == ContainerPhase::Paused).count()),
+        address_pools: parts.node.networks.config().pools.iter().copied().map(Into::into).collect(),
+        proxy_ports: vec![proxy_ports.http.into(), proxy_ports.https.into()],
         kernel_version: rustix::system::uname().release().to_string_lossy().into_owned(),
         operating_system: std::fs::read_to_string("/etc/os-release").map(|text| pretty_name(&text)).unwrap_or_default(),
         security_options: security_options(&parts.node.host),

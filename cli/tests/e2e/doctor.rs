@@ -1,6 +1,6 @@
 //! Tests for network drift repair, `orca network doctor`, and firewall rules for published ports.
 
-use crate::support::Node;
+use crate::support::{Node, orca_binary};
 
 const METRICS: &str = "127.0.0.1:9400";
 
@@ -87,4 +87,21 @@ fn firewall_rules_control_access_to_published_ports() {
 
     let error = node.fails(1, &["firewall", "rm", "any"]);
     assert!(error.contains("no such firewall rule"), "{error}");
+}
+
+#[test]
+fn system_check_recognizes_the_nodes_own_ports_and_bridges() {
+    let node = Node::start_with(&["--default-address-pool", "base=10.77.0.0/16,size=24"]).with_busybox();
+    run(&node, "web", "80:80", "exec httpd -f -h /etc");
+
+    // The exit status depends on the machine that runs the test.
+    let mut check = node.host_command(orca_binary());
+    check.args(["-H", &node.address(), "system", "check", "--format", "{{.State}} {{.Of}}: {{.Finding}}"]);
+    let found = String::from_utf8(check.output().unwrap().stdout).unwrap();
+    assert!(found.contains("ok 80/tcp: used by Orca"), "{found}");
+    assert!(found.contains("ok local pools: 10.77.1.0/24"), "{found}");
+    assert!(!found.contains("10.77.0.0/24 overlaps"), "{found}");
+
+    let remote = node.host_command(orca_binary()).args(["-H", "ssh://other", "system", "check"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&remote.stderr).contains("checking the remote host"), "{remote:?}");
 }

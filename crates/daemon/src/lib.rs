@@ -13,6 +13,7 @@
 //! - `reload`: applies a changed configuration on SIGHUP
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
+//! - [`host_check`]: reports what would go wrong on this host
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -25,6 +26,7 @@ mod config;
 mod demo_image;
 mod error;
 mod grpc;
+pub mod host_check;
 mod metrics;
 mod node;
 mod policy;

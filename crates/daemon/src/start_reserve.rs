@@ -16,7 +16,7 @@ const RESERVE_BYTES: u64 = 32 << 20;
 /// With less free space than this, a start uses the reserve. The manager accepts no changes below it.
 const LOW_BYTES: u64 = 8 << 20;
 /// The reserve grows only while this much space is free.
-const AMPLE_BYTES: u64 = 4 * RESERVE_BYTES;
+pub const AMPLE_BYTES: u64 = 4 * RESERVE_BYTES;
 const REFILL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Releases a part of the reserve if the disk is full.

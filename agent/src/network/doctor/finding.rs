@@ -9,7 +9,7 @@ use net::peers::PeerState;
 use net::plan::{AttachmentPlan, Drift, Family};
 use net::probe::Echo;
 
-/// The result of one `network doctor` check.
+/// The result of one check of `network doctor` or `system check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The part of the network path that was checked, such as `kernel`, `mesh` or `port`.

@@ -24,11 +24,10 @@ use crate::Result;
 use crate::offload::blocking;
 use crate::record::ContainerView;
 
-pub use finding::Finding;
-pub(super) use finding::check_conntrack;
 use finding::{
     ContainerNetworkState, ProbeResult, check_assignments, check_container, check_kernel, check_mesh, check_probe,
 };
+pub use finding::{Finding, check_conntrack};
 
 /// Timeout for each probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -23,6 +23,8 @@ use crate::logging;
 use crate::opts::address_flags::AddressFlags;
 use crate::opts::{flags, service_flags};
 
+pub use config::read_config;
+
 /// The journald socket (`systemd-journald.socket`).
 const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
 

@@ -2,6 +2,7 @@
 
 mod audit;
 mod audit_sources;
+mod check;
 mod cluster_events;
 mod df;
 pub mod events;
@@ -25,6 +26,8 @@ pub use version::{VersionArgs, version};
 pub enum SystemCommand {
     /// Show the audit log of changes to the cluster
     Audit(audit::AuditArgs),
+    /// Check this host for problems that would affect Orca
+    Check(check::CheckArgs),
     /// Show disk usage of images, containers and volumes
     Df(df::UsageArgs),
     /// Proxy the stdio stream to the daemon connection (used for ssh:// addresses)
@@ -45,6 +48,7 @@ pub enum SystemCommand {
 pub async fn run_system(host: &DaemonTarget, command: SystemCommand) -> Result<()> {
     match command {
         SystemCommand::Audit(args) => audit::audit(host, args).await,
+        SystemCommand::Check(args) => check::check(host, args).await,
         SystemCommand::Df(args) => df::usage(host, args).await,
         SystemCommand::DialStdio => client::dial_stdio(host).await,
         SystemCommand::Info(args) => info::info(host, args).await,

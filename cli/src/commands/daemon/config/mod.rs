@@ -184,6 +184,18 @@ pub fn load(args: &DaemonArgs) -> Result<Loaded> {
     Ok(loaded)
 }
 
+/// Returns the configuration of a daemon that has no flags but `config_file`, and prints the warnings about it.
+///
+/// # Errors
+/// Fails like [`load`].
+pub fn read_config(config_file: Option<PathBuf>) -> Result<daemon::Config> {
+    let defaults = parse_flags(&Flags::new()).map_err(Error::Usage)?;
+    let loaded = load(&DaemonArgs { config_file, ..defaults })?;
+
+    loaded.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
+    Ok(loaded.config)
+}
+
 /// Returns the text of the file at `path` after the `given` flags have replaced their keys, and its configuration.
 ///
 /// # Errors
