@@ -134,14 +134,12 @@ impl Client {
         self.target_node.as_deref()
     }
 
-    /// Connects to the daemon. If none is running at the default address, starts one in the background first, except in
-    /// a dry run.
+    /// Connects to the daemon. If none is running at the default address, first waits for the systemd service or starts
+    /// a daemon in the background, except in a dry run.
     pub async fn connect_or_start(host: &DaemonTarget) -> Result<Self> {
         match Self::connect(host).await {
-            Err(Error::Connect(api::Error::NoSocket { .. } | api::Error::Refused { .. }))
-                if !host.explicit && !host.dry_run =>
-            {
-                autostart::start().await?;
+            Err(error) if autostart::is_daemon_down(&error) && !host.explicit && !host.dry_run => {
+                autostart::ensure_running(host).await?;
                 Self::connect(host).await
             }
             result => result,

@@ -34,10 +34,10 @@ pub enum Error {
         reason: &'static str,
     },
     /// The daemon's socket does not exist.
-    #[error("there is no daemon socket at {}; is the daemon running? start it with `orca daemon`", path.display())]
+    #[error("there is no daemon socket at {}; is the daemon running? start it with `orca daemon`, or `systemctl start orca` if it is a service", path.display())]
     NoSocket { path: PathBuf },
     /// The socket exists but refuses connections, because its daemon has exited.
-    #[error("no daemon is listening at {}; is it running? start it with `orca daemon`", path.display())]
+    #[error("no daemon is listening at {}; is it running? start it with `orca daemon`, or `systemctl start orca` if it is a service", path.display())]
     Refused { path: PathBuf },
     /// The user lacks permission to access the socket.
     #[error("permission denied for the daemon socket at {}; use sudo, or join the group that owns the socket", path.display())]
