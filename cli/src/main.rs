@@ -37,6 +37,7 @@ mod registry;
 mod server_tls;
 mod stdio;
 
+use std::ffi::CStr;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -48,8 +49,15 @@ fn main() -> ExitCode {
 
     let mut args = std::env::args_os();
     let is_init = args.next().is_some_and(|program| program.as_encoded_bytes().ends_with(b"docker-init"));
+    let subcommand = args.next();
+    let subcommand = subcommand.as_deref().and_then(|word| word.to_str());
+    if let Some(name) = process_name(subcommand) {
+        // The name is only informative.
+        let _ = rustix::thread::set_name(name);
+    }
+
     // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.
-    match args.next().as_deref().and_then(|word| word.to_str()) {
+    match subcommand {
         Some("shim") => shim::main(args),
         Some("init") => shim::init_main(args),
         Some("--") if is_init => shim::init_main(args),
@@ -66,5 +74,20 @@ fn main() -> ExitCode {
         Some("demo") => demo::main(args),
         Some("__complete") => commands::completion::dynamic::main(args),
         _ => commands::main(),
+    }
+}
+
+/// Returns the name for `ps`, `ss` and the journal, of at most 15 bytes. The kernel's default is the executed file's
+/// name, which is `exe` or a number for a process that was started through `/proc/self`.
+fn process_name(subcommand: Option<&str>) -> Option<&'static CStr> {
+    match subcommand {
+        Some("shim") => Some(c"orca-shim"),
+        Some("netd") => Some(c"orca-netd"),
+        Some("proxy") => Some(c"orca-proxy"),
+        Some("unpack") => Some(c"orca-unpack"),
+        Some("files") => Some(c"orca-files"),
+        // These run in containers, where programs expect names such as `docker-init`.
+        Some("init" | "--" | "env" | "demo") => None,
+        _ => Some(c"orca"),
     }
 }

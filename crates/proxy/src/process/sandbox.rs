@@ -18,7 +18,6 @@ const OPEN_FILES: u64 = 1 << 20;
 pub fn detach() -> Result<(), StartError> {
     // This fails harmlessly for a session leader.
     let _ = process::setsid();
-    let _ = thread::set_name(c"orca-proxy");
     let entries = std::fs::read_dir("/proc/self/fd").map_err(failed("list the open files"))?;
     let open: Vec<RawFd> = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
