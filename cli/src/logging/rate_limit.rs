@@ -10,6 +10,8 @@ use tracing_subscriber::fmt::format::{Format, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use super::journal;
+
 /// The number of identical lines that are logged per [`WINDOW`].
 const LINES_PER_WINDOW: u64 = 5;
 const WINDOW: Duration = Duration::from_secs(60);
@@ -53,9 +55,10 @@ impl Limiter {
 }
 
 /// The default event format, except that it omits lines that repeat too often. Lines are identical if they have the
-/// same callsite, spans, message and fields.
+/// same callsite, spans, message and fields. In the journal, a line has a priority instead of a timestamp.
 pub struct RateLimitedFormat {
     format: Format,
+    is_journal: bool,
     hasher: RandomState,
     start: Instant,
     limiter: Mutex<Limiter>,
@@ -64,7 +67,13 @@ pub struct RateLimitedFormat {
 impl RateLimitedFormat {
     pub fn new(coloured: bool) -> Self {
         let format = Format::default().with_ansi(coloured);
-        Self { format, hasher: RandomState::new(), start: Instant::now(), limiter: Mutex::default() }
+        Self {
+            format,
+            is_journal: journal::is_stderr(),
+            hasher: RandomState::new(),
+            start: Instant::now(),
+            limiter: Mutex::default(),
+        }
     }
 }
 
@@ -79,8 +88,17 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> std::fmt::Result {
-        if !matches!(*event.metadata().level(), Level::WARN | Level::INFO) {
-            return self.format.format_event(context, writer, event);
+        let level = *event.metadata().level();
+        let write_line = |mut output: Writer<'_>| -> std::fmt::Result {
+            if self.is_journal {
+                output.write_str(journal::priority_prefix(level))?;
+                Format::default().without_time().format_event(context, output, event)
+            } else {
+                self.format.format_event(context, output, event)
+            }
+        };
+        if !matches!(level, Level::WARN | Level::INFO) {
+            return write_line(writer);
         }
 
         let mut text = String::new();
@@ -89,10 +107,10 @@ where
         let admitted = self.limiter.lock().unwrap_or_else(PoisonError::into_inner).admit(line, self.start.elapsed());
         match admitted {
             None => Ok(()),
-            Some(0) => self.format.format_event(context, writer, event),
+            Some(0) => write_line(writer),
             Some(suppressed) => {
                 text.clear();
-                self.format.format_event(context, Writer::new(&mut text), event)?;
+                write_line(Writer::new(&mut text))?;
                 writeln!(writer, "{} (identical lines suppressed: {suppressed})", text.trim_end())
             }
         }
@@ -121,6 +139,19 @@ mod tests {
         assert_eq!(limiter.windows.len(), TRACKED_MAX);
         limiter.admit(5000, WINDOW);
         assert_eq!(limiter.windows.len(), 1);
+    }
+
+    #[test]
+    fn journal_lines_have_a_priority_and_no_timestamp() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap()).with_ansi(false);
+        let format = RateLimitedFormat { is_journal: true, ..RateLimitedFormat::new(false) };
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(lines.event_format(format)), || {
+            tracing::error!(target: "agent", "one");
+            tracing::warn!(target: "agent", "two");
+        });
+
+        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "<3>ERROR agent: one\n<4> WARN agent: two\n");
     }
 
     #[test]

@@ -11,6 +11,7 @@ const RAW: &[&str] =
 const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
     ("logging/mod.rs", "log lines with escaped fields"),
+    ("logging/journal.rs", "nothing: it only identifies the stream"),
     ("stdio.rs", "a container's own output"),
     ("commands/container/logs.rs", "a container's own output"),
     ("log_mux.rs", "a container's own output"),

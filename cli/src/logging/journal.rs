@@ -1,0 +1,43 @@
+//! The conventions for logging to the systemd journal through standard error.
+
+use std::os::fd::AsFd;
+
+use tracing::Level;
+
+/// Returns whether standard error is connected to the journal.
+pub fn is_stderr() -> bool {
+    std::env::var("JOURNAL_STREAM").is_ok_and(|value| identifies(&value, std::io::stderr()))
+}
+
+/// Returns whether `value` is the `DEVICE:INODE` of `stream`. A process whose output is redirected still inherits the
+/// variable (systemd.exec(5)).
+fn identifies(value: &str, stream: impl AsFd) -> bool {
+    rustix::fs::fstat(stream).is_ok_and(|status| value == format!("{}:{}", status.st_dev, status.st_ino))
+}
+
+/// Returns the prefix that gives a line the priority for `level` (sd-daemon(3)).
+pub fn priority_prefix(level: Level) -> &'static str {
+    match level {
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn redirected_stream_is_not_the_journal() {
+        let journal = tempfile::tempfile().unwrap();
+        let metadata = journal.metadata().unwrap();
+        let value = format!("{}:{}", metadata.dev(), metadata.ino());
+
+        assert!(identifies(&value, &journal));
+        assert!(!identifies(&value, tempfile::tempfile().unwrap()));
+    }
+}
