@@ -14,6 +14,8 @@ const INSTALL: &str = r#"
     tar -xzf orca-*.tar.gz
     orca-*/bin/orca --version
     grep -q '^ExecStart=/usr/local/bin/orca daemon' orca-*/lib/systemd/system/orca.service
+    # The tests may run on a debug build.
+    lintian --allow-root --fail-on error,warning --suppress-tags unstripped-binary-or-object orca-engine_*.deb >&2
 
     mkdir layers && mount -t tmpfs tmpfs layers
     for dir in etc usr var; do
@@ -23,8 +25,11 @@ const INSTALL: &str = r#"
     # Hide the host's systemd from the maintainer scripts, and the dpkg settings that skip man pages.
     mount -t tmpfs tmpfs /run
     rm -rf /etc/dpkg/dpkg.cfg.d /etc/orca
+    # Indexing the man pages would take most of the time.
+    rm -f /var/lib/man-db/auto-update
     export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
     rm -f /usr/local/bin/docker* /usr/bin/docker* /usr/sbin/docker*
+    rm -rf /etc/init.d/docker /etc/systemd/system/docker.* /usr/lib/systemd/system/docker.*
 
     dpkg --install orca-engine_*.deb
     /usr/bin/orca --version
@@ -33,13 +38,31 @@ const INSTALL: &str = r#"
     test "$(readlink /usr/bin/docker)" = orca
     zcat /usr/share/man/man1/orca-run.1.gz | grep -q publish
     bash -c '. /usr/share/bash-completion/completions/orca && complete -p orca'
+    systemd-analyze verify --man=no --recursive-errors=no orca.service
+
+    # An upgrade does not enable a service that was disabled.
+    rm /etc/systemd/system/multi-user.target.wants/orca.service
     dpkg --install orca-engine_*.deb
+    test ! -L /etc/systemd/system/multi-user.target.wants/orca.service
+
+    # Orca stands in for docker.service, unless it would inherit Docker's drop-ins.
+    printf '[Unit]\nRequires=docker.service\n[Service]\nExecStart=/bin/true\n' >/etc/systemd/system/shop.service
+    systemd-analyze verify --man=no --generators shop.service
+    install -D /dev/null /etc/systemd/system/docker.service.d/override.conf
+    /usr/lib/systemd/system-generators/orca-docker-generator . . .
+    test ! -L docker.service
 
     mkdir -p /var/lib/orca && touch /var/lib/orca/data
     dpkg --purge orca-engine
     test ! -e /usr/bin/orca
     test -e /var/lib/orca/data
     test ! -L /usr/bin/docker
+
+    # A masked unit does not fail the installation, and stays masked.
+    ln -s /dev/null /etc/systemd/system/orca.service
+    dpkg --install orca-engine_*.deb
+    dpkg --purge orca-engine
+    rm /etc/systemd/system/orca.service
 
     # Install the tarball's binary as a service, with a systemctl that does nothing.
     groupdel orca
