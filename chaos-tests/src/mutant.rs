@@ -5,6 +5,7 @@ mod hosts;
 pub mod placement;
 pub mod recovery;
 pub mod schedules;
+pub mod shutdown;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -96,6 +97,8 @@ pub enum Mutant {
     Recovery(recovery::Bug),
     /// A bug in scheduled jobs.
     Schedule(schedules::Bug),
+    /// A bug in the shutdown of a node.
+    Shutdown(shutdown::Bug),
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -248,6 +251,7 @@ impl Mutant {
             Self::Canary(bug) => bug.break_plan(state, commands),
             Self::Recovery(bug) => bug.break_plan(state, commands),
             Self::Schedule(bug) => bug.break_plan(state, commands),
+            Self::Shutdown(bug) => bug.break_plan(state, commands),
             Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),

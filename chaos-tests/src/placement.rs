@@ -105,7 +105,7 @@ fn execute(rule: Rule, world: &mut World, mut spec: ServiceSpec) -> Result<(), S
 }
 
 /// Creates or updates a service.
-fn deploy(world: &mut World, spec: &ServiceSpec) {
+pub(crate) fn deploy(world: &mut World, spec: &ServiceSpec) {
     let spec = Box::new(spec.clone());
     let ids = IdSource::new(world.random.next_u128());
     let command = match world.state().service_named(&spec.name) {

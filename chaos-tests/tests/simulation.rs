@@ -166,6 +166,24 @@ fn last_good_release_comes_back_without_an_operator() {
 }
 
 #[test]
+fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
+    use chaos_tests::mutant::shutdown::Bug;
+
+    let run = |seed, mutant| chaos_tests::shutdown::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(8, |seed| run(seed, None)));
+
+    for (bug, reason) in [
+        (Bug::AssignsToStoppingNode, "a node that is shutting down"),
+        (Bug::EvictsBoundTasks, "is bound to its node"),
+        (Bug::EvictsWithoutDestination, "fits nowhere else"),
+        (Bug::NeverEvacuates, "has not ended"),
+    ] {
+        let mut failures = (0..8).filter_map(|seed| run(seed, Some(Mutant::Shutdown(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

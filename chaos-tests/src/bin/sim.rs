@@ -7,7 +7,9 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chaos_tests::{Failure, RunConfig, Summary, canary, recovery, scale, schedules, simulate, simulate_removal};
+use chaos_tests::{
+    Failure, RunConfig, Summary, canary, recovery, scale, schedules, shutdown, simulate, simulate_removal,
+};
 
 const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] [--scenario NAME] | sim --scale TASKS";
 /// The default number of seeds to run.
@@ -87,7 +89,8 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "recovery" => Ok(recovery::simulate),
         "removal" => Ok(simulate_removal),
         "schedules" => Ok(schedules::simulate),
-        _ => Err(format!("unknown scenario {name}; use canary, recovery, removal or schedules")),
+        "shutdown" => Ok(shutdown::simulate),
+        _ => Err(format!("unknown scenario {name}; use canary, recovery, removal, schedules or shutdown")),
     }
 }
 

@@ -8,6 +8,7 @@
 //! - `readiness`: processes that need time to listen
 //! - `removal`: nodes that are removed from the cluster
 //! - `restore`: restores of old backups
+//! - `shutdown`: nodes that shut down
 //! - `volumes`, `moves`: the contents of volumes, and their moves between nodes
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
@@ -26,6 +27,7 @@ mod readiness;
 mod removal;
 mod restore;
 mod session;
+mod shutdown;
 mod users;
 mod volumes;
 

@@ -339,6 +339,10 @@ impl World {
 
         let agent = &mut self.nodes[node];
         let Some(machine) = agent.daemon.machines.get_mut(&id) else { return };
+        if agent.conditions.stopping {
+            machine.suspend_starts();
+        }
+
         let actions = machine.step(event, now);
         let is_removed = machine.state() == ContainerState::Removed;
         self.save(node, id);

@@ -49,7 +49,9 @@ fn check_placement(state: &State, task: &Task, node: &Node) -> Result<(), String
 fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Result<(), String> {
     let is_isolated = |id| state.nodes.get(&id).is_some_and(|node| node.description.conditions.mesh_unreachable);
     let is_reachable = |backend: &Backend| backend.node == from || !is_isolated(from) && !is_isolated(backend.node);
-    let is_up = |backend: &Backend| state.nodes.get(&backend.node).is_some_and(|node| node.state != NodeState::Down);
+    let is_up = |backend: &Backend| {
+        state.nodes.get(&backend.node).is_some_and(|node| node.state != NodeState::Down && !node.is_stopping())
+    };
     let could_serve = |backend: &&Backend| {
         backend.is_serving
             || state

@@ -11,6 +11,7 @@ mod dependencies;
 mod deployed;
 mod drained_before_stop;
 mod durability;
+mod evacuation;
 mod hosts;
 mod jobs;
 mod monotonic;
@@ -58,9 +59,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(deployed::Deployed::default()),
         Box::new(one_writer::OneWriter::default()),
         Box::new(canary::Canary),
+        Box::new(placement::Placement),
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
-        Box::new(placement::Placement),
+        Box::new(evacuation::Evacuation),
         Box::new(monotonic::Monotonic),
         Box::new(moves::Moves::default()),
         Box::new(jobs::Jobs::default()),

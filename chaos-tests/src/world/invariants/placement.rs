@@ -39,6 +39,9 @@ pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> 
     if node.spec.availability != Availability::Active || node.state != NodeState::Ready {
         return Some(format!("{:?} and {:?}", node.spec.availability, node.state));
     }
+    if node.is_stopping() {
+        return Some("shutting down".into());
+    }
 
     let placement = state.services.get(&task.service)?.placement_for(task.spec_version);
     if placement.node.is_some_and(|pinned| pinned != node.id) || task.pinned_node.is_some_and(|bound| bound != node.id)
