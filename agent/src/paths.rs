@@ -93,6 +93,11 @@ impl Paths {
         self.files(id).join("resolv.conf.direct")
     }
 
+    /// Returns the file that names the mount point of the disk with the source of a container's mount `index`.
+    pub fn bind_disk(&self, id: ContainerId, index: usize) -> PathBuf {
+        self.bundle(id).join(format!("disk-{index}"))
+    }
+
     /// Returns a container's current log file.
     pub fn log(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join(format!("{id}-json.log"))

@@ -3,6 +3,7 @@
 //! - [`Volumes`]: the node's volumes, of the types that `driver` supports
 //! - [`RefCountedMounts`]: reference-counted mounts on the host
 //! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
+//! - [`late_disk`]: refuses host paths whose disk is not mounted yet
 //! - `populate`: copies files from the image into empty volumes
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
@@ -12,6 +13,7 @@ mod driver;
 pub mod etc_files;
 mod hosts_file;
 mod init;
+pub mod late_disk;
 mod populate;
 mod prepare;
 mod refcount;

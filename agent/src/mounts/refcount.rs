@@ -192,7 +192,7 @@ fn canonical(path: &Path) -> PathBuf {
 }
 
 /// Decodes mountinfo's octal escapes for space, tab, newline and backslash.
-fn unescape(field: &str) -> PathBuf {
+pub(super) fn unescape(field: &str) -> PathBuf {
     let mut text = field.to_owned();
     for (escape, plain) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
         text = text.replace(escape, plain);

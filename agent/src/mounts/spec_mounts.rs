@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use model::{Mount, MountSource, Propagation, Recursive, Setting};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
+use super::late_disk;
 use super::prepare::{MountContext, bind, relabel_shared};
 use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
@@ -45,7 +46,13 @@ pub fn prepare_mount(
             Ok(bind(&mount.target, source, true, Propagation::Rprivate))
         }
         MountSource::Bind { path, create, propagation, recursive, relabel } => {
+            let disk_record = sources.paths.bind_disk(record.id, index);
+            late_disk::check(Path::new(path), Some(&disk_record))?;
             let source = host_path(path, *create)?;
+            if sources.for_run(record) && !record.auto_remove {
+                late_disk::remember(&source, &disk_record);
+            }
+
             // Relabeling has no effect without SELinux. The user gets a warning when the container is created.
             if let Some(label) = relabel.filter(|_| has_selinux() && sources.for_run(record)) {
                 super::relabel::relabel(&source, label, record)?;

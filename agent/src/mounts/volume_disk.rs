@@ -15,7 +15,7 @@ use super::refcount::{is_mounted, mount_table};
 use crate::{Error, Result};
 
 /// Returns the mount point and the type of the file system that holds `path`.
-fn mount_of(path: &Path) -> Result<Option<(PathBuf, String)>> {
+pub(super) fn mount_of(path: &Path) -> Result<Option<(PathBuf, String)>> {
     let Ok(path) = fs::canonicalize(path) else { return Ok(None) };
     let mounts = mount_table()?.into_iter().filter(|(point, _)| path.starts_with(point));
     Ok(Some(mounts.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default()))

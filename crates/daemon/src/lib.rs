@@ -44,6 +44,7 @@ pub mod upgrade;
 
 pub use agent::archive::main as files_main;
 pub use agent::bundle::BUILT_IN_RUNTIME;
+pub use agent::mounts::late_disk;
 pub use agent::{Logging, UsernsConfig};
 pub use config::Config;
 pub use error::{Error, Result};

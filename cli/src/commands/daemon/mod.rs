@@ -238,7 +238,9 @@ fn absolute(path: &Path) -> String {
 /// Runs the daemon until it is stopped, validates its configuration, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
     if args.validate {
-        for warning in config::load(&args)?.warnings {
+        let loaded = config::load(&args)?;
+        config::check_disk(&args, &loaded.config)?;
+        for warning in loaded.warnings {
             eprintln!("WARNING: {warning}");
         }
         eprintln!("configuration OK");
@@ -254,11 +256,19 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     }
 
     let loaded = config::load(&args)?;
-    let skips_file = config::path(&args).is_none() && Path::new(config::DEFAULT_PATH).exists();
+    config::check_disk(&args, &loaded.config)?;
+
+    // A daemon that is neither configured nor a service leaves nothing in /etc.
+    let has_file = Path::new(config::DEFAULT_PATH).exists();
+    let disk_record = config::disk_record(&args).filter(|_| has_file || std::env::var_os("NOTIFY_SOCKET").is_some());
+    let skips_file = config::path(&args).is_none() && has_file;
     let source = Arc::new(config::Source::new(args, &loaded));
     logging::init_daemon(loaded.filter, Path::new(autostart::LOG_PATH));
     if skips_file {
         tracing::info!("with --data-dir or --run-dir, {} is read only if --config-file names it", config::DEFAULT_PATH);
+    }
+    if let Some(record) = disk_record {
+        daemon::late_disk::remember(&loaded.config.data_dir, record);
     }
 
     match daemon::run(loaded.config, source).map_err(|error| Error::Server(error.into()))? {

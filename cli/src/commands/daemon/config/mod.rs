@@ -24,6 +24,9 @@ use crate::error::{Error, Result};
 /// The configuration file of the host's daemon.
 pub const DEFAULT_PATH: &str = "/etc/orca/daemon.json";
 
+/// Names the mount point of the disk with the data directory of the host's daemon.
+const DISK_RECORD: &str = "/etc/orca/data-root.disk";
+
 const DOCKER_PATH: &str = "/etc/docker/daemon.json";
 
 /// Unparsed values of the daemon's flags, by long name.
@@ -162,6 +165,21 @@ pub fn path(args: &DaemonArgs) -> Option<PathBuf> {
     args.config_file.clone().or_else(|| is_default.then(|| DEFAULT_PATH.into()))
 }
 
+/// Returns the record of the data directory's disk, which only the host's daemon has.
+pub fn disk_record(args: &DaemonArgs) -> Option<&'static Path> {
+    (path(args)? == Path::new(DEFAULT_PATH)).then_some(Path::new(DISK_RECORD))
+}
+
+/// Checks that the disk of the data directory is mounted. Without it, a daemon would start as a new node, and later
+/// overwrite the real one's files.
+///
+/// # Errors
+/// Fails if the disk is missing.
+pub fn check_disk(args: &DaemonArgs, config: &daemon::Config) -> Result<()> {
+    daemon::late_disk::check(Path::new(&super::absolute(&config.data_dir)), disk_record(args))
+        .map_err(|error| Error::Start { action: "start", reason: error.to_string() })
+}
+
 /// Reads the configuration file, combines it with the command line, and validates the result.
 ///
 /// # Errors
@@ -187,10 +205,12 @@ pub fn load(args: &DaemonArgs) -> Result<Loaded> {
 /// Returns the configuration of a daemon that has no flags but `config_file`, and prints the warnings about it.
 ///
 /// # Errors
-/// Fails like [`load`].
+/// Fails like [`load`] and [`check_disk`].
 pub fn read_config(config_file: Option<PathBuf>) -> Result<daemon::Config> {
     let defaults = parse_flags(&Flags::new()).map_err(Error::Usage)?;
-    let loaded = load(&DaemonArgs { config_file, ..defaults })?;
+    let args = DaemonArgs { config_file, ..defaults };
+    let loaded = load(&args)?;
+    check_disk(&args, &loaded.config)?;
 
     loaded.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     Ok(loaded.config)
@@ -239,7 +259,7 @@ impl daemon::ConfigSource for Source {
     }
 
     fn check(&self) -> Result<(), String> {
-        load(&self.args).map(drop).map_err(|error| error.to_string())
+        load(&self.args).and_then(|loaded| check_disk(&self.args, &loaded.config)).map_err(|error| error.to_string())
     }
 
     fn reload(&self) -> Result<daemon::Reloaded, String> {

@@ -1,0 +1,136 @@
+//! Keeps a host path from being used before its disk is mounted, when it would be an empty directory on another disk.
+//!
+//! A disk is expected wherever `/etc/fstab` mounts one above the path, and where the path's disk was at its last use.
+//! The caller chooses the record, a file that names that mount point.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use sys::fs::{Durability, write_atomic};
+
+use super::refcount::{mount_table, unescape};
+use super::volume_disk::mount_of;
+use crate::{Error, Result};
+
+const FSTAB: &str = "/etc/fstab";
+
+/// Checks that the disks that should hold `path` are mounted. Neither `path` nor `record` need exist.
+///
+/// # Errors
+/// Fails if a disk is missing, or if the mount table cannot be read.
+pub fn check(path: &Path, record: Option<&Path>) -> Result<()> {
+    let resolved = resolve(path);
+    let require = |point: &Path, remedy: &str| -> Result<()> {
+        let is_above = path.starts_with(point) || resolved.starts_with(point);
+        if !is_above || has_disk(point)? {
+            return Ok(());
+        }
+        let point = point.display();
+        let reason = format!("its disk is not mounted at {point}; mount it, or {remedy} if the disk is gone for good");
+        Err(Error::io("use", path)(io::Error::other(reason)))
+    };
+
+    for point in boot_mounts(&String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default())) {
+        require(&point, &format!("remove it from {FSTAB}"))?;
+    }
+    if let Some(record) = record
+        && let Some(point) = recorded(record)
+    {
+        require(&point, &format!("delete {}", record.display()))?;
+    }
+    Ok(())
+}
+
+/// Writes the mount point of the disk of `path` to `record`. Only logs a failure, so that a full or read-only file
+/// system does not prevent a start.
+pub fn remember(path: &Path, record: &Path) {
+    if let Err(error) = update_record(path, record) {
+        tracing::warn!(%error, path = %path.display(), "failed to record the disk of a path");
+    }
+}
+
+fn update_record(path: &Path, record: &Path) -> Result<()> {
+    let existing = path.ancestors().find(|it| it.exists()).unwrap_or(path);
+    let point = mount_of(existing)?.filter(|(point, kind)| can_be_late(point, kind, record)).map(|(point, _)| point);
+    if point == recorded(record) {
+        return Ok(());
+    }
+
+    let Some(point) = point else { return fs::remove_file(record).map_err(Error::io("remove", record)) };
+    if let Some(parent) = record.parent() {
+        fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
+    }
+    let text = format!("{}\n", point.display());
+    write_atomic(record, text.as_bytes(), 0o644, Durability::Synced).map_err(Error::io("write", record))
+}
+
+/// Returns whether a mount has files that outlive a boot, and can be missing while `record` is readable.
+fn can_be_late(point: &Path, kind: &str, record: &Path) -> bool {
+    !record.starts_with(point) && !matches!(kind, "tmpfs" | "ramfs" | "devtmpfs" | "proc" | "sysfs" | "cgroup2")
+}
+
+fn recorded(record: &Path) -> Option<PathBuf> {
+    fs::read_to_string(record).ok()?.lines().next().map(PathBuf::from)
+}
+
+/// Resolves the symbolic links in the part of `path` that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let through = |base: &Path| Some(fs::canonicalize(base).ok()?.join(path.strip_prefix(base).ok()?));
+    path.ancestors().find_map(through).unwrap_or_else(|| path.into())
+}
+
+fn has_disk(point: &Path) -> Result<bool> {
+    // Opening the directory triggers an automount.
+    let _opened = fs::read_dir(point);
+    let point = resolve(point);
+    Ok(mount_table()?.iter().any(|(mounted, kind)| *mounted == point && kind != "autofs"))
+}
+
+/// Returns the mount points in an fstab(5), other than the root, that are mounted without a user's command.
+fn boot_mounts(fstab: &str) -> Vec<PathBuf> {
+    let parse = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let point = unescape(fields.nth(1)?);
+        let is_manual = fields.nth(1).is_some_and(|options| options.split(',').any(|option| option == "noauto"));
+        (point.is_absolute() && point.parent().is_some() && !is_manual).then_some(point)
+    };
+    fstab.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_automatic_mounts_are_expected() {
+        let fstab = "a / ext4 rw\n #b /old xfs rw\n\nc none swap sw\nd /usb vfat ro,noauto\ne\t/a\\040b/ xfs nofail\n";
+        assert_eq!(boot_mounts(fstab), [PathBuf::from("/a b")]);
+    }
+
+    #[test]
+    fn only_other_persistent_mounts_are_recorded() {
+        let record = Path::new("/var/lib/record");
+        assert!(can_be_late(Path::new("/data"), "zfs", record));
+        assert!(!can_be_late(Path::new("/var"), "ext4", record));
+        assert!(!can_be_late(Path::new("/run/user/1000"), "tmpfs", record));
+    }
+
+    #[test]
+    fn path_is_refused_until_the_record_of_its_missing_disk_is_deleted() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().canonicalize().unwrap();
+        let record = dir.join("record");
+        fs::create_dir(dir.join("disk")).unwrap();
+        std::os::unix::fs::symlink("disk", dir.join("link")).unwrap();
+        fs::write(&record, format!("{}/disk\n", dir.display())).unwrap();
+
+        for name in ["disk", "disk/a/b", "link/a"] {
+            let error = check(&dir.join(name), Some(&record)).unwrap_err().to_string();
+            assert!(error.contains("its disk is not mounted"), "{error}");
+        }
+        check(&dir.join("disk2"), Some(&record)).unwrap();
+
+        fs::remove_file(&record).unwrap();
+        check(&dir.join("disk"), Some(&record)).unwrap();
+    }
+}
