@@ -7,6 +7,10 @@ use std::sync::Arc;
 use agent::Node;
 use tokio::signal::unix::Signal;
 
+/// Omits the error, which may quote values that not every client of `info` may see.
+const REJECTED: &str =
+    "the last reload found an invalid configuration, with which the daemon cannot restart; see the daemon's log";
+
 /// The origin of a running daemon's configuration. Its methods may block on files.
 pub trait ConfigSource: Send + Sync {
     /// Returns the warnings about the configuration that the daemon started with.
@@ -47,7 +51,10 @@ pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, mut hangups:
             let reloaded = tokio::task::spawn_blocking(move || source.reload()).await;
             match reloaded.map_err(|error| error.to_string()).flatten() {
                 Ok(reloaded) => apply(&node, reloaded),
-                Err(error) => tracing::error!(%error, "failed to reload the configuration; keeping the previous one"),
+                Err(error) => {
+                    tracing::error!(%error, "failed to reload the configuration; keeping the previous one");
+                    add_rejection(&mut node.config_warnings.lock());
+                }
             }
         }
     });
@@ -68,4 +75,22 @@ fn publish_warnings(node: &Node, warnings: Vec<String>) {
         tracing::warn!("{warning}");
     }
     *node.config_warnings.lock() = warnings;
+}
+
+fn add_rejection(warnings: &mut Vec<String>) {
+    warnings.retain(|warning| warning != REJECTED);
+    warnings.push(REJECTED.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejections_add_one_warning() {
+        let mut warnings = vec!["other".to_owned()];
+        add_rejection(&mut warnings);
+        add_rejection(&mut warnings);
+        assert_eq!(warnings, ["other", REJECTED]);
+    }
 }

@@ -34,6 +34,12 @@ const STOP_AT_SHUTDOWN: &str = concat!(
     r#"exec /proc/$MAINPID/exe -H "unix://$0" system stop"#
 );
 
+/// Signals the daemon. A signal has no result, so the outcome comes from validating the daemon's own command line.
+const RELOAD: &str = concat!(
+    "kill -s HUP $MAINPID && ",
+    r#"xargs -0 sh -c 'exec /proc/$MAINPID/exe "$@" --validate' </proc/$MAINPID/cmdline"#
+);
+
 /// Links Docker's socket path to `$0` unless Docker is installed. Runs at every start, because `/run` is a tmpfs.
 const LINK_SOCKET: &str =
     r#"command -v dockerd >/dev/null || test -e /run/docker.sock || ln -sf "$0" /run/docker.sock"#;
@@ -49,6 +55,7 @@ const LINK_SOCKET: &str =
 /// There is no start limit, because a disk or an address may be late. Unlike Docker's, the unit does not enable core
 /// dumps, which would contain secrets.
 fn unit(commands: &str) -> String {
+    let reload = escape(RELOAD);
     format!(
         "[Unit]\n\
          Description=Orca container orchestrator\n\
@@ -61,7 +68,7 @@ fn unit(commands: &str) -> String {
          [Service]\n\
          Type=notify\n\
          {commands}\
-         ExecReload=/bin/sh -c \"kill -s HUP $$MAINPID\"\n\
+         ExecReload=/bin/sh -c \"{reload}\"\n\
          TimeoutStartSec=0\n\
          KillMode=process\n\
          Delegate=yes\n\
@@ -206,6 +213,7 @@ mod tests {
         assert!(unit.contains("\nDelegate=yes\n"));
         assert!(unit.contains("\nExecStart=\"/usr/bin/orca\" daemon\n"));
         assert!(unit.contains(" system stop\" \"/run/orca/orca.sock\"\nExecReload="));
+        assert!(unit.contains(r#"/proc/$$MAINPID/exe \"$$@\" --validate"#));
     }
 
     #[test]
