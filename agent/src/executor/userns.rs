@@ -27,6 +27,25 @@ pub struct UsernsConfig {
     pub databases: PathBuf,
 }
 
+impl UsernsConfig {
+    /// Checks that the user has subordinate IDs, and changes nothing. Those of `default` are reserved at the start.
+    ///
+    /// # Errors
+    /// Fails if the user is unknown or has no subordinate IDs.
+    pub fn validate(&self) -> Result<()> {
+        if self.remap == "default" { Ok(()) } else { self.read_id_map().map(drop) }
+    }
+
+    fn read_id_map(&self) -> Result<IdMap> {
+        let read = |name: &str| read_database(&self.databases.join(name));
+        let passwd = read("passwd")?;
+        let group = read("group")?;
+        let subuid = read("subuid")?;
+        let subgid = read("subgid")?;
+        remap(&self.remap, IdFiles { passwd: &passwd, group: &group, subuid: &subuid, subgid: &subgid })
+    }
+}
+
 /// The first kernel version in which overlayfs supports idmapped layers.
 const IDMAPPED_LAYERS: (u32, u32) = (5, 19);
 
@@ -50,12 +69,7 @@ pub fn load_id_map(users: &UsernsConfig, data: &Path, kernel: (u32, u32)) -> Res
         reserve(&users.databases.join("subgid"))?;
     }
 
-    let read = |name: &str| read_database(&users.databases.join(name));
-    let passwd = read("passwd")?;
-    let group = read("group")?;
-    let subuid = read("subuid")?;
-    let subgid = read("subgid")?;
-    let map = remap(wanted, IdFiles { passwd: &passwd, group: &group, subuid: &subuid, subgid: &subgid })?;
+    let map = users.read_id_map()?;
 
     if kernel < IDMAPPED_LAYERS {
         let (major, minor) = kernel;

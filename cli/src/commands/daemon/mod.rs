@@ -154,6 +154,13 @@ impl DaemonArgs {
             return Err(Error::Flag { flag: "--idmap-binds", value: "true".into(), reason });
         }
 
+        for (flag, dir) in [("--data-dir", &self.data_dir), ("--run-dir", &self.run_dir)] {
+            if let Some(file) = dir.ancestors().find(|it| it.exists() && !it.is_dir()) {
+                let reason = format!("{} is not a directory", file.display());
+                return Err(Error::Flag { flag, value: dir.display().to_string(), reason });
+            }
+        }
+
         // A copy of Docker's configuration file names Docker's directory, where Orca would take over the volumes.
         if ["engine-id", "image/overlay2"].iter().any(|name| self.data_dir.join(name).exists()) {
             let reason = "this is Docker's data directory, which Orca cannot share; choose another one".into();
@@ -240,6 +247,10 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     if args.validate {
         let loaded = config::load(&args)?;
         config::check_disk(&args, &loaded.config)?;
+        if let Some(users) = &loaded.config.users {
+            users.validate().map_err(|error| Error::Start { action: "start", reason: error.to_string() })?;
+        }
+
         for warning in loaded.warnings {
             eprintln!("WARNING: {warning}");
         }

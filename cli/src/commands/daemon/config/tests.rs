@@ -137,3 +137,8 @@ fn daemon_with_own_directory_does_not_read_the_default_file() {
     assert_eq!(file("--run-dir /a"), None);
     assert_eq!(file("--run-dir /a --config-file /b"), Some(PathBuf::from("/b")));
 }
+
+#[test]
+fn data_root_below_a_file_is_rejected() {
+    assert!(check("--debug", r#"{"data-root": "/dev/null/orca"}"#).is_err());
+}
