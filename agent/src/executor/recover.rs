@@ -1,6 +1,6 @@
 //! Recovers the state of containers that the previous daemon started.
 
-use model::shim::{ERROR_FILE, Failure, SPEC_FILE, ShimSpec, Status};
+use model::shim::{ERROR_FILE, Failure, SHUTDOWN_FILE, SPEC_FILE, ShimSpec, Status};
 use model::{ContainerId, ContainerPhase, Timestamp};
 
 use super::Executor;
@@ -48,11 +48,11 @@ impl Executor {
             {
                 return Recovered::Failed { generation };
             }
-            // A server exits with 0 on the shutdown's SIGTERM, although its task is not complete.
+            // A server exits with 0 on the shutdown's SIGTERM, although its work is not complete.
             Recovered::Exited { generation, exit }
                 if exit.code == 0
                     && generation >= record.lifecycle.generation
-                    && record.is_balanced()
+                    && (record.is_balanced() || self.ran_at_shutdown(record.id, generation).await)
                     && !self.paths.recovered_marker().exists() =>
             {
                 return Recovered::Exited { generation, exit: Exit { code: 255, ..exit } };
@@ -76,6 +76,12 @@ impl Executor {
         if let Err(error) = tokio::fs::write(self.paths.recovered_marker(), "").await {
             tracing::warn!(%error, "failed to record that the containers were recovered");
         }
+    }
+
+    /// Returns whether the shim of this run saw the host shut down, which that of a job that ended earlier did not.
+    async fn ran_at_shutdown(&self, id: ContainerId, generation: u64) -> bool {
+        let runs = tokio::fs::read_to_string(self.paths.bundle(id).join(SHUTDOWN_FILE)).await;
+        runs.is_ok_and(|runs| runs.lines().any(|run| run.parse::<u64>() == Ok(generation)))
     }
 
     /// Returns whether the cleanup found no trace of a shim for this run. If the start is still pending, the previous

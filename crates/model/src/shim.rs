@@ -43,6 +43,8 @@ pub const SOCKET_FILE: &str = "shim.sock";
 pub const API_SOCKET_FILE: &str = "api/api.sock";
 /// The [`ExitRecord`], written durably by the shim, or by `orca shim --cleanup` if the shim died before writing it.
 pub const EXIT_FILE: &str = "exit.json";
+/// The generations, one per line, of the runs during which the host's init sent the shim `SIGTERM`.
+pub const SHUTDOWN_FILE: &str = "host-shutdown";
 /// The [`Failure`] of a container that could not be created or started.
 pub const ERROR_FILE: &str = "error.json";
 /// The shim's error log. The file exists only if the shim logged something.

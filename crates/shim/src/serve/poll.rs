@@ -3,6 +3,7 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
+use model::shim::SHUTDOWN_FILE;
 use model::shim::frame::Kind;
 
 use super::splice::Splicer;
@@ -175,8 +176,12 @@ impl Supervisor {
         let mut children = false;
         while let Ok(Some(info)) = self.signals.read_signal() {
             children |= i32::try_from(info.ssi_signo) == Ok(libc::SIGCHLD);
+            // At the end of a shutdown, systemd signals all processes, including the container's.
+            if i32::try_from(info.ssi_signo) == Ok(libc::SIGTERM) && info.ssi_pid == 1 {
+                self.bundle.append_log(SHUTDOWN_FILE, &format!("{}\n", self.spec.run_generation));
+            }
         }
-        // Other signals (SIGTERM, SIGINT, SIGHUP, …) are ignored. A shim exits only when its container does.
+        // No signal ends a shim. It exits only when its container does.
         if children {
             self.reap();
         }
