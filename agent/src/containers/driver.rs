@@ -284,6 +284,11 @@ impl ContainerManagerInner {
         self.end_drain(id);
         let ready = async {
             self.await_confirmation(id).await?;
+            // A stop of the node cuts the waits short.
+            if self.state.lock().is_stopping {
+                return Err(Error::NodeStopping);
+            }
+
             self.check_proxy_ports(id).await?;
             self.check_second_writer(id)?;
             self.check_volumes(id, Volumes::identify).await?;

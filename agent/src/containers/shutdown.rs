@@ -23,6 +23,7 @@ impl ContainerManager {
     /// Leaves all further starts and restarts to the next daemon.
     pub(crate) fn suspend_starts(&self) {
         self.shared.state.lock().is_stopping = true;
+        self.shared.changes.send_modify(|count| *count += 1);
     }
 
     pub(super) fn check_not_stopping(&self) -> Result<()> {

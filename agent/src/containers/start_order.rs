@@ -61,11 +61,12 @@ impl ContainerManagerInner {
         self.wait_while(PEER_TIMEOUT, |state| state.awaits_peer(id)).await;
     }
 
-    /// Waits until `condition` is false, but at most for `timeout`.
+    /// Waits until `condition` is false or the node is stopping, but at most for `timeout`.
     pub(super) async fn wait_while(&self, timeout: Duration, condition: impl Fn(&State) -> bool) {
         let mut changes = self.changes.subscribe();
         let deadline = tokio::time::Instant::now() + timeout;
-        while condition(&self.state.lock()) {
+        let waits = |state: &State| !state.is_stopping && condition(state);
+        while waits(&self.state.lock()) {
             if !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
                 return;
             }
