@@ -442,7 +442,7 @@ impl StateMachine {
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
 
-        let interrupted = self.interruption.take().is_some();
+        let interrupted = self.interruption.take() == Some(Interruption::Saved);
         let run_start = self.run_started_at.take();
         let post_start_done = self.is_post_start_done();
         let post_start_failed = self.post_start_failed;

@@ -113,3 +113,16 @@ fn next_daemon_finishes_an_interruption() {
         assert_eq!(harness.machine.restart_count(), 0);
     }
 }
+
+#[test]
+fn job_that_ends_before_its_interruption_is_saved_is_complete() {
+    let mut harness = Harness::running(policy(RestartCondition::OnFailure));
+    harness.machine.suspend_starts();
+    harness.step(Event::Interrupt);
+    harness.exited(0);
+    harness.step(Event::InterruptSaved);
+    restart_daemon(&mut harness);
+
+    assert_eq!(harness.step(Event::Tick), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Complete);
+}
