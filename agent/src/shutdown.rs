@@ -32,10 +32,16 @@ pub async fn stop_node(node: &Node, has_session: bool) -> Vec<String> {
 /// Waits until the node has left the load balancers, and the replicas that can move have done so.
 async fn evacuate(node: &Node) {
     let deadline = Instant::now() + EVACUATION_TIMEOUT;
+    let mut has_replied = false;
     loop {
         match node.barrier.pass(REPLY_TIMEOUT).await {
             Some(reply) if !reply.is_evacuating => break,
-            Some(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Some(_) if Instant::now() < deadline => {
+                has_replied = true;
+                sleep(POLL_INTERVAL).await;
+            }
+            // The managers may be electing a leader.
+            None if has_replied && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
             _ => {
                 tracing::warn!("the managers have not confirmed that all replicas have moved; stopping them anyway");
                 return;

@@ -230,7 +230,9 @@ impl DirtySet {
             }
         }
 
-        for task in changed.iter().flat_map(|node| after.tasks_on(*node)) {
+        // A changed node may now be able to take the replicas of a stopping one.
+        let stopping = after.nodes.values().filter(|node| node.is_stopping()).map(|node| node.id);
+        for task in changed.iter().copied().chain(stopping).flat_map(|node| after.tasks_on(node)) {
             self.add_slot(task.service, task.slot_key());
         }
         self.nodes.extend(changed);

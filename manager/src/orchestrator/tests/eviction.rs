@@ -146,3 +146,25 @@ fn stopping_node_keeps_replicas_that_fit_nowhere_else() {
         assert_eq!(world.tasks("web"), before);
     }
 }
+
+#[test]
+fn evacuation_does_not_wait_for_a_replacement_on_a_stopping_node() {
+    let mut world = running(2, web(2, UpdateOrder::StartFirst));
+    announce_shutdown(&mut world, node(1));
+    world.reconcile();
+    assert!(evacuation::is_in_progress(&world.state, node(1)));
+
+    announce_shutdown(&mut world, node(2));
+    assert!(!evacuation::is_in_progress(&world.state, node(1)));
+}
+
+#[test]
+fn replicas_of_a_stopping_node_move_to_a_node_that_arrives_later() {
+    let mut world = running(1, web(1, UpdateOrder::StopFirst));
+    announce_shutdown(&mut world, node(1));
+    world.finish();
+
+    world.apply([Command::RegisterNode { node: node(2), description: description() }]);
+    world.finish();
+    assert_eq!(serving(&world), [node(2)]);
+}
