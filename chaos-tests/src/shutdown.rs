@@ -17,7 +17,7 @@ const EVACUATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the containers of a node may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Outages after which the managers have given up none, some and all of the node's tasks.
+/// Outages after which the managers have given up none, some and all of the tasks that do not await a reboot.
 const DOWNTIMES_SECS: [u64; 3] = [2, 15, 75];
 
 /// Runs the simulation. After each reboot, every service must regain its replicas.

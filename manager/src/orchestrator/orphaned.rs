@@ -1,10 +1,11 @@
 //! Orphans the tasks of down nodes, so that they can be replaced. This normally happens immediately, but is delayed in
-//! four cases:
+//! five cases:
 //!
 //! - A singleton task may still be running.
 //! - Most nodes were lost together, which suggests a network failure.
 //! - Only the node's daemon is hung.
 //! - No other node can run the task.
+//! - The node announced its shutdown, and holds the task's data.
 //!
 //! Also gives up the tasks that a node with a failed disk cannot start or stop (ADR 82).
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use model::{Availability, ContainerPhase, Mount, MountSource, Node, NodeState, Task, TaskId, TaskState};
 
+use super::evacuation::leaves_data_behind;
 use crate::liveness::{Liveness, fencing_delay};
 use crate::state::{Command, State};
 
@@ -24,6 +26,8 @@ const MASS_FAILURE_TIMEOUTS: u32 = 6;
 const HUNG_DAEMON_GRACE: Duration = Duration::from_secs(60);
 /// How long orphaning is delayed for a running task that no other node can run.
 const IMMOVABLE_GRACE: Duration = Duration::from_secs(60);
+/// How long orphaning is delayed for a task whose data is on a node that announced its shutdown.
+const REBOOT_GRACE: Duration = Duration::from_secs(300);
 
 /// The decisions for the tasks on down nodes.
 #[derive(Debug, Default, PartialEq)]
@@ -51,6 +55,8 @@ pub enum DelayReason {
     HungDaemon,
     /// No other node can run the task, so replacing it would only restart it when its node returns.
     Immovable,
+    /// The node announced its shutdown, and a replacement would start without the task's data.
+    Reboot,
     /// Most nodes were lost at the same time.
     MassFailure {
         /// The number of lost nodes.
@@ -67,6 +73,7 @@ impl fmt::Display for OrphanDelay {
             DelayReason::HungDaemon => {
                 write!(f, "the daemon is unresponsive but its machine is reachable, which may be temporary")?
             }
+            DelayReason::Reboot => write!(f, "the node holds the task's data, and may only be rebooting")?,
             DelayReason::Immovable => {
                 let seconds = self.remaining.as_secs() + 1;
                 return write!(
@@ -104,6 +111,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
                     .then_some((HUNG_DAEMON_GRACE, DelayReason::HungDaemon)),
                 (needs_no_daemon(task) && is_immovable(state, node, task))
                     .then_some((IMMOVABLE_GRACE, DelayReason::Immovable)),
+                awaits_reboot(state, node, task).then_some((REBOOT_GRACE, DelayReason::Reboot)),
             ];
 
             let longest =
@@ -176,6 +184,15 @@ fn detect_mass_failure(state: &State, liveness: &Liveness, now: Duration) -> Opt
 /// shim stops the container when the lease expires.
 fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fencing_token.is_none()
+}
+
+/// Returns whether the down `node` holds the task's data, and is expected to run the task again.
+fn awaits_reboot(state: &State, node: &Node, task: &Task) -> bool {
+    let is_given_up = node.spec.availability == Availability::Drain || state.has_left(node);
+    node.description.conditions.stopping
+        && !is_given_up
+        && task.desired == TaskState::Running
+        && leaves_data_behind(task)
 }
 
 /// Returns whether no node other than `node` may run a replacement of the task.
@@ -284,6 +301,28 @@ mod tests {
         let endpoints = crate::assignment::assignments(&world.state, node(2)).endpoints;
         let serving = endpoints[&world.service("web").id].backends.iter().filter(|backend| backend.is_serving);
         assert_eq!(serving.map(|backend| backend.node).collect::<Vec<_>>(), [node(2)]);
+    }
+
+    #[test]
+    fn task_with_local_data_waits_for_an_announced_reboot() {
+        for (stopping, has_data) in [(true, true), (true, false), (false, true)] {
+            let mut world = first_node_down(2, false);
+            let mut description = crate::test_fixture::description();
+            description.conditions.stopping = stopping;
+            world.apply([Command::RegisterNode { node: node(1), description }]);
+            world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+
+            let mut task = world.task("web");
+            task.status.has_anonymous_volume = has_data;
+            world.state.put_task(task);
+
+            let mut liveness = Liveness::default();
+            step(&mut liveness, Event::Heartbeat(node(1)), Duration::ZERO);
+            step(&mut liveness, Event::Heartbeat(node(2)), REBOOT_GRACE);
+            let is_kept = |now| orphan_tasks(&world.state, &liveness, now).commands.is_empty();
+            assert_eq!(is_kept(REBOOT_GRACE / 2), stopping && has_data);
+            assert!(!is_kept(REBOOT_GRACE));
+        }
     }
 
     #[test]
