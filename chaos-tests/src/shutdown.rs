@@ -1,4 +1,4 @@
-//! Nodes announce their shutdown, go down and return: one after another, all at once, and all in quick succession.
+//! Nodes announce their shutdown, go down and return: one after another, all together, and all in quick succession.
 
 use std::time::Duration;
 

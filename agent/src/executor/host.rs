@@ -19,7 +19,7 @@ const BOUNDING_SET: &str = "CapBnd:";
 pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     let unified = cgroup::is_unified();
     let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
-    // Until a cgroup has the memory controller, there is no way to tell.
+    // Until a cgroup has the memory controller, this is unknown.
     let swap_v2 = unified && (!any_child_has(ROOT, "memory.max") || any_child_has(ROOT, "memory.swap.max"));
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bounding = status.lines().find_map(|line| line.strip_prefix(BOUNDING_SET));

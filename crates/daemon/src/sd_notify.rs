@@ -17,7 +17,7 @@ pub fn extend_timeout(time: Duration) {
     send(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
 }
 
-/// Returns the exit code of a daemon that a user has told to stay down.
+/// Returns the exit code of a daemon that systemd must not restart.
 pub fn final_exit_code() -> u8 {
     if socket_name().is_some() { NO_RESTART } else { 0 }
 }

@@ -24,7 +24,7 @@ const UNIT: &str = "/etc/systemd/system/orca.service";
 const PACKAGED_UNITS: [&str; 2] = ["/usr/lib/systemd/system/orca.service", "/lib/systemd/system/orca.service"];
 const PACKAGED_PROGRAM: &str = "/usr/bin/orca";
 
-/// The drop-in that tells the package's unit about another run directory or configuration file.
+/// The drop-in that gives the package's unit another run directory or configuration file.
 const DROP_IN: &str = "/etc/systemd/system/orca.service.d/10-paths.conf";
 
 /// Stops the containers of the daemon at `$0` if the host is shutting down. It runs the daemon's own binary, so that

@@ -159,7 +159,7 @@ fn features(facts: &Facts) -> Vec<Check> {
         }
     }
 
-    // This is no error, because a node in a container does not see the modules that its host can load.
+    // This is a warning, because a node in a container does not see the modules that its host can load.
     if !missing_modules.is_empty() {
         all.push(topic.problem(
             Level::Warning,
