@@ -10,7 +10,7 @@ use tracing::Instrument;
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
 use super::shared_volumes::Sharers;
-use super::start_order::Boot;
+use super::start_order::{Boot, boot_grace};
 use super::state::Entry;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
@@ -33,10 +33,12 @@ impl ContainerManagerInner {
         let outcome = {
             let mut state = self.state.lock();
             let is_stopping = state.is_stopping;
+            let is_confirmed = state.is_confirmed;
             let Some(entry) = state.entries.get_mut(&id) else { return };
             if is_stopping {
                 entry.machine.suspend_starts();
             }
+            entry.machine.set_boot_grace(boot_grace(&entry.record.spec, is_confirmed));
 
             let before = StateSnapshot::capture(&entry.machine);
             let outcome = entry.step(event, clock::now());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::ContainerId;
+use model::{ContainerId, ContainerSpec};
 
 use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
@@ -17,6 +17,8 @@ const OWNER_TIMEOUT: Duration = Duration::from_secs(300);
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a task with a volume waits for a manager. The limit keeps databases available without a quorum.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a swarm task is retried at boot if its replacement would lose data or use up an attempt.
+const BOOT_GRACE: Duration = Duration::from_secs(300);
 
 /// How far a container of the previous daemon has got since this daemon started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +93,16 @@ impl State {
         let mut peers = peer_names(&entry.record).flat_map(|name| self.named(name));
         entry.boot != Boot::Done && peers.any(|peer| peer.record.id != id && is_booting(peer))
     }
+}
+
+/// Returns how long the node retries a swarm task that cannot start at boot. Without a manager, nothing else would.
+pub(super) fn boot_grace(spec: &ContainerSpec, has_manager: bool) -> Duration {
+    if !has_manager {
+        return Duration::MAX;
+    }
+
+    let writes_to_host = spec.mounts.iter().any(|mount| mount.writable_path().is_some());
+    if writes_to_host || spec.restart.max_attempts.is_some() { BOOT_GRACE } else { Duration::ZERO }
 }
 
 /// Returns the names or IDs of the containers that `record` links to or takes volumes from.

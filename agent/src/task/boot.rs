@@ -1,10 +1,18 @@
 //! Decides which containers start with the daemon, and which failed starts are retried.
 
-use model::{RestartCondition, Timestamp};
+use std::time::Duration;
+
+use model::{RestartCondition, TaskState};
 
 use super::{ContainerState, StateMachine};
+use crate::clock::Now;
 
 impl StateMachine {
+    /// Sets how long a swarm task that cannot start at boot is retried, from its first failure. The task then fails.
+    pub fn set_boot_grace(&mut self, grace: Duration) {
+        self.boot_grace = grace;
+    }
+
     /// Starts an exited standalone container if Docker would start it with the daemon. The managers decide for tasks.
     pub(super) fn restore_intent(&mut self) {
         // A container that has never run stays as it is, even if a user has tried to start it.
@@ -21,9 +29,12 @@ impl StateMachine {
     }
 
     /// Returns whether to retry a start that has just failed. A user's own start is not retried, because the user gets
-    /// its error. Neither is that of a swarm task, which the managers may replace on another node.
-    pub(super) fn should_retry_start(&mut self, now: Timestamp) -> bool {
-        if !self.should_run() || self.user_signaled || !self.policy.stops_on_user_signal() {
+    /// its error. A swarm task is left to the managers, except during its grace period at boot.
+    pub(super) fn should_retry_start(&mut self, now: Now) -> bool {
+        let failing_for = now.monotonic.saturating_sub(*self.first_failed_start.get_or_insert(now.monotonic));
+        let has_grace = self.is_restoring && self.task_state == TaskState::Running && failing_for < self.boot_grace;
+        let is_left_to_managers = !self.policy.stops_on_user_signal() && !has_grace;
+        if !self.should_run() || self.user_signaled || is_left_to_managers {
             return false;
         }
 
@@ -32,7 +43,7 @@ impl StateMachine {
             return self.policy.should_restart(true, 0);
         }
 
-        let restarts = self.counted_restarts(now);
+        let restarts = self.counted_restarts(now.wall);
         self.is_policy_restart() && self.policy.should_restart(true, restarts)
     }
 }

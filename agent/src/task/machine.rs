@@ -41,6 +41,10 @@ pub struct StateMachine {
     pub(super) held_until: Option<Duration>,
     /// Whether the container is a previous daemon's, and has since neither run nor been started by a user.
     pub(super) is_restoring: bool,
+    /// How long the failed starts of a swarm task are retried while it is being restored.
+    pub(super) boot_grace: Duration,
+    /// The monotonic time at which this daemon first failed to start the container.
+    pub(super) first_failed_start: Option<Duration>,
     /// The options for the current or next stop.
     pub(super) options: StopOptions,
     pub(super) stopping: Option<Stopping>,
@@ -146,6 +150,8 @@ impl StateMachine {
             rerun,
             held_until: None,
             is_restoring: generation > 0,
+            boot_grace: Duration::ZERO,
+            first_failed_start: None,
             options: StopOptions::default(),
             stopping: None,
             paused: false,
@@ -411,7 +417,7 @@ impl StateMachine {
             return;
         }
 
-        if self.should_retry_start(now.wall) {
+        if self.should_retry_start(now) {
             self.count_restart(now.wall);
             let delay = self.policy.delay(self.attempts).max(MIN_START_RETRY_DELAY);
             self.state = ContainerState::Waiting { until: now.monotonic + delay };

@@ -141,7 +141,8 @@ pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Ta
     let age = |task: &&Task| (task.meta.created_at, task.id);
     let was_started = |task: &&Task| {
         // A failed restart leaves no start time, but a container that has never run has not exited either.
-        let has_exited = task.status.container.as_ref().is_some_and(|it| it.phase == model::ContainerPhase::Exited);
+        let phase = task.status.container.as_ref().map(|it| it.phase);
+        let has_exited = matches!(phase, Some(model::ContainerPhase::Exited | model::ContainerPhase::Restarting));
         task.status.has_run() || has_exited || task.predecessor.is_some() || task.is_live() && may_run(task)
     };
     let known = tasks.clone().filter(was_started).max_by_key(age);

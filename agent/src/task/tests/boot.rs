@@ -98,3 +98,21 @@ fn container_that_succeeded_or_used_up_its_attempts_does_not_start_at_boot() {
     harness.exited(1);
     assert!(!starts_at_boot(&mut harness));
 }
+
+#[test]
+fn swarm_task_is_retried_at_boot_until_its_grace_period_ends() {
+    for (grace, expected) in [(Duration::ZERO, 0), (300 * SECOND, 5), (Duration::MAX, 20)] {
+        let mut policy = Policy { standalone: false, ..standalone(OnFailure) };
+        policy.restart.ends_unhealthy = true;
+        let mut harness = Harness::running(policy);
+        assert!(starts_at_boot(&mut harness));
+
+        harness.machine.set_boot_grace(grace);
+        let retries = (0..20).take_while(|_| {
+            fail_start(&mut harness);
+            starts(&mut harness)
+        });
+        assert_eq!(retries.count(), expected);
+        assert_eq!(harness.machine.task_state() == TaskState::Failed, grace != Duration::MAX);
+    }
+}
