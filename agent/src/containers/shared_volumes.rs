@@ -87,7 +87,13 @@ fn label<'a>(spec: &'a ContainerSpec, name: &str) -> &'a str {
 
 /// Returns the services in the label `SERVICE:CONDITION:RESTART,...`.
 pub(super) fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
-    label(spec, DEPENDS_ON).split(',').filter_map(|entry| Some(entry.split_once(':')?.0))
+    dependency_conditions(spec).map(|(service, _)| service)
+}
+
+/// Returns each of the [`dependencies`], and whether it must be healthy.
+pub(super) fn dependency_conditions(spec: &ContainerSpec) -> impl Iterator<Item = (&str, bool)> {
+    let entries = label(spec, DEPENDS_ON).split(',').filter_map(|entry| entry.split_once(':'));
+    entries.map(|(service, rest)| (service, rest.starts_with("service_healthy")))
 }
 
 fn volume_sources(spec: &ContainerSpec) -> impl Iterator<Item = &str> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{ContainerId, ContainerSpec};
 
+use super::shared_volumes::dependency_conditions;
 use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::record::ContainerRecord;
@@ -15,6 +16,8 @@ use crate::{Error, Result, bundle};
 const OWNER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a container waits for those that it links to or takes volumes from. Links can form a cycle.
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a container waits for the services in its `depends_on`, which may never become healthy.
+const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a task with a volume waits for a manager. The limit keeps databases available without a quorum.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a swarm task is retried at boot if its replacement would lose data or use up an attempt.
@@ -61,6 +64,7 @@ impl ContainerManagerInner {
     pub(super) async fn await_start_order(&self, id: ContainerId) {
         self.wait_while(OWNER_TIMEOUT, |state| state.awaits_owner(id)).await;
         self.wait_while(PEER_TIMEOUT, |state| state.awaits_peer(id)).await;
+        self.wait_while(DEPENDENCY_TIMEOUT, |state| state.awaits_dependency(id)).await;
     }
 
     /// Waits until `condition` is false or the node is stopping, but at most for `timeout`.
@@ -86,6 +90,16 @@ impl State {
         let is_restart = entry.machine.restart_count() > 0;
         let mut owners = owners.chain(self.network_owners(record).unwrap_or_default());
         owners.any(|owner| owner.record.id != id && (is_booting(owner) || is_restart && is_about_to_run(owner)))
+    }
+
+    fn awaits_dependency(&self, id: ContainerId) -> bool {
+        let Some(entry) = self.entries.get(&id).filter(|entry| entry.machine.needs_dependencies_at_boot()) else {
+            return false;
+        };
+        dependency_conditions(&entry.record.spec).any(|(service, must_be_healthy)| {
+            self.service_containers(&entry.record, service)
+                .any(|other| is_booting(other) || other.machine.is_pending_dependency(must_be_healthy))
+        })
     }
 
     fn awaits_peer(&self, id: ContainerId) -> bool {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{RestartCondition, TaskState};
+use model::{Health, RestartCondition, TaskState};
 
 use super::{ContainerState, StateMachine};
 use crate::clock::Now;
@@ -11,6 +11,22 @@ impl StateMachine {
     /// Sets how long a swarm task that cannot start at boot is retried, from its first failure. The task then fails.
     pub fn set_boot_grace(&mut self, grace: Duration) {
         self.boot_grace = grace;
+    }
+
+    /// Returns whether this Compose container starts at boot, and could use up its attempts without its dependencies.
+    pub fn needs_dependencies_at_boot(&self) -> bool {
+        let is_limited = self.policy.restart.max_attempts.is_some();
+        self.is_restoring && is_limited && self.should_run() && self.policy.stops_on_user_signal()
+    }
+
+    /// Returns whether the container is about to run or, if it `must_be_healthy`, has yet to pass its health check.
+    pub fn is_pending_dependency(&self, must_be_healthy: bool) -> bool {
+        match self.state {
+            ContainerState::Running { .. } => {
+                must_be_healthy && matches!(self.health(), Health::Starting | Health::Unhealthy)
+            }
+            _ => self.is_active(),
+        }
     }
 
     /// Starts an exited standalone container if Docker would start it with the daemon. The managers decide for tasks.

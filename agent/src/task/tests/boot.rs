@@ -116,3 +116,32 @@ fn swarm_task_is_retried_at_boot_until_its_grace_period_ends() {
         assert_eq!(harness.machine.task_state() == TaskState::Failed, grace != Duration::MAX);
     }
 }
+
+#[test]
+fn only_a_boot_with_limited_attempts_needs_dependencies() {
+    for condition in [OnFailure, Always] {
+        let mut harness = Harness::running(standalone(condition));
+        assert!(starts_at_boot(&mut harness));
+        assert_eq!(harness.machine.needs_dependencies_at_boot(), condition == OnFailure);
+
+        harness.step(Event::Run);
+        assert!(!harness.machine.needs_dependencies_at_boot());
+    }
+}
+
+#[test]
+fn dependency_is_pending_until_its_condition_is_met() {
+    let spec = Healthcheck { test: Some(HealthTest::Shell("true".into())), ..Healthcheck::default() };
+    let health = crate::health::Check::resolve(Some(&spec), None);
+    let mut harness = Harness::starting(Policy { health, ..standalone(Always) });
+    assert!(harness.machine.is_pending_dependency(false));
+
+    harness.started();
+    assert!(!harness.machine.is_pending_dependency(false));
+    assert!(harness.machine.is_pending_dependency(true));
+
+    harness.after(30 * SECOND);
+    harness.step(Event::Probed(Probe { start: Timestamp(1), end: Timestamp(2), exit_code: 0, output: String::new() }));
+    assert!(!harness.machine.is_pending_dependency(true));
+    assert!(!stopped(Always).machine.is_pending_dependency(true));
+}
