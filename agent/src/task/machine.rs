@@ -478,7 +478,8 @@ impl StateMachine {
             self.attempts = 0;
         }
 
-        let restarts = self.counted_restarts(exit.finished_at);
+        // A run that a power cut has ended gets code 255. It is restored even if it was the last attempt.
+        let restarts = if was_missed && exit.code == 255 { 0 } else { self.counted_restarts(exit.finished_at) };
         let failed = exit.code != 0 || self.stopped_unhealthy || interrupted;
         // The managers replace an unhealthy task, so it is not restarted here.
         let stays_stopped =

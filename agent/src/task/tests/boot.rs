@@ -145,3 +145,12 @@ fn dependency_is_pending_until_its_condition_is_met() {
     assert!(!harness.machine.is_pending_dependency(true));
     assert!(!stopped(Always).machine.is_pending_dependency(true));
 }
+
+#[test]
+fn last_attempt_is_restored_after_a_power_cut() {
+    let mut harness = Harness::running(standalone(OnFailure));
+    harness.exited(1);
+    assert!(starts(&mut harness));
+    harness.started();
+    assert!(starts_at_boot(&mut harness));
+}
