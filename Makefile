@@ -21,7 +21,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -125,13 +125,19 @@ bench-peers:
 	@tools/benches/install-peers "$${COMPAT_CACHE:-target/compat}"
 
 bench: bench-peers build ## Compare with Docker, Podman, Nomad and others, and update the tables in the docs (needs root): make bench [ROUNDS=n]
-	@tools/scripts/need $(TEST_PACKAGES)
+	@tools/scripts/need $(TEST_PACKAGES) e2fsprogs
+	cargo build --locked -q -p testkit --bin guest
 	@tools/benches/headline $(ORCA)
 
 bench-engine: bench-peers build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
 	@tools/benches/run engine $(ORCA) $(ARGS)
+
+bench-host: bench-peers build ## Benchmark boot time and memory against Docker in a systemd guest (needs root)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) e2fsprogs
+	cargo build --locked -q -p testkit --bin guest
+	@tools/benches/run host $(ORCA) $(ARGS)
 
 bench-net: bench-peers build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)

@@ -5,7 +5,7 @@ import os
 import unittest
 from unittest import mock
 
-from orca_bench import cli, measure, report
+from orca_bench import cli, guest, measure, report
 from orca_bench.report import rows, store, tables
 
 MACHINE = {"cpu": "CPU", "cores": 2, "memory_gib": 4, "kernel": "6", "cgroup": 2, "versions": {}, "busy_percent": 0}
@@ -65,6 +65,13 @@ class Tests(unittest.TestCase):
     def test_missed_targets_are_marked(self):
         self.assertIn("| yes |", tables.targets(compared(line("ps"))))
         self.assertIn("| **no** |", tables.targets(compared(line("ps", [2, 3, 4]))))
+
+    def test_shared_memory_counts_once_and_the_page_cache_does_not(self):
+        v1 = "rss 1\nshmem 2\ntotal_cache 900000\ntotal_rss 100\ntotal_shmem 50000\ntotal_mapped_file 3079"
+        v2 = "anon 100\nfile 900000\nshmem 50000\nfile_mapped 3079"
+        mappings = "Pss:  9 kB\nPss_Shmem:  1 kB\nPss:  9 kB\nPss_Shmem:  2 kB\n"
+        for stat in (v1, v2):
+            self.assertEqual(guest.memory_bytes(stat, mappings), 50107)
 
     @mock.patch.dict(os.environ, ROUNDS="3")
     def test_rounds_are_interleaved_and_exclude_the_warm_up(self):

@@ -9,9 +9,9 @@ from pathlib import Path
 from . import environment, peers
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
-from .suites import engine, images, net, scale, swarm
+from .suites import engine, host, images, net, scale, swarm
 
-SUITES = {"engine": engine, "net": net, "swarm": swarm, "images": images, "scale": scale}
+SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale}
 RESULTS = Path(__file__).resolve().parents[3] / "target/bench/results.jsonl"
 # Timeout for one measurement, in seconds.
 MEASUREMENT_TIMEOUT = 1800
@@ -77,7 +77,7 @@ def main():
     # The scale suite measures only Orca.
     if suite != "scale":
         try:
-            peers.install()
+            peers.install(only_docker=suite == "host")
         except Failed as error:
             sys.exit(f"bench: {error}")
     # The kernel may still be removing the namespaces of the previous suite.

@@ -87,6 +87,14 @@ def bench_binary(orca, name):
     return path
 
 
+def testkit_binary(orca, name):
+    """Returns the path of a debug build of a `testkit` binary, in the target directory of the `orca` binary."""
+    path = orca.parent.parent / "debug" / name
+    if not path.is_file():
+        raise Failed(f"{path} does not exist; run: cargo build -p testkit --bin {name}")
+    return path
+
+
 def run_json(argv):
     """Runs a command and parses its stdout as JSON. Raises Failed if the command fails."""
     process = subprocess.run(argv, capture_output=True, text=True)

@@ -24,9 +24,11 @@ PACKAGES = {
 }
 
 
-def install():
+def install(only_docker):
     """Installs the peers that are missing from the cache."""
-    if subprocess.run([ROOT / "tools/benches/install-peers", CACHE], stdout=subprocess.DEVNULL).returncode != 0:
+    docker = [ROOT / "chaos-tests/compat/install-docker", DOCKER]
+    everything = [ROOT / "tools/benches/install-peers", CACHE]
+    if subprocess.run(docker if only_docker else everything, stdout=subprocess.DEVNULL).returncode != 0:
         raise Failed(f"cannot install the peers into {CACHE}")
 
 

@@ -1,7 +1,7 @@
 """Measures builds, pulls and image distribution between nodes."""
 
 from .. import build, distribution, pull
-from ..measure import Failed
+from ..measure import testkit_binary
 from .base import SingleHostSuite
 
 
@@ -20,9 +20,7 @@ class Suite(SingleHostSuite):
 
     def spread(self):
         """Distributing an image to four nodes, compared with distributing it to one."""
-        harness = self.orca_binary.parent.parent / "debug/cluster"
-        if not harness.is_file():
-            raise Failed(f"{harness} does not exist; run: cargo build -p testkit --bin cluster")
+        harness = testkit_binary(self.orca_binary, "cluster")
         return {**distribution.measure(self.sandbox, self.orca_binary, harness), "target_ratio": 2}
 
 
