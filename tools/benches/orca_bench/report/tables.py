@@ -133,7 +133,7 @@ def clusters(results, runs):
     if not found:
         return ""
     labels = [metric.label for metric in rows.CLUSTER]
-    columns = [["Measurement", *labels, "All phases: peak memory of a manager", "All phases: healthy nodes marked down", "Run"]]
+    columns = [["Measurement", *labels, "All phases: peak RSS of a manager", "All phases: healthy nodes marked down", "Run"]]
     for (nodes, workload), (run, phases) in sorted(found.items()):
         cells = [cell(metric, phases.get(metric.line, {})) for metric in rows.CLUSTER]
         peak = max(phase.get(key, 0) for phase in phases.values() for key in ("manager_peak_mib", "leader_peak_mib"))

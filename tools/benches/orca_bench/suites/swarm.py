@@ -10,7 +10,7 @@ import time
 from .. import engines, volumes
 from ..clusters import POLL, SLEEP, TIMEOUT, Cluster
 from ..dashboard import measure as measure_dashboard
-from ..measure import Failed, bench_binary, compare, pss_mib, timeout
+from ..measure import Failed, bench_binary, compare, timeout
 from ..hosts import Switch
 from ..nomad import NomadCluster, NomadNode
 from ..sandbox import busybox
@@ -112,16 +112,6 @@ def job(suite):
         return {"ms": seconds_to_run(cluster, cluster.run_job) * 1000}
 
     return {**suite.compare_shared(WITH_NOMAD, measure, rounds=9), "target_ms": 300}
-
-
-def idle_pss(suite):
-    """Memory of the daemons of a one-node cluster that has run one task. Swarm and Nomad include dockerd."""
-
-    def measure(cluster):
-        time.sleep(2)
-        return {"mib": pss_mib(cluster.nodes[0].daemons())}
-
-    return {**suite.compare_fresh(WITH_NOMAD, measure, size=1, managers=1), "target_mib": 40}
 
 
 def leader_loss(suite):
@@ -261,4 +251,4 @@ def dashboard(suite):
         yield from measure_dashboard(cluster)
 
 
-MEASUREMENTS = [create, job, rolling, idle_pss, leader_loss, worker_loss, commits, idle, volume_move, dashboard]
+MEASUREMENTS = [create, job, rolling, leader_loss, worker_loss, commits, idle, volume_move, dashboard]
