@@ -101,49 +101,16 @@ pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
 /// Runs `init.sh` from `dir` in a virtual machine with Debian's kernel and the given kernel arguments.
 pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/kernel");
-    assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "failed to fetch Debian's kernel");
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts");
+    let fetch = Command::new(scripts.join("kernel")).arg(&kernel).status();
+    assert!(fetch.unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
 
-    // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.
-    let cpu = std::fs::read_to_string("/proc/cpuinfo").unwrap();
-    let has_virtualization = cpu.contains(" vmx") || cpu.contains(" svm");
-    if has_virtualization && std::fs::File::options().write(true).read(true).open("/dev/kvm").is_ok() {
-        let (text, errors) = run_qemu(dir, &kernel, arguments, "kvm");
-        if text.contains("== ") {
-            return GuestOutput::parse(&text, &errors);
-        }
-        eprintln!("KVM does not work here, falling back to emulation: {errors}");
-    }
-
-    let (text, errors) = run_qemu(dir, &kernel, arguments, "tcg,thread=multi");
-    GuestOutput::parse(&text, &errors)
-}
-
-/// Runs QEMU. Returns the guest's output, and the diagnostics of QEMU and the kernel.
-fn run_qemu(dir: &Path, kernel: &Path, arguments: &str, accelerator: &str) -> (String, String) {
-    let console = dir.join("console");
-    let init = dir.join("init.sh");
     let output = Command::new("timeout")
-        .args(["-k", "5", "900", "qemu-system-x86_64", "-M", "q35", "-cpu", "max", "-smp", "2", "-m", "1536"])
-        .args(["-accel", accelerator, "-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"])
-        .arg("-kernel")
-        .arg(kernel.join("vmlinuz"))
-        .arg("-initrd")
-        .arg(kernel.join("initrd"))
-        .arg("-append")
-        .arg(format!("console=ttyS0 quiet loglevel=4 panic=-1 no_timer_check {arguments} orca_init={}", init.display()))
-        .arg("-serial")
-        .arg(format!("file:{}", console.display()))
-        .args(["-device", "virtio-serial-pci", "-chardev", "stdio,id=out,signal=off"])
-        .args(["-device", "virtconsole,chardev=out"])
-        .args(["-fsdev", "local,id=host,path=/,security_model=none,readonly=on,multidevs=remap"])
-        .args(["-device", "virtio-9p-pci,fsdev=host,mount_tag=host"])
-        .stdin(Stdio::null())
+        .args(["-k", "5", "900"])
+        .args([scripts.join("vm"), kernel, dir.join("init.sh")])
+        .arg(arguments)
         .output()
         .unwrap();
-
-    let console_log = std::fs::read_to_string(&console).unwrap_or_default();
-    let errors = format!("{}\n{console_log}", String::from_utf8_lossy(&output.stderr));
-    (String::from_utf8_lossy(&output.stdout).into_owned(), errors)
+    GuestOutput::parse(&String::from_utf8_lossy(&output.stdout), &String::from_utf8_lossy(&output.stderr))
 }
