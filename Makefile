@@ -20,7 +20,7 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
@@ -72,6 +72,10 @@ test-external: ## Run the tests with virtual machines and third-party clients (n
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	@$(CLIPPY) tools/scripts/test external $(ARGS)
 
+test-cgroup-v2: build ## Run the container scenarios in a VM with systemd and cgroup v2 (needs root): make test-cgroup-v2 [ARGS=pattern]
+	@tools/scripts/need $(TEST_PACKAGES)
+	chaos-tests/compat/cgroup-v2/run $(ORCA) $(ARGS)
+
 # Building like `make test` reuses its artifacts, which include the `orca` and `cluster` binaries.
 test-dashboard: web ## Test the dashboard in Chromium on a cluster of three nodes (needs root): make test-dashboard [ARGS=logs]
 	@tools/scripts/need $(BUILD_PACKAGES) $(BROWSER_PACKAGES)
@@ -96,7 +100,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 

@@ -2,15 +2,32 @@
 #
 # ENGINE is `docker` or `orca`, and HOST_DIR holds the daemon's state, socket and log.
 
-# Configures the new namespaces as a host at 10.98.0.1, on a LAN whose router and DNS server is 10.98.0.254.
-create_host() {
-  hostname testhost
+# Succeeds in the virtual machine of cgroup-v2/run, where the daemon is a service.
+has_systemd() { [ "${HOST_INIT:-}" = systemd ]; }
+
+# Installs Orca's own unit. The scenarios choose the daemon's flags, and when it starts.
+install_unit() {
+  mkdir /run/systemd/system/orca.service.d
+  "$ORCA" daemon install --print >/run/systemd/system/orca.service
+  printf '%s\n' '[Service]' ExecStart= "ExecStart=/bin/bash $HOST_DIR/daemon.sh" Restart=no TimeoutStartSec=200 \
+    "StandardOutput=append:$HOST_DIR/daemon.log" >/run/systemd/system/orca.service.d/test.conf
+  systemctl daemon-reload
+}
+
+# Gives new namespaces their own /run and /sys.
+mount_run_and_sys() {
   mount -t tmpfs tmpfs /run
   # sysfs shows the interfaces of the network namespace that mounted it.
   mkdir "$HOST_DIR/cgroup"
   mount --rbind /sys/fs/cgroup "$HOST_DIR/cgroup"
   mount -t sysfs sysfs /sys
   mount --move "$HOST_DIR/cgroup" /sys/fs/cgroup
+}
+
+# Configures the new namespaces or the VM as a host at 10.98.0.1, on a LAN whose router and DNS server is 10.98.0.254.
+create_host() {
+  hostname testhost
+  if has_systemd; then install_unit; else mount_run_and_sys; fi
   printf 'nameserver 10.98.0.254\n' >"$HOST_DIR/resolv.conf"
   mount --bind "$HOST_DIR/resolv.conf" /etc/resolv.conf
   printf '127.0.0.1\tlocalhost\n10.98.0.1\ttesthost\n' >"$HOST_DIR/hosts"
@@ -35,8 +52,14 @@ start_daemon() {
   else
     command=(env ORCA_NO_DEMO_IMAGE=true "$ORCA" daemon --data-dir "$HOST_DIR/data" --run-dir /run/orca)
   fi
-  # The subshell makes the daemon a child of PID 1, so that a scenario's `wait` does not wait for it.
-  (cd / && { setsid "${command[@]}" "$@" >>"$HOST_DIR/daemon.log" 2>&1 </dev/null & echo $! >"$HOST_DIR/daemon.pid"; })
+  if has_systemd; then
+    echo "echo \$\$ >$HOST_DIR/daemon.pid; exec ${command[*]@Q} ${*@Q}" >"$HOST_DIR/daemon.sh"
+    # systemd may not have noticed yet that the previous daemon has exited.
+    systemctl restart orca || { tail "$HOST_DIR/daemon.log" >&2; return 1; }
+  else
+    # The subshell makes the daemon a child of PID 1, so that a scenario's `wait` does not wait for it.
+    (cd / && { setsid "${command[@]}" "$@" >>"$HOST_DIR/daemon.log" 2>&1 </dev/null & echo $! >"$HOST_DIR/daemon.pid"; })
+  fi
   retry docker ps || { tail "$HOST_DIR/daemon.log" >&2; return 1; }
 }
 

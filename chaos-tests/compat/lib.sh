@@ -14,12 +14,17 @@ quiet() { "$@" >&2 || echo "failed with $?: $*"; }
 # lan COMMAND...: runs the command on another machine of the host's LAN, 10.98.0.254.
 lan() { ip netns exec lan "$@"; }
 
-# use_image NAME: imports a root file system of tools/scripts/rootfs as the image NAME.
-use_image() {
+# cache_image NAME: builds a root file system of tools/scripts/rootfs, unless it is in the cache.
+cache_image() {
   local archive=$COMPAT_CACHE/images/$1.tar
   mkdir -p "$COMPAT_CACHE/images"
   (flock 9 && { [ -e "$archive" ] || "$COMPAT_DIR/../../tools/scripts/rootfs" "$COMPAT_CACHE/images" "$1" >&2; }) 9>"$archive.lock"
-  quiet docker import -c 'CMD ["sh"]' "$archive" "$1"
+}
+
+# use_image NAME: imports a root file system of tools/scripts/rootfs as the image NAME.
+use_image() {
+  cache_image "$1"
+  quiet docker import -c 'CMD ["sh"]' "$COMPAT_CACHE/images/$1.tar" "$1"
 }
 
 # edit_image NAME SCRIPT [OPTION...]: runs the script in a copy of busybox's files, and imports them as the image NAME.
