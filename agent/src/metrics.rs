@@ -209,20 +209,20 @@ fn usage_metrics(views: &[ContainerView], samples: &[Option<Sample>]) -> Vec<Met
     };
     let cpu = Metric::counter("orca_container_cpu_seconds_total", "CPU time used by the container.");
     vec![
-        per_container(cpu, views, |index, _| samples[index].as_ref().map(|sample| cpu_seconds(sample.cpu))),
+        per_container(cpu, views, |index, _| samples[index].as_ref().map(|sample| cpu_seconds(sample.usage.cpu))),
         of(
             Metric::gauge(
                 "orca_container_memory_bytes",
                 "Memory used by the container, excluding inactive file cache.",
             ),
-            &|sample| Some(sample.memory.saturating_sub(sample.inactive_file)),
+            &|sample| Some(sample.usage.memory.saturating_sub(sample.usage.inactive_file)),
         ),
         of(
             Metric::gauge("orca_container_memory_limit_bytes", "Memory limit of the container, if it has one."),
-            &|sample| sample.memory_limit,
+            &|sample| sample.usage.memory_limit,
         ),
         of(Metric::gauge("orca_container_pids", "Number of processes and threads in the container."), &|sample| {
-            Some(sample.pids)
+            Some(sample.usage.pids)
         }),
         of(
             Metric::counter(
@@ -239,10 +239,10 @@ fn usage_metrics(views: &[ContainerView], samples: &[Option<Sample>]) -> Vec<Met
             &|sample| Some(sample.sent),
         ),
         of(Metric::counter("orca_container_block_read_bytes_total", "Bytes read from block devices."), &|sample| {
-            Some(sample.block_read)
+            Some(sample.usage.block_read)
         }),
         of(Metric::counter("orca_container_block_written_bytes_total", "Bytes written to block devices."), &|sample| {
-            Some(sample.block_written)
+            Some(sample.usage.block_written)
         }),
     ]
 }

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::NodeDescription;
-use model::cgroup::ROOT;
 
 use super::apparmor;
 use crate::bundle::{HostInfo, capabilities, parse_cpuset};
@@ -18,9 +17,6 @@ const BOUNDING_SET: &str = "CapBnd:";
 /// absent.
 pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     let unified = cgroup::is_unified();
-    let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
-    // Until a cgroup has the memory controller, this is unknown.
-    let swap_v2 = unified && (!any_child_has(ROOT, "memory.max") || any_child_has(ROOT, "memory.swap.max"));
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bounding = status.lines().find_map(|line| line.strip_prefix(BOUNDING_SET));
     let bits = bounding.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or(0);
@@ -32,19 +28,19 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
     HostInfo {
         thermal_paths: thermal_paths.filter(|path| Path::new(path).exists()).collect(),
         unified_cgroups: unified,
-        swap_accounting: swap_v2 || swap_v1,
+        swap_accounting: cgroup::features::has_swap_accounting(),
         architecture: std::env::consts::ARCH.into(),
         kernel: kernel_version(&names.release().to_string_lossy()),
         capabilities: capabilities::from_bits(bits),
         oom_score_adj: score.trim().parse().unwrap_or(0),
         hostname: names.nodename().to_string_lossy().into_owned(),
-        controllers: controllers(unified),
+        controllers: cgroup::features::controllers(),
         cgroup_hierarchies: match unified {
             true => BTreeMap::new(),
             false => hierarchies(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()),
         },
-        realtime_cpu: Path::new("/sys/fs/cgroup/cpu/cpu.rt_runtime_us").exists(),
-        io_weight: io_weight(unified),
+        realtime_cpu: cgroup::features::has_realtime_cpu(),
+        io_weight: cgroup::features::io_weight(),
         cpus,
         memory_nodes: online("/sys/devices/system/node/online"),
         apparmor: apparmor::is_active(),
@@ -55,17 +51,6 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         idmapped_binds: false,
         cdi: super::cdi::DIRECTORIES.map(PathBuf::from).to_vec(),
     }
-}
-
-/// Returns the mounted controllers on cgroup v1, or the root cgroup's controllers on v2.
-fn controllers(unified: bool) -> BTreeSet<String> {
-    if unified {
-        let text = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
-        return text.split_ascii_whitespace().map(str::to_owned).collect();
-    }
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let hierarchies = mounts.lines().filter_map(|line| line.split_once(" - cgroup ")?.1.split(' ').nth(1));
-    hierarchies.flat_map(|options| options.split(',')).map(str::to_owned).collect()
 }
 
 /// The cgroup v1 controllers under which every container gets a cgroup.
@@ -99,20 +84,6 @@ fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
         }
     }
     found
-}
-
-/// Returns the name of the block I/O weight file that the kernel provides.
-fn io_weight(unified: bool) -> Option<String> {
-    let (root, files) = match unified {
-        true => ("/sys/fs/cgroup", ["io.bfq.weight", "io.weight"]),
-        false => ("/sys/fs/cgroup/blkio", ["blkio.weight", "blkio.bfq.weight"]),
-    };
-    files.into_iter().find(|file| any_child_has(root, file)).map(str::to_owned)
-}
-
-/// Returns whether a child of the cgroup `root` has `file`. The root cgroup itself has no files for limits.
-fn any_child_has(root: &str, file: &str) -> bool {
-    fs::read_dir(root).into_iter().flatten().flatten().any(|child| child.path().join(file).exists())
 }
 
 fn online(path: &str) -> BTreeSet<u32> {

@@ -42,10 +42,10 @@ fn container(manager: &ContainerManager, reader: &mut Reader, id: ContainerId) -
     Some(wire::ContainerCounters {
         id: id.to_string(),
         pid: pid?,
-        cpu: sample.cpu,
-        memory: sample.memory.saturating_sub(sample.inactive_file),
+        cpu: sample.usage.cpu,
+        memory: sample.usage.memory.saturating_sub(sample.usage.inactive_file),
         cpu_limit: cpu_limit(&manager.limits(id)?),
-        memory_limit: sample.memory_limit,
+        memory_limit: sample.usage.memory_limit,
     })
 }
 

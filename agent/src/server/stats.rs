@@ -107,8 +107,8 @@ fn read(
             Some(_) => reader.container(&cgroup, network),
             None => Sample::default(),
         };
-        now.cpu.insert(*id, sample.cpu);
-        let earlier = before.cpu.get(id).copied().unwrap_or(sample.cpu);
+        now.cpu.insert(*id, sample.usage.cpu);
+        let earlier = before.cpu.get(id).copied().unwrap_or(sample.usage.cpu);
         reply.containers.push(wire::ContainerUsage { details, ..usage(*id, name, running.is_some(), sample, earlier) });
     }
 
@@ -117,7 +117,8 @@ fn read(
 }
 
 fn usage(id: ContainerId, name: String, running: bool, sample: Sample, cpu_before: u64) -> wire::ContainerUsage {
-    let Sample { cpu, memory, inactive_file, memory_limit, pids, received, sent, block_read, block_written } = sample;
+    let Sample { usage, received, sent } = sample;
+    let cgroup::usage::Usage { cpu, memory, inactive_file, memory_limit, pids, block_read, block_written } = usage;
     wire::ContainerUsage {
         id: id.to_string(),
         name,

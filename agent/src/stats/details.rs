@@ -1,107 +1,46 @@
 //! Reads the counters that only the Engine API reports: per CPU, per device and per interface.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::node::{BlockCounter, InterfaceUsage, TrafficCounters, UsageDetails};
 use cgroup::Cgroup;
 
-use super::{Reader, value_of};
+use super::Reader;
 
 impl Reader {
     /// Samples a container's detailed counters. The arguments are those of [`container`](Self::container).
     pub fn details(&mut self, cgroup: &Cgroup, network: Option<u32>) -> UsageDetails {
-        let interfaces = network.map(|pid| interfaces(self.text(Path::new(&format!("/proc/{pid}/net/dev")))));
-        // The name of a file begins with its controller.
-        let read = |file: &str| {
-            let controller = file.split('.').next().filter(|_| !cgroup.is_unified()).unwrap_or_default();
-            cgroup.directory(controller).map(|dir| self.text(&dir.join(file)).to_owned()).unwrap_or_default()
-        };
-        let counters = if cgroup.is_unified() { unified(read) } else { legacy(read) };
-        UsageDetails { at: crate::clock::wall().0, interfaces: interfaces.unwrap_or_default(), ..counters }
+        let interfaces = network.map(|pid| interfaces(self.files.text(Path::new(&format!("/proc/{pid}/net/dev")))));
+        let counters = self.files.details(cgroup);
+
+        UsageDetails {
+            at: crate::clock::wall().0,
+            cpu_user: counters.cpu_user,
+            cpu_kernel: counters.cpu_kernel,
+            per_cpu: counters.per_cpu,
+            periods: counters.periods,
+            throttled_periods: counters.throttled_periods,
+            throttled_time: counters.throttled_time,
+            memory_peak: counters.memory_peak,
+            memory_failures: counters.memory_failures,
+            memory_stat: counters.memory_stat,
+            pids_limit: counters.pids_limit,
+            block_bytes: counters.block_bytes.into_iter().map(block_counter).collect(),
+            block_operations: counters.block_operations.into_iter().map(block_counter).collect(),
+            interfaces: interfaces.unwrap_or_default(),
+        }
     }
 }
 
-fn unified(mut read: impl FnMut(&str) -> String) -> UsageDetails {
-    let cpu = read("cpu.stat");
-    let io = read("io.stat");
-    let cpu = |key| value_of(&cpu, key).unwrap_or(0);
-    UsageDetails {
-        cpu_user: cpu("user_usec").saturating_mul(1000),
-        cpu_kernel: cpu("system_usec").saturating_mul(1000),
-        periods: cpu("nr_periods"),
-        throttled_periods: cpu("nr_throttled"),
-        throttled_time: cpu("throttled_usec").saturating_mul(1000),
-        memory_peak: numbers(&read("memory.peak")).next().unwrap_or(0),
-        memory_failures: value_of(&read("memory.events"), "oom").unwrap_or(0),
-        memory_stat: pairs(&read("memory.stat")),
-        pids_limit: numbers(&read("pids.max")).next(),
-        block_bytes: v2_block_counters(&io, [("rbytes=", "read"), ("wbytes=", "write")]),
-        block_operations: v2_block_counters(&io, [("rios=", "read"), ("wios=", "write")]),
-        ..UsageDetails::default()
-    }
-}
-
-fn legacy(mut read: impl FnMut(&str) -> String) -> UsageDetails {
-    let cpu = read("cpu.stat") + &read("cpuacct.stat");
-    let cpu = |key| value_of(&cpu, key).unwrap_or(0);
-    let nanos_per_tick = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);
-    UsageDetails {
-        cpu_user: cpu("user").saturating_mul(nanos_per_tick),
-        cpu_kernel: cpu("system").saturating_mul(nanos_per_tick),
-        per_cpu: numbers(&read("cpuacct.usage_percpu")).collect(),
-        periods: cpu("nr_periods"),
-        throttled_periods: cpu("nr_throttled"),
-        throttled_time: cpu("throttled_time"),
-        memory_peak: numbers(&read("memory.max_usage_in_bytes")).next().unwrap_or(0),
-        memory_failures: numbers(&read("memory.failcnt")).next().unwrap_or(0),
-        memory_stat: pairs(&read("memory.stat")),
-        pids_limit: numbers(&read("pids.max")).next(),
-        block_bytes: v1_block_counters(&read("blkio.throttle.io_service_bytes")),
-        block_operations: v1_block_counters(&read("blkio.throttle.io_serviced")),
-        ..UsageDetails::default()
-    }
-}
-
-fn numbers(text: &str) -> impl Iterator<Item = u64> {
-    text.split_ascii_whitespace().filter_map(|number| number.parse().ok())
-}
-
-fn pairs(text: &str) -> BTreeMap<String, u64> {
-    let pairs = text.lines().filter_map(|line| line.split_once(' '));
-    pairs.filter_map(|(key, value)| Some((key.to_owned(), value.parse().ok()?))).collect()
-}
-
-fn block_counter(device: &str, operation: &str, value: &str) -> Option<BlockCounter> {
-    let (major, minor) = device.split_once(':')?;
-    let major = major.parse().ok()?;
-    let minor = minor.parse().ok()?;
-    let value = value.parse().ok()?;
-    Some(BlockCounter { major, minor, operation: operation.into(), value })
-}
-
-/// Parses lines such as `8:0 Read 4096`.
-fn v1_block_counters(text: &str) -> Vec<BlockCounter> {
-    let lines = text.lines().map(|line| line.split(' '));
-    lines.filter_map(|mut fields| block_counter(fields.next()?, fields.next()?, fields.next()?)).collect()
-}
-
-/// Parses lines such as `8:0 rbytes=4096 wbytes=0`. `keys` maps the prefix of a field to its operation.
-fn v2_block_counters(text: &str, keys: [(&str, &str); 2]) -> Vec<BlockCounter> {
-    let of_line = |line: &str| {
-        keys.map(|(key, operation)| {
-            let mut fields = line.split(' ');
-            block_counter(fields.next()?, operation, fields.find_map(|field| field.strip_prefix(key))?)
-        })
-    };
-    text.lines().flat_map(of_line).flatten().collect()
+fn block_counter(counter: cgroup::usage::BlockCounter) -> BlockCounter {
+    BlockCounter { major: counter.major, minor: counter.minor, operation: counter.operation, value: counter.value }
 }
 
 /// Parses `/proc/net/dev` (proc(5)), without the loopback interface.
 fn interfaces(text: &str) -> Vec<InterfaceUsage> {
     let counters = |columns: &str, first: usize| {
-        let mut values = numbers(columns).skip(first);
-        let mut next = || values.next();
+        let mut values = columns.split_ascii_whitespace().skip(first);
+        let mut next = || values.next().and_then(|value| value.parse::<u64>().ok());
         Some(TrafficCounters { bytes: next()?, packets: next()?, errors: next()?, dropped: next()? })
     };
     let usage = |(name, columns): (&str, &str)| InterfaceUsage {
@@ -115,28 +54,6 @@ fn interfaces(text: &str) -> Vec<InterfaceUsage> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn read(file: &str) -> String {
-        let text = match file {
-            "cpu.stat" => "user_usec 3\nthrottled_usec 4\nthrottled_time 5\n",
-            "io.stat" => "8:16 rbytes=10 wbytes=5 rios=1 wios=2\n",
-            "blkio.throttle.io_service_bytes" => "8:16 Read 10\nTotal 10\n",
-            "memory.stat" => "anon 7\n",
-            "pids.max" => "max\n",
-            _ => "",
-        };
-        text.into()
-    }
-
-    #[test]
-    fn parses_both_cgroup_versions() {
-        let counter = |operation: &str, value| BlockCounter { major: 8, minor: 16, operation: operation.into(), value };
-        let v1 = legacy(read);
-        let v2 = unified(read);
-        assert_eq!((v2.cpu_user, v2.throttled_time, v2.memory_stat["anon"], v2.pids_limit), (3000, 4000, 7, None));
-        assert_eq!(v2.block_bytes, [counter("read", 10), counter("write", 5)]);
-        assert_eq!((v1.throttled_time, v1.block_bytes), (5, vec![counter("Read", 10)]));
-    }
 
     #[test]
     fn parses_interface_counters() {

@@ -4,10 +4,12 @@
 
 mod delegation;
 mod error;
+pub mod features;
 mod limits;
 mod removal;
 pub mod reservation;
 mod settings;
+pub mod usage;
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;

@@ -1,0 +1,47 @@
+//! Detects which limits the host's cgroups can enforce. A feature that cannot be read counts as absent.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use model::cgroup::ROOT;
+
+use crate::is_unified;
+
+/// Returns whether swap can be limited.
+pub fn has_swap_accounting() -> bool {
+    let swap_v1 = Path::new("/sys/fs/cgroup/memory/memory.memsw.limit_in_bytes").exists();
+    // Until a cgroup has the memory controller, this is unknown.
+    let swap_v2 = is_unified() && (!any_child_has(ROOT, "memory.max") || any_child_has(ROOT, "memory.swap.max"));
+    swap_v1 || swap_v2
+}
+
+/// Returns whether real-time CPU time can be limited.
+pub fn has_realtime_cpu() -> bool {
+    Path::new("/sys/fs/cgroup/cpu/cpu.rt_runtime_us").exists()
+}
+
+/// Returns the mounted controllers on cgroup v1, or the root cgroup's controllers on v2.
+pub fn controllers() -> BTreeSet<String> {
+    if is_unified() {
+        let text = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+        return text.split_ascii_whitespace().map(str::to_owned).collect();
+    }
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let hierarchies = mounts.lines().filter_map(|line| line.split_once(" - cgroup ")?.1.split(' ').nth(1));
+    hierarchies.flat_map(|options| options.split(',')).map(str::to_owned).collect()
+}
+
+/// Returns the name of the block I/O weight file that the kernel provides.
+pub fn io_weight() -> Option<String> {
+    let (root, files) = match is_unified() {
+        true => ("/sys/fs/cgroup", ["io.bfq.weight", "io.weight"]),
+        false => ("/sys/fs/cgroup/blkio", ["blkio.weight", "blkio.bfq.weight"]),
+    };
+    files.into_iter().find(|file| any_child_has(root, file)).map(str::to_owned)
+}
+
+/// Returns whether a child of the cgroup `root` has `file`. The root cgroup itself has no files for limits.
+fn any_child_has(root: &str, file: &str) -> bool {
+    fs::read_dir(root).into_iter().flatten().flatten().any(|child| child.path().join(file).exists())
+}
