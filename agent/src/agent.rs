@@ -61,6 +61,8 @@ pub struct AgentConfig {
     pub users: Option<UsernsConfig>,
     /// The directories that contain CDI specifications. `None` selects `/etc/cdi` and `/var/run/cdi`.
     pub cdi: Option<Vec<PathBuf>>,
+    /// The ulimits of containers that do not set them, by name.
+    pub default_ulimits: BTreeMap<String, model::Ulimit>,
     /// The registry client settings.
     pub registries: registry::Settings,
     /// The node's engine labels (`engine.labels`).
@@ -102,6 +104,7 @@ impl Agent {
             runtimes,
             users,
             cdi,
+            default_ulimits,
             registries,
             labels,
             generic,
@@ -129,6 +132,7 @@ impl Agent {
             tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
         }
         let mut host = executor::host(&runtimes);
+        host.default_ulimits = default_ulimits;
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {
             host.cdi = directories;

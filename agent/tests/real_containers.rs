@@ -118,6 +118,7 @@ impl Node {
             runtimes: Default::default(),
             users: None,
             cdi: None,
+            default_ulimits: Default::default(),
             registries: registry::Settings {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),

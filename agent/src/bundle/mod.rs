@@ -108,6 +108,8 @@ pub struct HostInfo {
     pub runtimes: Arc<parking_lot::RwLock<BTreeMap<String, PathBuf>>>,
     /// The directories that contain CDI specifications.
     pub cdi: Vec<PathBuf>,
+    /// The ulimits of containers that do not set them, by name.
+    pub default_ulimits: BTreeMap<String, model::Ulimit>,
     /// The UID and GID mappings for `--userns-remap`, if enabled.
     pub users: Option<IdMap>,
     /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
@@ -287,7 +289,7 @@ fn process(input: &BundleInput<'_>) -> Result<Process> {
         .env(apply_cdi_env(environment(input), &input.edits.env))
         .cwd(environment::working_dir(spec, input.image))
         .capabilities(process_capabilities(input)?)
-        .rlimits(resources::rlimits(spec)?);
+        .rlimits(resources::rlimits(spec, input.host)?);
 
     // Containers must not inherit the daemon's protection from the OOM killer.
     if let Some(score) = spec.oom_score_adj.or((input.host.oom_score_adj < 0).then_some(0)) {

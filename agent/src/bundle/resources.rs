@@ -195,15 +195,16 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     Ok(Some(memory.build()?))
 }
 
-/// Returns the process's rlimits. Limits that the spec does not set are those with which the daemon started.
-pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
+/// Returns the process's rlimits. Each comes from the spec, the node's defaults, or else the daemon's initial limits.
+pub fn rlimits(spec: &ContainerSpec, host: &HostInfo) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
         let kind = kind(name).ok_or_else(|| invalid_spec(Setting::Ulimit, name, "unknown ulimit name"))?;
         let (soft, hard) = limit.bounds();
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };
 
-    let mut ulimits = spec.ulimits.clone();
+    let mut ulimits = host.default_ulimits.clone();
+    ulimits.extend(spec.ulimits.clone());
     if let Some(original) = crate::open_files::original() {
         ulimits.entry("nofile".into()).or_insert(original);
     }

@@ -33,6 +33,7 @@ fn host(unified_cgroups: bool) -> HostInfo {
         users: None,
         idmapped_binds: false,
         cdi: Vec::new(),
+        default_ulimits: BTreeMap::new(),
     }
 }
 
@@ -368,4 +369,14 @@ fn swap_limit_defaults_to_twice_memory_and_is_validated() {
     assert_eq!(resources(64 << 20, Some(-1), true).unwrap(), Some(-1));
     assert_eq!(resources(64 << 20, None, false).unwrap(), None);
     assert!(resources(64 << 20, Some(32 * mib), true).is_err());
+}
+
+#[test]
+fn default_ulimits_apply_unless_the_container_sets_them() {
+    let limit = |name: &str, value| (name.to_owned(), Ulimit { soft: value, hard: value });
+    let host = HostInfo { default_ulimits: [limit("core", 1), limit("nofile", 2)].into(), ..host(true) };
+    let spec = ContainerSpec { ulimits: [limit("nofile", 3)].into(), ..ContainerSpec::default() };
+
+    let limits = resources::rlimits(&spec, &host).unwrap();
+    assert_eq!(limits.iter().map(|limit| limit.hard()).collect::<Vec<_>>(), [1, 3]);
 }

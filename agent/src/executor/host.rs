@@ -50,6 +50,7 @@ pub fn host(runtimes: &BTreeMap<String, PathBuf>) -> HostInfo {
         users: None,
         idmapped_binds: false,
         cdi: super::cdi::DIRECTORIES.map(PathBuf::from).to_vec(),
+        default_ulimits: BTreeMap::new(),
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Config {
     pub users: Option<UsernsConfig>,
     /// The CDI specification directories. `None` selects the default directories.
     pub cdi: Option<Vec<PathBuf>>,
+    /// The ulimits of containers that do not set them, by name.
+    pub default_ulimits: BTreeMap<String, model::Ulimit>,
     /// The node's engine labels.
     pub labels: BTreeMap<String, String>,
     /// The generic resources that services can request.

@@ -73,6 +73,9 @@ pub struct DaemonArgs {
     /// Register an additional OCI runtime for use with `--runtime`, such as crun=/usr/bin/crun
     #[arg(long, value_name = "NAME=PATH", value_parser = parse_runtime)]
     add_runtime: Vec<(String, PathBuf)>,
+    /// Default ulimit for containers: NAME=SOFT[:HARD]
+    #[arg(long, value_name = "LIMIT", value_parser = parse_ulimit)]
+    default_ulimit: Vec<(String, model::Ulimit)>,
     /// Map container users to the subordinate IDs (/etc/subuid, /etc/subgid) of this user: default, USER[:GROUP],
     /// UID[:GID]
     #[arg(long, global = true, value_name = "USER")]
@@ -182,6 +185,7 @@ impl DaemonArgs {
                 databases: self.user_databases,
             }),
             cdi: Some(self.cdi_spec_dir).filter(|directories| !directories.is_empty()),
+            default_ulimits: self.default_ulimit.into_iter().collect(),
             labels: flags::labels(&self.label),
             generic: self.node_generic_resource.into_iter().collect(),
             remote: self.remote.config()?,
@@ -235,6 +239,14 @@ fn parse_runtime(text: &str) -> Result<(String, PathBuf), String> {
         return Err(format!("{} is neither an absolute path to an executable nor in $PATH", path.display()));
     }
     Ok((name.to_owned(), path))
+}
+
+/// Parses a `--default-ulimit` value, and refuses one with which no container could start.
+fn parse_ulimit(text: &str) -> Result<(String, model::Ulimit), String> {
+    let limit = flags::ulimit(text).map_err(|error| error.to_string())?;
+    let spec = model::ContainerSpec { ulimits: [limit.clone()].into(), ..model::ContainerSpec::default() };
+    spec.validate(&model::NetworkMode::Host).map_err(|error| error.to_string())?;
+    Ok(limit)
 }
 
 /// Makes a path absolute for use by a systemd service, whose working directory is `/`.

@@ -24,6 +24,7 @@ pub enum Shape {
     DriverOptions,
     Pools,
     Runtimes,
+    Ulimits,
 }
 
 const fn key(name: &'static str, flag: &'static str, shape: Shape) -> Key {
@@ -44,6 +45,7 @@ pub const KEYS: &[Key] = &[
     key("default-gateway", "default-gateway", Shape::Text),
     key("default-gateway-v6", "default-gateway-v6", Shape::Text),
     key("default-network-opts", "default-network-opt", Shape::DriverOptions),
+    key("default-ulimits", "default-ulimit", Shape::Ulimits),
     key("dns", "dns", Shape::Texts),
     key("dns-opts", "dns-opt", Shape::Texts),
     key("dns-search", "dns-search", Shape::Texts),
@@ -102,7 +104,6 @@ pub const IGNORED: &[&str] = &[
     "default-cgroupns-mode",
     "default-ipc-mode",
     "default-shm-size",
-    "default-ulimits",
     "exec-opts",
     "experimental",
     "features",
@@ -186,6 +187,7 @@ impl Shape {
             Self::DriverOptions => r#"{"bridge": {"KEY": "VALUE"}}"#,
             Self::Pools => r#"a list such as [{"base": "10.30.0.0/16", "size": 24}]"#,
             Self::Runtimes => r#"{"NAME": {"path": "PATH"}}; to pass arguments, use a wrapper script"#,
+            Self::Ulimits => r#"an object such as {"nofile": {"Name": "nofile", "Soft": 1024, "Hard": 4096}}"#,
         }
     }
 
@@ -205,6 +207,7 @@ impl Shape {
             Self::DriverOptions => decode_fields(value, |field| Self::Options.decode(field)),
             Self::Pools => value.as_array()?.iter().map(decode_pool).collect(),
             Self::Runtimes => decode_fields(value, decode_runtime),
+            Self::Ulimits => decode_fields(value, decode_ulimit),
         }
     }
 
@@ -219,6 +222,7 @@ impl Shape {
             Self::DriverOptions => encode_fields(values, |field| Self::Options.encode(field)),
             Self::Pools => values.iter().map(String::as_str).map(encode_pool).collect(),
             Self::Runtimes => encode_fields(values, |field| field.last().map(|path| json!({ "path": path }))),
+            Self::Ulimits => values.iter().map(String::as_str).map(encode_ulimit).collect(),
         }
     }
 }
@@ -257,4 +261,17 @@ fn encode_pool(text: &str) -> Option<Value> {
 fn decode_runtime(runtime: &Value) -> Option<Vec<String>> {
     let has_only_path = runtime.as_object()?.iter().all(|(name, field)| name == "path" || is_empty(field));
     Shape::Text.decode(runtime.get("path")?).filter(|_| has_only_path)
+}
+
+/// Converts a limit to `SOFT:HARD`. As in Docker, the names of its fields may have any case.
+fn decode_ulimit(limit: &Value) -> Option<Vec<String>> {
+    let fields = limit.as_object()?;
+    let number = |wanted: &str| fields.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1.as_i64();
+    Some(vec![format!("{}:{}", number("Soft")?, number("Hard")?)])
+}
+
+fn encode_ulimit(text: &str) -> Option<(String, Value)> {
+    let (name, limit) = crate::opts::flags::ulimit(text).ok()?;
+    let fields = json!({ "Name": name, "Soft": limit.soft, "Hard": limit.hard });
+    Some((name, fields))
 }

@@ -51,6 +51,8 @@ fn errors_name_file_line_and_key() {
         (r#""hosts": ["tcp://:2375"]"#, "hosts: invalid value"),
         (r#""idmap-binds": true"#, "idmap-binds: invalid value"),
         (r#""runtimes": {"a": {"path": "/bin/sh", "runtimeArgs": ["-x"]}}"#, "runtimes: expected"),
+        (r#""default-ulimits": {"core": {"Soft": 1}}"#, "default-ulimits: expected"),
+        (r#""default-ulimits": {"core": {"soft": 2, "hard": 1}}"#, "default-ulimits: invalid value"),
         (r#""iptables": false"#, "iptables: not supported"),
         (r#""labels": []"#, "labels: already set on line 2"),
         (r#""icc": true"#, "icc: specified both"),
@@ -93,7 +95,7 @@ fn install_writes_docker_shapes_and_keeps_other_keys() {
     std::fs::write(file.path(), r#"{"ip": "127.0.0.1", "mtu": "invalid", "experimental": true}"#).unwrap();
     let given = flags(
         "--mtu 1400 --ipv6 --icc=false --dns 192.0.2.1,192.0.2.2 --log-opt max-size=1m --add-runtime a=/bin/sh \
-         --default-address-pool base=10.30.0.0/16,size=24 \
+         --default-address-pool base=10.30.0.0/16,size=24 --default-ulimit core=1:-1 \
          --default-network-opt bridge=com.docker.network.driver.mtu=1300 install --data-dir /srv/orca",
     );
 
@@ -108,6 +110,7 @@ fn install_writes_docker_shapes_and_keeps_other_keys() {
         "log-opts": {"max-size": "1m"},
         "runtimes": {"a": {"path": "/bin/sh"}},
         "default-address-pools": [{"base": "10.30.0.0/16", "size": 24}],
+        "default-ulimits": {"core": {"Name": "core", "Soft": 1, "Hard": -1}},
         "default-network-opts": {"bridge": {"com.docker.network.driver.mtu": "1300"}},
         "data-root": "/srv/orca",
     });
