@@ -27,4 +27,7 @@ fn sighup_applies_a_valid_file_and_ignores_an_invalid_one() {
     for expected in ["zone=new", "plain.test", "/bin/true"] {
         assert!(shown.contains(expected), "{shown}");
     }
+
+    let events = || node.ok(&["events", "--since", "1h", "--until", "0s", "--filter", "event=reload"]);
+    node.wait_for("only the valid file has an event", || events().matches("daemon reload").count() == 1);
 }

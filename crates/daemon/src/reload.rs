@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent::Node;
+use agent::managers::CurrentId;
+use model::event::EventType;
 use tokio::signal::unix::Signal;
 
 /// Omits the error, which may quote values that not every client of `info` may see.
@@ -42,7 +44,7 @@ pub struct Reloaded {
 }
 
 /// Publishes the initial warnings, and starts the task that reloads the configuration at each of `hangups`.
-pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, mut hangups: Signal) {
+pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, id: CurrentId, mut hangups: Signal) {
     publish_warnings(&node, source.initial_warnings());
 
     tokio::spawn(async move {
@@ -50,7 +52,7 @@ pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, mut hangups:
             let source = Arc::clone(&source);
             let reloaded = tokio::task::spawn_blocking(move || source.reload()).await;
             match reloaded.map_err(|error| error.to_string()).flatten() {
-                Ok(reloaded) => apply(&node, reloaded),
+                Ok(reloaded) => apply(&node, &id, reloaded),
                 Err(error) => {
                     tracing::error!(%error, "failed to reload the configuration; keeping the previous one");
                     add_rejection(&mut node.config_warnings.lock());
@@ -60,13 +62,14 @@ pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, mut hangups:
     });
 }
 
-fn apply(node: &Node, reloaded: Reloaded) {
+fn apply(node: &Node, id: &CurrentId, reloaded: Reloaded) {
     let Reloaded { labels, runtimes, registries, warnings } = reloaded;
     node.image_sources.registries().set_endpoints(registries.mirrors, registries.insecure);
     *node.host.runtimes.write() = runtimes;
     node.description.send_modify(|description| description.labels = labels);
 
     publish_warnings(node, warnings);
+    node.events.record(EventType::Daemon, "reload", id.get().to_string(), &[("name", node.host.hostname.clone())]);
     tracing::info!("reloaded the configuration");
 }
 

@@ -139,7 +139,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));
-    reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), hangups);
+    reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
     if let Some(address) = metrics {
         Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
