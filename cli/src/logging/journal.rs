@@ -25,6 +25,12 @@ pub fn priority_prefix(level: Level) -> &'static str {
     }
 }
 
+/// Gives each line of `message` the error priority. The journal stores every line as a separate entry.
+pub fn as_error(message: &str) -> String {
+    let prefix = priority_prefix(Level::ERROR);
+    message.lines().map(|line| format!("{prefix}{line}")).collect::<Vec<_>>().join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::MetadataExt;

@@ -1,6 +1,6 @@
 //! Sets up logging to standard error. CLI commands use `--debug` and `--log-level`, and the daemon uses `--log`.
 
-mod journal;
+pub mod journal;
 mod rate_limit;
 mod rotation;
 

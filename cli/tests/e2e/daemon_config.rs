@@ -1,6 +1,8 @@
 //! Tests for the daemon's configuration file.
 
-use crate::support::Node;
+use std::process::Command;
+
+use crate::support::{Node, orca_binary};
 
 #[test]
 fn sighup_applies_a_valid_file_and_ignores_an_invalid_one() {
@@ -30,4 +32,14 @@ fn sighup_applies_a_valid_file_and_ignores_an_invalid_one() {
 
     let events = || node.ok(&["events", "--since", "1h", "--until", "0s", "--filter", "event=reload"]);
     node.wait_for("only the valid file has an event", || events().matches("daemon reload").count() == 1);
+}
+
+#[test]
+fn fatal_error_has_the_error_priority_in_the_journal() {
+    let script = r#"JOURNAL_STREAM=$(stat -Lc %d:%i /proc/self/fd/2) "$0" daemon --config-file /dev/null/missing"#;
+    let output = Command::new("sh").args(["-c", script, orca_binary()]).output().unwrap();
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.starts_with("<3>orca: "), "{error}");
+    assert_eq!(output.status.code(), Some(1));
 }

@@ -19,7 +19,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::client::{DaemonTarget, autostart};
 use crate::error::{Error, Result};
-use crate::logging;
+use crate::logging::{self, journal};
 use crate::opts::address_flags::AddressFlags;
 use crate::opts::{flags, service_flags};
 
@@ -256,6 +256,16 @@ fn absolute(path: &Path) -> String {
 
 /// Runs the daemon until it is stopped, validates its configuration, or installs it as a systemd service.
 pub fn run(args: DaemonArgs) -> Result<()> {
+    match dispatch(args) {
+        Err(error) if journal::is_stderr() && !matches!(error, Error::Exit(_)) => {
+            eprintln!("{}", journal::as_error(&format!("orca: {error}")));
+            Err(Error::Exit(error.exit_code(1)))
+        }
+        result => result,
+    }
+}
+
+fn dispatch(args: DaemonArgs) -> Result<()> {
     if args.validate {
         let loaded = config::load(&args)?;
         config::check_disk(&args, &loaded.config)?;
