@@ -76,6 +76,15 @@ const INSTALL: &str = r#"
     sh -c "$link_socket"
     test "$(readlink /run/docker.sock)" = /run/orca/orca.sock
 
+    # Another program's socket is replaced only after it has been closed.
+    rm /run/docker.sock
+    python3 -c 'import os, socket, sys
+s = socket.socket(socket.AF_UNIX); s.bind(sys.argv[1]); os.system(sys.argv[2])' \
+        /run/docker.sock "$link_socket"
+    test ! -L /run/docker.sock
+    sh -c "$link_socket"
+    test -L /run/docker.sock
+
     # A Docker that is installed later gets its command and its socket path back.
     rm /run/docker.sock
     ln -s /bin/echo /usr/bin/docker
@@ -91,7 +100,7 @@ fn tarball_and_debian_package_install() {
     let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging/dist"));
     dist.arg(orca_binary()).arg(dir.path()).env("DIST_COMPRESSION", "1");
     let mut install = Command::new("unshare");
-    install.args(["--mount", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());
+    install.args(["--mount", "--net", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());
     for mut command in [dist, install] {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

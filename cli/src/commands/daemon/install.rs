@@ -41,8 +41,13 @@ const RELOAD: &str = concat!(
 );
 
 /// Links Docker's socket path to `$0` unless Docker is installed. Runs at every start, because `/run` is a tmpfs.
-const LINK_SOCKET: &str =
-    r#"command -v dockerd >/dev/null || test -e /run/docker.sock || ln -sf "$0" /run/docker.sock"#;
+///
+/// A removed Docker leaves its socket file, which is replaced unless something is bound to it. A working link, such as
+/// Podman's, is kept.
+const LINK_SOCKET: &str = concat!(
+    "command -v dockerd >/dev/null || test -L /run/docker.sock -a -e /run/docker.sock || ",
+    r#"grep -qE ' (/var)?/run/docker[.]sock' /proc/net/unix || ln -sfT "$0" /run/docker.sock"#
+);
 
 /// Renders the systemd unit.
 ///
