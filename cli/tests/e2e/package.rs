@@ -53,7 +53,9 @@ const INSTALL: &str = r#"
     test ! -L docker.service
 
     mkdir -p /var/lib/orca && touch /var/lib/orca/data
+    for dir in netns userns secrets; do mkdir -p /run/orca/$dir && mount -t tmpfs tmpfs /run/orca/$dir; done
     dpkg --purge orca-engine
+    rmdir /run/orca/netns /run/orca/userns /run/orca/secrets
     test ! -e /usr/bin/orca
     test -e /var/lib/orca/data
     test ! -L /usr/bin/docker
@@ -100,7 +102,9 @@ fn tarball_and_debian_package_install() {
     let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging/dist"));
     dist.arg(orca_binary()).arg(dir.path()).env("DIST_COMPRESSION", "1");
     let mut install = Command::new("unshare");
-    install.args(["--mount", "--net", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());
+    install
+        .args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "--propagation", "private", "sh", "-c", INSTALL])
+        .current_dir(dir.path());
     for mut command in [dist, install] {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
