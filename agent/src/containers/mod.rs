@@ -326,7 +326,7 @@ impl ContainerManager {
         let before = progress.borrow().remove_failures;
         self.shared.dispatch(id, Event::SetDesiredState(DesiredState::Remove { volumes, force }));
         wait::removed(progress, before).await?;
-        self.shared.db.flush().await
+        self.shared.db.flush_removal().await
     }
 
     /// Waits until the container meets `condition`.
@@ -452,7 +452,7 @@ impl ContainerManager {
 
         self.shared.emit_volume_events("destroy", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
-        self.shared.db.flush().await
+        self.shared.db.flush_removal().await
     }
 
     /// Replaces a volume with an empty one. Its stopped containers find a volume of that name at every moment.

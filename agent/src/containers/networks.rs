@@ -82,7 +82,7 @@ impl ContainerManager {
         }
 
         self.remove_network_if_unused(&view)?;
-        self.shared.db.flush().await?;
+        self.shared.db.flush_removal().await?;
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         Ok(name)
     }
@@ -102,7 +102,7 @@ impl ContainerManager {
             }
         }
 
-        self.shared.db.flush().await?;
+        self.shared.db.flush_removal().await?;
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         removed.sort();
         Ok(removed)

@@ -171,6 +171,18 @@ impl Db {
         self.writer.flush().await
     }
 
+    /// Waits until a removal is on disk, unless the disk is full: a cleanup must reach the steps that free more
+    /// space. The writer thread retries, and a crash before it succeeds is like a crash during the removal.
+    ///
+    /// # Errors
+    /// Returns [`Error::Database`] if a write fails for another reason.
+    pub async fn flush_removal(&self) -> Result<()> {
+        match self.flush().await {
+            Err(error) if error.is_database_full() => Ok(()),
+            flushed => flushed,
+        }
+    }
+
     /// Waits until all queued writes are on disk or have failed. Call this before an effect that a restarted daemon
     /// must not repeat or undo.
     ///

@@ -524,6 +524,9 @@ async fn recovers_from_full_disk_without_restart() {
         let error = db.create_container(&record, &[]).await.unwrap_err().to_string();
         assert!(error.contains("No space left on device"), "{error}");
 
+        db.delete_volume("data");
+        db.flush_removal().await.unwrap();
+
         std::fs::remove_file(&ballast).unwrap();
         db.create_container(&record, &[]).await.unwrap();
     }
