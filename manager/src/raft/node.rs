@@ -385,8 +385,7 @@ impl Raft {
 }
 
 fn free_bytes(dir: &Path) -> Result<u64, Error> {
-    let stat = rustix::fs::statvfs(dir).map_err(|errno| Error::file("get the free space of", dir, errno.into()))?;
-    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    crate::disk_space::free_bytes(dir).map_err(|error| Error::file("get the free space of", dir, error))
 }
 
 pub(super) fn config() -> Config {
