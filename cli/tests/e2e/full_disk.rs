@@ -77,7 +77,11 @@ fn project_container_stops_and_init_starts_on_a_full_disk() {
     let ballast = node.data_dir().join("ballast");
     fill_disk(&ballast);
 
+    // Without the reserve, the manager cannot record the stop.
+    let [reserve, hidden] = ["reserve", "hidden"].map(|name| node.data_dir().join(name));
+    sys::fs::rename(&reserve, &hidden).unwrap();
     node.ok(&["stop", "app-web-1"]);
+    sys::fs::rename(&hidden, &reserve).unwrap();
     assert_eq!(node.ok(&["ps", "-q"]), "");
 
     // The space that a start releases is less than the init binary takes.
@@ -145,4 +149,34 @@ fn daemon_starts_repeatedly_on_a_full_disk() {
 
         node.ok(&["run", "--rm", "busybox", "true"]);
     }
+}
+
+#[test]
+fn cleanup_works_while_a_container_takes_each_freed_block() {
+    let mut node = Node::prepare(&[]);
+    node.mount_disk("160m");
+    node.start_daemon();
+    let node = node.with_busybox();
+    node.ok(&["create", "--name", "removed", "busybox", "true"]);
+    node.ok(&["create", "--name", "pruned", "busybox", "true"]);
+    node.ok(&["volume", "create", "unused"]);
+    node.ok(&["network", "create", "unused"]);
+    node.ok(&["tag", "busybox", "unused"]);
+
+    let service = "{image: busybox, command: sleep 1000, stop_signal: SIGKILL, volumes: ['data:/data']}";
+    let file = node.file("compose.yml", &format!("name: app\nservices: {{web: {service}}}\nvolumes: {{data: }}"));
+    node.ok(&["up", "-d", "--wait", "-f", file.to_str().unwrap()]);
+    node.ok(&["exec", "-d", "app-web-1", "sh", "-c", "while :; do cat /dev/zero >>/data/all; sleep 0.01; done"]);
+    node.wait_for("the disk is full", || rustix::fs::statvfs(node.data_dir()).unwrap().f_bavail == 0);
+
+    node.ok(&["rm", "removed"]);
+    node.ok(&["volume", "rm", "unused"]);
+    node.ok(&["rmi", "unused"]);
+    node.ok(&["builder", "prune", "-f"]);
+    node.ok(&["system", "prune", "-af"]);
+    node.ok(&["down", "-v", "-f", file.to_str().unwrap()]);
+
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+    assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
+    node.ok(&["run", "--rm", "busybox", "true"]);
 }

@@ -11,7 +11,7 @@ use model::compose_label::PROJECT;
 use tonic::{Code, Status};
 
 use crate::converge::WaitStatus;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
@@ -112,12 +112,27 @@ pub async fn remove_services(
     progress: &mut Progress,
 ) -> Result<()> {
     let Some(request) = removal_request(lifecycle.project, view, keys) else { return Ok(()) };
-    if lifecycle.timeout.is_some() {
-        lifecycle.stop(&ServiceGraph::deployed(view), keys, progress).await?;
-    }
-    let keys = request.services;
-    let since = client::services::remove_stack(lifecycle.session.connection(), &request.stack, keys.clone()).await?;
-    wait_until_gone(lifecycle, view, &keys, since, progress).await
+    let graph = ServiceGraph::deployed(view);
+    let client = lifecycle.session.connection();
+    let remove = || client::services::remove_stack(client, &request.stack, request.services.clone());
+
+    let stopped = if lifecycle.timeout.is_some() { lifecycle.stop(&graph, keys, progress).await } else { Ok(()) };
+    let requested = match stopped {
+        Ok(()) => remove().await.map_err(Error::from),
+        Err(error) => Err(error),
+    };
+
+    let since = match requested {
+        // On a full disk, the daemon makes room for the request only once nothing fills the disk any more.
+        Err(Error::Request(status))
+            if status.code() == Code::ResourceExhausted && !api::overload::is_refusal(&status) =>
+        {
+            lifecycle.stop_on_node(&graph, keys).await?;
+            remove().await?
+        }
+        requested => requested?,
+    };
+    wait_until_gone(lifecycle, view, &request.services, since, progress).await
 }
 
 /// Returns the request that removes the deployed services among `keys` and their `pre_start` steps, or `None` if there

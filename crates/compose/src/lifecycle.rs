@@ -139,6 +139,17 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
+    /// Stops the containers of the named services, dependents first, without a change that the managers must record.
+    pub(crate) async fn stop_on_node(self, graph: &ServiceGraph, named: &[String]) -> Result<()> {
+        let connection = self.session.connection();
+        for level in stop_order(graph, named) {
+            let listed = client::projects::containers::list(connection, self.project, &level, true).await?;
+            let ids = listed.into_iter().filter(|it| it.task.is_some()).map(|it| it.id).collect();
+            client::containers::stop_all(connection, ids, self.timeout).await?;
+        }
+        Ok(())
+    }
+
     /// Resumes the stopped schedules of the jobs among `keys`.
     async fn resume_schedules(self, view: &ProjectState, keys: &[String], progress: &mut Progress) -> Result<()> {
         for job in keys.iter().filter_map(|key| view.service(key)).filter(|job| job.spec.mode.slots() != Some(0)) {

@@ -8,7 +8,7 @@
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
 //! - `audit`: records local changes and denied requests
 //! - `conditions`: monitors the node for problems such as disk pressure
-//! - `start_reserve`: disk space for starting on a full disk
+//! - `start_reserve`: disk space for starting, and for removing projects, on a full disk
 //! - `stop`: stops the whole node
 //! - `reload`: applies a changed configuration on SIGHUP
 //! - `metrics`: the Prometheus endpoint

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -19,8 +20,8 @@ use tower_service::Service;
 use tracing::Instrument;
 
 use crate::audit::Recorder;
-use crate::policy;
 use crate::quota::Quota;
+use crate::{policy, start_reserve};
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
@@ -28,6 +29,9 @@ const MANAGER_UNAVAILABLE: &str =
     "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
 
 const TOO_MANY_CALLS: &str = "too many requests are in progress: close some streams, such as logs, and try again";
+
+/// The requests that remove the containers of a project. They need disk space before they free any.
+const REMOVALS: [&str; 2] = ["/orca.control.v1.Control/RemoveStack", "/orca.control.v1.Control/ControlTasks"];
 
 /// Returns whether a gRPC path belongs to a manager service.
 fn is_manager_path(path: &str) -> bool {
@@ -49,6 +53,7 @@ pub struct Router {
     node_services: Option<Routes>,
     audit: Recorder,
     calls: Quota,
+    reserve_dir: Option<PathBuf>,
 }
 
 impl Router {
@@ -61,6 +66,7 @@ impl Router {
             node_services: None,
             audit: Recorder::default(),
             calls: Quota::for_calls(),
+            reserve_dir: None,
         }
     }
 
@@ -71,12 +77,25 @@ impl Router {
         services: Routes,
         audit: Recorder,
     ) -> Self {
-        Self { manager, locked, projects: None, node_services: Some(services), audit, calls: Quota::for_calls() }
+        Self {
+            manager,
+            locked,
+            projects: None,
+            node_services: Some(services),
+            audit,
+            calls: Quota::for_calls(),
+            reserve_dir: None,
+        }
     }
 
     /// Sends the requests for Compose projects to `projects`, while that manager is running.
     pub fn with_projects(self, projects: watch::Receiver<Option<AuthProxyLayer>>) -> Self {
         Self { projects: Some(projects), ..self }
+    }
+
+    /// Lets removals use the reserved space in `data_dir` if the disk is full.
+    pub fn with_reserve(self, data_dir: PathBuf) -> Self {
+        Self { reserve_dir: Some(data_dir), ..self }
     }
 
     /// Checks that a client may use an Engine API route for the object `name`.
@@ -113,6 +132,12 @@ impl Router {
     }
 
     async fn route(self, request: Request<Body>) -> Response<Body> {
+        let is_removal = REMOVALS.contains(&request.uri().path());
+        if is_removal && let Some(dir) = self.reserve_dir {
+            // If no space is released, the manager reports the full disk.
+            let _ = tokio::task::spawn_blocking(move || start_reserve::release_for_removal(&dir)).await;
+        }
+
         // Requests addressed to another node are also proxied through the manager.
         let for_manager =
             is_manager_path(request.uri().path()) || request.headers().contains_key(api::tunnel::NODE_HEADER);

@@ -415,6 +415,7 @@ impl ClusterNode {
     pub fn client_router(&self, services: Routes, audit: crate::audit::Recorder) -> Router {
         Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services, audit)
             .with_projects(self.projects_gate.subscribe())
+            .with_reserve(self.data_dir.clone())
     }
 
     /// Returns the layer for the local agent's connections, which serves only the manager's API.
