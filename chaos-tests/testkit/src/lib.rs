@@ -12,7 +12,7 @@ mod random;
 mod rootfs;
 mod wait;
 
-pub use cluster::{Cluster, Host};
+pub use cluster::{Cluster, Host, Switch};
 pub use command::{netns_command, stdout_of};
 pub use guest::Guest;
 pub use host_dir::HostDir;

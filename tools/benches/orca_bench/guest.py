@@ -47,7 +47,7 @@ class Guest:
         return reply[:-1].decode()
 
     def run(self, script):
-        """Runs a shell script in /root, outside the guest's cgroup, and returns its stdout."""
+        """Runs a shell script in /root, and returns its stdout."""
         return self.request(f"run {script}")
 
     def upload(self, *files):

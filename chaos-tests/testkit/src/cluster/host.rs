@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::command::{netns_command, stdout_of};
+use super::Switch;
+use crate::command::stdout_of;
 use crate::host_dir::HostDir;
 use crate::wait::{TIMEOUT, Wait};
 
@@ -119,7 +120,7 @@ impl Host {
 
     /// Returns the host's IP address on the switch.
     pub fn address(&self) -> String {
-        format!("10.77.0.{}", self.number)
+        Switch::host_address(self.number)
     }
 
     /// Returns the hostname.
@@ -137,23 +138,9 @@ impl Host {
         self.namespaces.is_some()
     }
 
-    pub(super) fn power_on(&mut self, switch: &Namespaces) {
-        let namespaces = Namespaces::new(&self.name(), Some(switch));
-        let port = switch_port(self.number);
-        let init = namespaces.init.to_string();
-        let address = format!("{}/24", self.address());
-
-        // The veth of a powered-off host disappears asynchronously, so retry.
-        Wait::every_millis(20).until("the host's veth pair is created", || {
-            // Enter only the network namespace, because `init` is a PID of this machine.
-            let mut ip = netns_command(&switch.network(), "ip");
-            ip.args(["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &init]);
-            ip.stdin(Stdio::null()).stderr(Stdio::null()).status().unwrap().success()
-        });
-
-        switch.run(&["ip", "link", "set", &port, "master", "switch", "up"]);
-        namespaces.run(&["ip", "addr", "add", &address, "dev", "eth0"]);
-        namespaces.run(&["ip", "link", "set", "eth0", "up"]);
+    pub(super) fn power_on(&mut self, switch: &Switch) {
+        let namespaces = Namespaces::new(&self.name(), Some(&switch.namespaces));
+        switch.connect(self.number, namespaces.init);
 
         // The run directory does not survive a reboot.
         let _ = std::fs::remove_dir_all(self.dir.run_dir());
@@ -217,7 +204,7 @@ impl Host {
     }
 
     /// Mounts a tmpfs of `size` (in mount(8) syntax) on the data directory. Its contents survive a power loss.
-    pub(super) fn mount_disk(&self, switch: &Namespaces, size: &str) {
+    pub(super) fn mount_disk(&self, switch: &Switch, size: &str) {
         let dir = self.data_dir();
         std::fs::create_dir_all(&dir).unwrap();
         let mount = ["mount", "-t", "tmpfs", "-o", &format!("size={size}"), "disk", dir.to_str().unwrap()];

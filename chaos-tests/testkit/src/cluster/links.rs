@@ -5,8 +5,8 @@ use super::{Cluster, host};
 impl Cluster {
     /// Assigns IPv4 and IPv6 addresses to the switch, so that it can act as a machine outside the cluster.
     pub fn outside(&self, ipv4: &str, ipv6: &str) {
-        self.switch.run(&["ip", "addr", "add", ipv4, "dev", "switch"]);
-        self.switch.run(&["ip", "addr", "add", ipv6, "dev", "switch", "nodad"]);
+        self.switch.add_address(ipv4);
+        self.switch.namespaces.run(&["ip", "addr", "add", ipv6, "dev", "switch", "nodad"]);
     }
 
     /// Returns a command that runs on the machine outside the cluster.
@@ -21,12 +21,12 @@ impl Cluster {
 
     /// Takes a host's network link down.
     pub fn unplug(&self, number: usize) {
-        self.switch.run(&["ip", "link", "set", &host::switch_port(number), "down"]);
+        self.switch.namespaces.run(&["ip", "link", "set", &host::switch_port(number), "down"]);
     }
 
     /// Brings a host's network link back up.
     pub fn plug(&self, number: usize) {
-        self.switch.run(&["ip", "link", "set", &host::switch_port(number), "up"]);
+        self.switch.namespaces.run(&["ip", "link", "set", &host::switch_port(number), "up"]);
     }
 
     /// Drops all packets from host `from` to host `to`. The opposite direction is not affected.
@@ -61,11 +61,11 @@ impl Cluster {
         if let Some(kilobits) = kilobits {
             let rate = format!("{kilobits}kbit");
             let shape = ["tbf", "rate", &rate, "burst", "16kb", "latency", "2s"];
-            self.switch.run(&[&["tc", "qdisc", "add", "dev", &port, "root"][..], &shape].concat());
+            self.switch.namespaces.run(&[&["tc", "qdisc", "add", "dev", &port, "root"][..], &shape].concat());
         }
     }
 
     fn nft(&self, command: &str) {
-        self.switch.run(&["nft", command]);
+        self.switch.namespaces.run(&["nft", command]);
     }
 }

@@ -4,11 +4,13 @@
 
 mod host;
 mod links;
+mod switch;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use host::Host;
+pub use switch::Switch;
 
 use crate::wait::{TIMEOUT, Wait};
 
@@ -16,7 +18,7 @@ use crate::wait::{TIMEOUT, Wait};
 pub struct Cluster {
     dir: tempfile::TempDir,
     program: PathBuf,
-    switch: host::Namespaces,
+    switch: Switch,
     disk: Option<String>,
     /// Whether the hosts that are added from now on create the demo image, which takes seconds per host.
     pub has_demo_image: bool,
@@ -41,9 +43,7 @@ impl Cluster {
     /// Creates a switch with no hosts.
     pub fn empty(program: &Path, disk: Option<&str>) -> Self {
         let dir = tempfile::Builder::new().prefix(&format!("orca-c{}-", std::process::id())).tempdir().unwrap();
-        let switch = host::Namespaces::new("switch", None);
-        switch.run(&["ip", "link", "add", "switch", "type", "bridge"]);
-        switch.run(&["ip", "link", "set", "switch", "up"]);
+        let switch = Switch::start();
         let disk = disk.map(str::to_owned);
         Self { dir, program: program.into(), switch, disk, has_demo_image: false, hosts: Vec::new() }
     }

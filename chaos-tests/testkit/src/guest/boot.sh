@@ -2,10 +2,10 @@
 # Each line of the file `cgroups` has a hierarchy's mount point, the guest's cgroup in it, and its v1 controllers.
 set -eu
 
-# The guest has an address and a default route, but reaches nothing.
-ip link add eth0 type veth peer name lan
-ip address add 10.77.0.1/24 dev eth0
-for link in lo lan eth0; do ip link set $link up; done
+# Standard input is closed once eth0 is connected to the switch. No host has the gateway's address.
+cat
+exec </dev/null
+ip link set lo up
 ip route add default via 10.77.0.254
 
 mount -o loop disk root

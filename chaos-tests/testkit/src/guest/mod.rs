@@ -5,21 +5,28 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use tempfile::TempDir;
 
+use crate::cluster::Switch;
 use crate::command::stdout_of;
 use crate::wait::Wait;
 
 const WAIT: Wait = Wait::every_millis(100).for_secs(240);
+/// For conditions that are cheap to check.
+const QUICK_WAIT: Wait = Wait::every_millis(20).for_secs(240);
 const EXT4_IOC_SHUTDOWN: libc::Ioctl = 0x8004_587d;
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 
-/// Writes the archive `$0` to a new disk.
+/// Writes the archive `$0` to a new disk, with the hostname `$1` and without login prompts or maintenance jobs.
 const FORMAT: &str = r#"
     mkdir root files
     tar --numeric-owner -C files -xf "$0"
-    echo guest >files/etc/hostname
+    echo "$1" >files/etc/hostname
+    for unit in getty.target timers.target e2scrub_reap.service modprobe@.service; do
+        ln -s /dev/null files/etc/systemd/system/$unit
+    done
     mkfs.ext4 -q -E lazy_itable_init=0,lazy_journal_init=0 -d files disk 4G
     rm -rf files
 "#;
@@ -34,6 +41,16 @@ const POWER_ON: &str = r#"
     exec unshare --cgroup --ipc --mount --net --pid --uts --fork --kill-child sh -c "$0"
 "#;
 
+/// Runs the script `$1` in the cgroups and namespaces of the guest's systemd, whose PID is `$0`. From outside them, the
+/// paths in `/proc/PID/cgroup` would not match the guest's `/sys/fs/cgroup`.
+const ENTER: &str = r#"
+    while read -r _ cgroup _; do
+        [ ! -d "$cgroup/init.scope" ] || cgroup=$cgroup/init.scope
+        echo $$ >"$cgroup/cgroup.procs"
+    done <cgroups
+    exec nsenter --target="$0" --cgroup --ipc --mount --net --pid --uts sh -ec "cd; $1"
+"#;
+
 /// Removes the guest's cgroups. Fails until the kernel has released them and the disk.
 const RELEASE: &str = r#"
     while read -r _ cgroup _; do
@@ -45,6 +62,8 @@ const RELEASE: &str = r#"
 /// A host with systemd as PID 1, which can shut down or lose its power, and boot again.
 pub struct Guest {
     dir: TempDir,
+    switch: Arc<Switch>,
+    number: usize,
     /// The parent of systemd, while the guest has power.
     unshare: Option<Child>,
 }
@@ -52,27 +71,50 @@ pub struct Guest {
 impl Guest {
     /// Creates a disk from `rootfs`, the archive of a distribution with systemd, and boots it.
     pub fn boot(rootfs: &Path) -> Self {
+        Self::boot_on(&Arc::new(Switch::start()), 1, rootfs)
+    }
+
+    /// Boots a guest like [`boot`](Self::boot), as host `number` of a shared switch.
+    pub fn boot_on(switch: &Arc<Switch>, number: usize, rootfs: &Path) -> Self {
         let dir = tempfile::Builder::new().prefix("orca-guest-").tempdir().unwrap();
         let name = dir.path().file_name().unwrap().to_str().unwrap();
         let own = fs::read_to_string("/proc/self/cgroup").unwrap();
         fs::write(dir.path().join("cgroups"), cgroup_table(&own, name)).unwrap();
 
-        let mut guest = Self { dir, unshare: None };
-        stdout_of(guest.host_shell(FORMAT).arg(rootfs));
+        let mut guest = Self { dir, switch: switch.clone(), number, unshare: None };
+        stdout_of(guest.host_shell(FORMAT).arg(rootfs).arg(format!("guest{number}")));
         guest.power_on();
         guest
+    }
+
+    /// Returns the guest's IP address on its switch.
+    pub fn address(&self) -> String {
+        Switch::host_address(self.number)
     }
 
     /// Boots the guest, and waits until systemd has started its units.
     pub fn power_on(&mut self) {
         assert!(self.unshare.is_none(), "the guest already has power");
-        self.unshare = Some(self.host_shell(POWER_ON).arg(include_str!("boot.sh")).spawn().unwrap());
+        let mut unshare = self.host_shell(POWER_ON).arg(include_str!("boot.sh")).stdin(Stdio::piped()).spawn().unwrap();
+        let input = unshare.stdin.take();
+        self.unshare = Some(unshare);
 
-        WAIT.until("systemd runs", || {
-            assert!(!self.has_exited(), "the guest failed to boot");
-            self.systemd().is_some()
+        self.wait_for_boot("the namespaces exist", |guest| guest.init().is_some());
+        self.switch.connect(self.number, self.init().unwrap());
+        drop(input);
+
+        // A script that entered earlier would be in the root cgroup, and keep systemd from enabling v2 controllers.
+        self.wait_for_boot("systemd runs", |guest| {
+            guest.systemd().is_some() && guest.root().join("run/systemd/private").exists()
         });
         self.wait_for("systemctl is-system-running | grep -Ex 'running|degraded'");
+    }
+
+    fn wait_for_boot(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
+        QUICK_WAIT.until(what, || {
+            assert!(!self.has_exited(), "the guest failed to boot");
+            done(self)
+        });
     }
 
     /// Shuts the guest down like `systemctl poweroff`, and waits until it is off.
@@ -83,6 +125,8 @@ impl Guest {
     }
 
     /// Cuts the power. The guest loses everything that it has not written to its disk.
+    ///
+    /// The disk fails just before the processes die, so do not trust a response that arrives during this call.
     pub fn cut_power(&mut self) {
         let root = File::open(self.root()).unwrap();
         assert_ne!(root.metadata().unwrap().dev(), fs::metadata("/").unwrap().dev(), "this is the host's disk");
@@ -112,11 +156,11 @@ impl Guest {
         WAIT.until(&format!("`{script}` succeeds"), || self.shell(script).output().unwrap().status.success());
     }
 
-    fn shell(&self, script: &str) -> Command {
-        let mut command = Command::new("nsenter");
+    /// Returns a command that runs a shell script in the guest. The script ends at the first command that fails.
+    pub fn shell(&self, script: &str) -> Command {
+        let mut command = self.host_shell(ENTER);
         command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
-        command.arg(format!("--target={}", self.systemd().expect("the guest is off")));
-        command.args(["--ipc", "--mount", "--net", "--pid", "--uts", "sh", "-ec"]).arg(format!("cd; {script}"));
+        command.arg(self.systemd().expect("the guest is off").to_string()).arg(script);
         command
     }
 
@@ -126,11 +170,17 @@ impl Guest {
         command
     }
 
+    /// Returns the host PID of the guest's PID 1.
+    fn init(&self) -> Option<u32> {
+        let parent = self.unshare.as_ref()?.id();
+        // Until it runs `unshare`, the process has other children.
+        fs::read_link(format!("/proc/{parent}/exe")).ok().filter(|program| program.ends_with("unshare"))?;
+        fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?.trim().parse().ok()
+    }
+
     /// Returns the host PID of the guest's PID 1 once that is systemd. Until then, its root may still be the host's.
     fn systemd(&self) -> Option<u32> {
-        let parent = self.unshare.as_ref()?.id();
-        let children = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).ok()?;
-        let pid: u32 = children.trim().parse().ok()?;
+        let pid = self.init()?;
         fs::read_link(format!("/proc/{pid}/exe")).ok()?.ends_with("systemd").then_some(pid)
     }
 
@@ -149,7 +199,7 @@ impl Guest {
             let _ = unshare.kill();
             let _ = unshare.wait();
         }
-        WAIT.poll(|| self.host_shell(RELEASE).output().is_ok_and(|output| output.status.success()))
+        QUICK_WAIT.poll(|| self.host_shell(RELEASE).output().is_ok_and(|output| output.status.success()))
     }
 }
 
