@@ -1,5 +1,6 @@
 //! Tests that the files of `make dist` install a working Orca.
 
+mod guest;
 mod reboot;
 
 use std::path::Path;

@@ -331,6 +331,11 @@ impl Drop for Node {
 pub fn cached_rootfs(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let archive = dir.join(format!("{name}.tar"));
+
+    // Concurrent tests wait for one build.
+    let lock = std::fs::File::create(archive.with_extension("lock")).unwrap();
+    rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
+
     if !archive.exists() {
         let work = tempfile::tempdir_in(dir).unwrap();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/rootfs");

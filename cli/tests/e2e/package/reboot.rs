@@ -1,11 +1,8 @@
 //! Tests that a host with the Debian package survives a reboot and a power cut.
 
-use std::path::Path;
-use std::process::Command;
+use testkit::Guest;
 
-use testkit::{Guest, busybox, stdout_of};
-
-use crate::support::{cached_rootfs, orca_binary};
+use super::guest::guest_with_orca;
 
 /// Starts the workloads. Each creates a file once it handles signals, on a tmpfs that every boot empties.
 const START: &str = r#"
@@ -22,19 +19,6 @@ const START: &str = r#"
     orca run -d --init --name late --restart on-failure:1 --mount type=bind,src=/dev/shm/disk,dst=/disk \
         busybox sh -c "touch /disk/late; $idle"
 "#;
-
-fn guest_with_orca() -> Guest {
-    let dir = tempfile::tempdir().unwrap();
-    let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging/dist"));
-    let checksums = stdout_of(dist.arg(orca_binary()).arg(dir.path()).env("DIST_COMPRESSION", "1"));
-    let package = checksums.split_whitespace().find(|word| word.ends_with(".deb")).unwrap();
-
-    let guest = Guest::boot(&cached_rootfs("systemd"));
-    guest.upload(&dir.path().join(package));
-    guest.upload(&busybox(dir.path()));
-    guest.run("dpkg --install *.deb; orca import busybox.tar busybox");
-    guest
-}
 
 fn wait_for_workloads(guest: &Guest) {
     for file in ["app", "web", "disk/late"] {
