@@ -11,7 +11,7 @@ BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
 	runc skopeo tcpdump util-linux
-EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server qemu-system-x86 \
+EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux

@@ -1,6 +1,7 @@
 //! Tests that the files of `make dist` install a working Orca.
 
 mod guest;
+mod managers;
 mod reboot;
 
 use std::path::Path;

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
-use testkit::{Guest, busybox, stdout_of};
+use testkit::{Guest, Switch, busybox, stdout_of};
 
 use crate::support::{cached_rootfs, orca_binary};
 
@@ -36,4 +37,25 @@ fn install(guest: Guest) -> Guest {
 
     guest.run(INSTALL);
     guest
+}
+
+/// The address at which guests reach the test's own servers.
+pub(super) const OUTSIDE: &str = "10.77.0.200";
+
+/// Boots guests on one switch, which has the address [`OUTSIDE`], and installs Orca on each.
+pub(super) fn guests_with_orca<const COUNT: usize>() -> (Arc<Switch>, [Guest; COUNT]) {
+    let switch = Arc::new(Switch::start());
+    switch.add_address(&format!("{OUTSIDE}/24"));
+
+    let rootfs = cached_rootfs("systemd");
+    let guests = std::array::from_fn(|index| install(Guest::boot_on(&switch, index + 1, &rootfs)));
+    (switch, guests)
+}
+
+/// Fetches the page at a guest's `port` from outside. Returns an empty string if the request fails.
+pub(super) fn page(switch: &Switch, guest: &Guest, port: u16) -> String {
+    let mut curl = switch.command("curl");
+    curl.args(["-fs", "--noproxy", "*", "--connect-timeout", "0.3", "--max-time", "5"]);
+    let output = curl.arg(format!("http://{}:{port}/", guest.address())).output().unwrap();
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
