@@ -22,7 +22,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -101,7 +101,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 
@@ -174,6 +174,11 @@ partition: ## Ping across WireGuard rekeying, then partition a node for an hour:
 
 faults: ## Kill the daemon, netd and shims at each step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::
+
+power-cuts: build ## Cut a host's power during pulls, builds, deployments and volume operations (needs root): make power-cuts [CUTS=200] [SEED=n]
+	@tools/scripts/need $(TEST_PACKAGES)
+	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" ORCA_CUTS=$(or $(CUTS),200) ORCA_SEED=$(or $(SEED),$$(date +%s)) \
+		$(CLIPPY) tools/scripts/test power-cuts --no-capture
 
 chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
 	@tools/scripts/need e2fsprogs iproute2 mount nftables python3 util-linux

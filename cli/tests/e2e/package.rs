@@ -2,6 +2,7 @@
 
 mod guest;
 mod managers;
+mod power_cuts;
 mod reboot;
 
 use std::path::Path;

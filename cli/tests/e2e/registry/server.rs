@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use crate::support::Node;
@@ -78,8 +79,17 @@ impl Server {
         address: &str,
         handler: impl Fn(&Request) -> Response + Send + Sync + 'static,
     ) -> Self {
+        Self::start_in(&node.netns_path(), address, handler)
+    }
+
+    /// Like [`start_at`](Self::start_at), in the network namespace at `network`.
+    pub fn start_in(
+        network: &Path,
+        address: &str,
+        handler: impl Fn(&Request) -> Response + Send + Sync + 'static,
+    ) -> Self {
         let bind = || Ok(TcpListener::bind(address).unwrap());
-        let listener = net::netlink::netns::within(&node.netns_path(), bind).unwrap();
+        let listener = net::netlink::netns::within(network, bind).unwrap();
         let address = listener.local_addr().unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&requests);
