@@ -36,8 +36,8 @@ pub fn init(paths: &Paths) -> Result<MountPoint> {
     Ok(bind(INIT, path, true, model::Propagation::Rprivate))
 }
 
-/// Makes `path` a copy of this process's binary, unless it has the same size and modification time. A copy that a power
-/// loss has cut short has another size.
+/// Makes `path` a copy of this process's binary, unless it has the same size and modification time. The copy is synced,
+/// because a power loss during writeback can leave a file that has both, but contains zeros.
 fn refresh(path: &Path) -> io::Result<()> {
     let mut source = fs::File::open("/proc/self/exe")?;
     let version = |file: fs::Metadata| file.modified().map(|time| (file.len(), time));
@@ -47,7 +47,7 @@ fn refresh(path: &Path) -> io::Result<()> {
     }
 
     // Running containers keep the old file.
-    let staged = AtomicFile::create(path, 0o555, Durability::Unsynced)?;
+    let staged = AtomicFile::create(path, 0o555, Durability::Synced)?;
     let mut file = staged.as_file();
     io::copy(&mut source, &mut file)?;
     file.set_permissions(fs::Permissions::from_mode(0o555))?;
