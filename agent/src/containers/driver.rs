@@ -439,7 +439,11 @@ impl ContainerManagerInner {
                 return Err(Error::VolumeInUse { name: name.into(), containers });
             }
 
-            let detached = volumes.detach(name)?;
+            let mut detached = volumes.detach(name)?;
+            if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
+                detached.durability = sys::fs::Durability::Unsynced;
+            }
+
             // Queue the deletion before any write for a new volume with the same name.
             self.db.delete_volume(name);
             detached

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use model::{Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
+use sys::fs::Durability;
 
 use super::driver::{Driver, FileSystem};
 use super::refcount::{RefCountedMounts, unmount_all};
@@ -270,7 +271,7 @@ impl Volumes {
 
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.ids.lock().remove(name);
-        Ok(DetachedVolume { record, trash_dir })
+        Ok(DetachedVolume { record, trash_dir, durability: Durability::Synced })
     }
 
     /// Deletes the files of a detached volume. If that fails, the volume is restored under its name, unless the name
@@ -284,7 +285,7 @@ impl Volumes {
         let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
         if removed.is_err() {
             let mut records = self.records.lock();
-            let DetachedVolume { record, trash_dir } = detached;
+            let DetachedVolume { record, trash_dir, .. } = detached;
             if !records.contains_key(&record.name) && sys::fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
                 records.insert(record.name.clone(), record);
             }
@@ -298,6 +299,8 @@ impl Volumes {
 pub struct DetachedVolume {
     record: VolumeRecord,
     trash_dir: PathBuf,
+    /// Whether the removal must survive a power loss.
+    pub durability: Durability,
 }
 
 impl DetachedVolume {
@@ -307,7 +310,9 @@ impl DetachedVolume {
     /// Returns [`Error::Io`].
     pub fn delete(&self) -> Result<()> {
         // Otherwise a power loss could bring the name back, and the old files would count as a copy of the volume.
-        if let Some(root) = self.trash_dir.parent().filter(|root| !self.record.anonymous && root.exists()) {
+        if let Some(root) =
+            self.trash_dir.parent().filter(|root| self.durability == Durability::Synced && root.exists())
+        {
             sync_dir(root)?;
         }
 
