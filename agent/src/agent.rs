@@ -179,8 +179,13 @@ impl Agent {
         let host = Arc::new(host);
         let images = Arc::new(images);
         let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
-        let scanned = volumes.clone();
 
+        for name in volumes.unregister_detached(&contents.containers) {
+            db.delete_volume(&name);
+            db.checkpoint().await;
+        }
+
+        let scanned = volumes.clone();
         for record in blocking("scanning volumes", move || Ok(scanned.rediscover())).await? {
             tracing::info!(volume = record.name, "found a volume that is missing from the database");
             db.save_volume(&record);

@@ -449,6 +449,11 @@ impl ContainerManagerInner {
             detached
         };
 
+        // The next daemon resumes a removal from the container, or else from the directory, which must go last.
+        if except.is_none() {
+            self.db.checkpoint().await;
+        }
+
         let discarded = volumes.discard(detached).await;
         if discarded.is_err()
             && let Some(record) = volumes.get(name)

@@ -256,13 +256,11 @@ impl Volumes {
     /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
     pub fn detach(&self, name: &str) -> Result<DetachedVolume> {
         let mut records = self.records.lock();
-        if !records.contains_key(name) {
-            return Err(Error::NoSuchVolume(name.into()));
-        }
+        let prefix = trash_prefix(records.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?);
 
         let dir = self.root.join(name);
         let free = |path: &PathBuf| fs::symlink_metadata(path).is_err();
-        let trash_dir = (0..u32::MAX).map(|number| self.root.join(format!("{REMOVED_PREFIX}{number}"))).find(free);
+        let trash_dir = (0..u32::MAX).map(|number| self.root.join(format!("{prefix}{number}"))).find(free);
         let trash_dir = trash_dir.ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         match sys::fs::rename(&dir, &trash_dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
@@ -272,6 +270,23 @@ impl Volumes {
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.ids.lock().remove(name);
         Ok(DetachedVolume { record, trash_dir, durability: Durability::Synced })
+    }
+
+    /// Unregisters the volumes that the previous daemon detached without deleting their records, and returns their
+    /// names. A volume that one of `containers` mounts stays, because it may have been about to be recreated.
+    pub fn unregister_detached(&self, containers: &[ContainerRecord]) -> Vec<String> {
+        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
+        let dirs = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let trash: Vec<String> = dirs.filter(|dir| dir.starts_with(REMOVED_PREFIX)).collect();
+        let is_detached = |record: &VolumeRecord| {
+            trash.iter().any(|dir| dir.starts_with(&trash_prefix(record)))
+                && !self.root.join(&record.name).exists()
+                && !containers.iter().flat_map(|container| &container.volumes).any(|used| used.name == record.name)
+        };
+
+        let names: Vec<String> = self.list().into_iter().filter(is_detached).map(|record| record.name).collect();
+        self.unregister(names.iter().map(String::as_str));
+        names
     }
 
     /// Deletes the files of a detached volume. If that fails, the volume is restored under its name, unless the name
@@ -292,6 +307,11 @@ impl Volumes {
         }
         removed
     }
+}
+
+/// Returns how the name of a detached volume's directory starts. A later volume with the same name has another prefix.
+fn trash_prefix(record: &VolumeRecord) -> String {
+    format!("{REMOVED_PREFIX}{}-{}-", oci::Digest::sha256(record.name.as_bytes()).hex(), record.created_at.0)
 }
 
 /// A volume that has been detached from its name and is waiting to be deleted.
@@ -395,6 +415,23 @@ mod tests {
             self.server.take();
             let _ = umount2(&self.point, MntFlags::MNT_DETACH);
         }
+    }
+
+    #[test]
+    fn interrupted_removal_leaves_no_empty_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+        let record = volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+        make_dir(&volumes.mountpoint("data")).unwrap();
+        volumes.detach("data").unwrap();
+
+        // The next daemon still finds the record in its database.
+        volumes.ensure(record).unwrap();
+        assert_eq!(volumes.unregister_detached(&[]), ["data"]);
+        assert_eq!(volumes.get("data"), None);
+
+        volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(2)).unwrap();
+        assert!(volumes.unregister_detached(&[]).is_empty(), "a later volume with the same name stays");
     }
 
     #[test]
