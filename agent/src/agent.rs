@@ -63,6 +63,8 @@ pub struct AgentConfig {
     pub cdi: Option<Vec<PathBuf>>,
     /// The ulimits of containers that do not set them, by name.
     pub default_ulimits: BTreeMap<String, model::Ulimit>,
+    /// The parent cgroup or systemd slice of containers that do not specify one.
+    pub cgroup_parent: Option<String>,
     /// The registry client settings.
     pub registries: registry::Settings,
     /// The node's engine labels (`engine.labels`).
@@ -105,6 +107,7 @@ impl Agent {
             users,
             cdi,
             default_ulimits,
+            cgroup_parent,
             registries,
             labels,
             generic,
@@ -206,6 +209,7 @@ impl Agent {
             networks: networks.clone(),
             programs,
             key: identity.key.clone(),
+            cgroup_parent,
             logging,
             contents: contents_receiver,
             sources: image_sources.clone(),
@@ -348,6 +352,9 @@ impl Agent {
         let name = format!("orca-{}", self.identity.key);
         if let Err(error) = cgroup::Cgroup::new(name.as_ref()).remove() {
             tracing::debug!(%error, "the node's cgroup is still in use");
+        }
+        if cgroup::scope::daemon_unit().is_some() {
+            cgroup::slice::remove_unmanaged(cgroup::slice::DEFAULT.as_ref());
         }
     }
 

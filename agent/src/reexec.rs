@@ -1,5 +1,9 @@
 //! The interface through which the agent starts its helper processes.
 
+use std::time::Duration;
+
+const SCOPE_RETRY_DELAY: Duration = Duration::from_secs(30);
+
 /// Builds the commands for the agent's helper processes, which may outlive the daemon.
 pub trait Reexec: Send + Sync {
     /// Returns the command that runs the shim for `bundle`, with no stdin and a piped stdout.
@@ -12,4 +16,20 @@ pub trait Reexec: Send + Sync {
     fn proxy(&self, run_dir: &std::path::Path) -> std::process::Command;
     /// Returns the command that runs netd for `run_dir`.
     fn netd(&self, run_dir: &std::path::Path) -> std::process::Command;
+}
+
+/// Moves netd or a proxy to its own systemd scope, if the daemon uses scopes. Works in the background, so that traffic
+/// never waits for systemd.
+pub(crate) fn move_to_scope(role: &'static str, pid: u32) {
+    let Some(helper) = cgroup::scope::Helper::open(role, pid) else { return };
+    let spawned = std::thread::Builder::new().spawn(move || {
+        while let Err(error) = helper.move_to_scope() {
+            tracing::warn!(%error, role, pid, "failed to move a helper process to its scope; retrying");
+            std::thread::sleep(SCOPE_RETRY_DELAY);
+        }
+    });
+
+    if let Err(error) = spawned {
+        tracing::warn!(%error, role, pid, "failed to move a helper process to its scope");
+    }
 }

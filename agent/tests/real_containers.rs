@@ -119,6 +119,7 @@ impl Node {
             users: None,
             cdi: None,
             default_ulimits: Default::default(),
+            cgroup_parent: None,
             registries: registry::Settings {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),

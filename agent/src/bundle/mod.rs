@@ -413,6 +413,16 @@ fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
     }
 }
 
+/// Returns the signal that asks the container to stop.
+///
+/// # Errors
+/// Fails if the spec or the image names an unknown signal.
+pub fn stop_signal(spec: &ContainerSpec, image: Option<&RunConfig>) -> Result<i32> {
+    let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
+    let signal = signal.or((spec.systemd == model::SystemdMode::Always).then_some(systemd::STOP_SIGNAL));
+    signal.map_or(Ok(crate::signal::TERM), crate::signal::parse)
+}
+
 /// Returns whether the container has its own cgroup namespace.
 ///
 /// As in Docker, the default is a private namespace on cgroup v2, even for a privileged container, and the host's

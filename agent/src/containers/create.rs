@@ -22,7 +22,7 @@ use crate::mounts::{VolumeRecord, Volumes, image_volumes};
 use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
 use crate::task::{DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
-use crate::{Error, Result, bundle, clock, random, signal};
+use crate::{Error, Result, bundle, clock, random};
 
 /// The number of generated names to try before falling back to a random hexadecimal name.
 const NAME_ATTEMPTS: u32 = 32;
@@ -364,12 +364,10 @@ pub fn volumes_pending_removal(state: &State) -> BTreeSet<String> {
 /// Builds a container's restart, stop and health check policy.
 pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Policy> {
     let spec = &record.spec;
-    let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
-    let signal = signal.or((spec.systemd == model::SystemdMode::Always).then_some(bundle::systemd::STOP_SIGNAL));
     let of_image = image.and_then(|run| run.healthcheck.as_ref()).map(healthcheck);
     Ok(Policy {
         restart: spec.restart.clone(),
-        stop_signal: signal.map_or(Ok(signal::TERM), signal::parse)?,
+        stop_signal: bundle::stop_signal(spec, image)?,
         grace: spec.stop_grace(),
         health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()),
         // Any task may get a route while it runs, and must then be drained from the proxy.

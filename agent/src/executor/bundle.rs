@@ -44,6 +44,8 @@ impl Executor {
         let RuntimeConfig { config, users, group_add } =
             self.runtime_config(record, peers, generation, &image, &root)?;
         let spec = ShimSpec { users, group_add, ..self.shim_spec(record, peers, generation, &image, lower)? };
+        self.cgroups.set_latest(record.id, spec.cgroup.clone());
+
         let dir = self.paths.bundle(record.id);
         write_json(&dir, CONFIG_FILE, &config)?;
         write_json(&dir, SPEC_FILE, &spec)
@@ -165,7 +167,7 @@ impl Executor {
             peers,
             shm: &self.paths.shared_shm(record.id),
             netns: netns.as_deref(),
-            cgroup: &self.cgroup_path(record),
+            cgroup: &self.cgroups.path(record.id, &record.spec, generation)?,
             edits: &edits,
             users: namespace.as_ref().map(|(path, map)| (path.as_path(), *map)),
             host: &self.host,
@@ -179,13 +181,6 @@ impl Executor {
         })?;
         let users = Some(UsernsConfig { namespace, map: map.clone(), stage: self.staging_dir.clone(), binds });
         Ok(RuntimeConfig { config, users, group_add: groups })
-    }
-
-    /// Returns the container's cgroup path, which is below the node's cgroup unless `--cgroup-parent` is an absolute
-    /// path.
-    pub(super) fn cgroup_path(&self, record: &ContainerRecord) -> PathBuf {
-        let parent = record.spec.cgroup_parent.as_deref().unwrap_or_default();
-        self.cgroup.join(parent).join(record.id.to_string())
     }
 
     /// Returns the path of the container's OCI runtime, or `None` for the built-in runtime.
@@ -234,7 +229,12 @@ impl Executor {
                 path: self.paths.log(record.id),
                 resolve: &super::log_server::address,
             })?,
-            cgroup: self.cgroup_path(record),
+            cgroup: self.cgroups.path(record.id, &record.spec, generation)?,
+            scope: self.cgroups.scope(
+                record,
+                generation,
+                bundle::stop_signal(&record.spec, Some(&image.config.config))?,
+            ),
             terminal: record.spec.tty,
             terminal_size: record.attach.terminal_size().filter(|_| record.spec.tty),
             stdin,

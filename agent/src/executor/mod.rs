@@ -1,7 +1,8 @@
-//! Executes container actions. The executor makes no decisions and holds no container state.
+//! Executes container actions. The executor makes no decisions, and remembers only each container's cgroup.
 //!
 //! - [`host`](Host), `apparmor`: host detection
 //! - `bundle`, `devices`, `cdi`, `userns`: the files and resources passed to a shim
+//! - `cgroups`: the cgroup and systemd scope of each run
 //! - `shim`: starting, watching and cleaning up shims
 //! - `api_socket`: the API sockets that shims hold for their containers
 //! - `recover`, `strays`: recovery of the previous daemon's containers
@@ -13,6 +14,7 @@ mod api_socket;
 pub(crate) mod apparmor;
 mod bundle;
 pub(crate) mod cdi;
+mod cgroups;
 mod devices;
 mod files;
 pub mod host;
@@ -49,6 +51,7 @@ use crate::{Error, Reexec, Result, clock};
 pub use api_socket::ContainerSocket;
 pub use apparmor::load as load_profile;
 pub use cdi::resolve_build_devices;
+pub use cgroups::check_cgroup_parent;
 pub use host::{describe, host};
 pub use recover::Recovered;
 pub use shim::{StartFailure, StartedRun};
@@ -63,8 +66,7 @@ pub struct Executor {
     volumes: Arc<Volumes>,
     networks: Arc<NetworkController>,
     programs: Arc<dyn Reexec>,
-    /// The prefix of all container cgroup paths.
-    cgroup: PathBuf,
+    cgroups: cgroups::Cgroups,
     /// The staging directory, where shims mount the paths that a container with a user namespace must reach.
     staging_dir: PathBuf,
     logging: Logging,
@@ -100,6 +102,8 @@ pub struct ExecutorDeps {
     pub programs: Arc<dyn Reexec>,
     /// The node key, from which the cgroup and staging paths are derived.
     pub key: net::plan::NodeKey,
+    /// The parent cgroup or systemd slice of containers that do not specify one.
+    pub cgroup_parent: Option<String>,
     pub logging: Logging,
     /// The secrets and configs from the latest assignments.
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
@@ -113,7 +117,7 @@ impl Executor {
     /// Creates an executor.
     pub fn new(deps: ExecutorDeps) -> Arc<Self> {
         let ExecutorDeps { paths, host, images, unpacker, volumes, networks, programs, key, logging, .. } = deps;
-        let cgroup = PathBuf::from(format!("/orca-{key}"));
+        let cgroups = cgroups::Cgroups::new(format!("orca-{key}"), deps.cgroup_parent, cgroup::scope::daemon_unit());
         let stage = staging_dir(&key);
         let start_locks = KeyedLocks::default();
 
@@ -125,7 +129,7 @@ impl Executor {
             volumes,
             networks,
             programs,
-            cgroup,
+            cgroups,
             staging_dir: stage,
             logging,
             contents: deps.contents,
@@ -168,7 +172,7 @@ impl Executor {
 
     /// Returns the container's cgroup.
     pub fn cgroup(&self, record: &ContainerRecord) -> Cgroup {
-        Cgroup::new(&self.cgroup_path(record))
+        self.cgroups.latest(record.id)
     }
 
     /// Validates a spec against this node, including its devices and AppArmor profiles, before anything is created.
@@ -177,6 +181,7 @@ impl Executor {
     /// Returns an error that names the invalid option and its value.
     pub async fn check(&self, spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         crate::bundle::check(spec, network, &self.host)?;
+        self.cgroups.check(spec)?;
         if !(spec.security.apparmor.is_some() || devices::uses_host_devices(spec)) {
             return Ok(());
         }
@@ -326,6 +331,7 @@ impl Executor {
         let ((), removed) = tokio::join!(self.release_network(id, record.lifecycle.generation), files);
         removed?;
         self.networks.clear_netns_owner(id);
+        self.cgroups.forget(id);
         Ok(())
     }
 }
@@ -347,6 +353,7 @@ impl Executor {
 
         self.release_network(id, generation).await;
         self.networks.clear_netns_owner(id);
+        self.cgroups.forget(id);
         for dir in [self.paths.secrets().join(id.to_string()), self.paths.shim_state(id), self.paths.bundle(id)] {
             if let Err(error) = remove_tree(&dir) {
                 tracing::warn!(container = %id.short(), %error, "failed to remove leftover files of a container");

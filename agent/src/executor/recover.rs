@@ -95,7 +95,9 @@ impl Executor {
         let bundle = self.paths.bundle(id);
         let spec = tokio::fs::read(bundle.join(SPEC_FILE)).await.ok();
         let spec = spec.and_then(|bytes| serde_json::from_slice::<ShimSpec>(&bytes).ok());
-        let Some(ShimSpec { run_generation: generation, .. }) = spec else { return Recovered::NeverStarted };
+        let Some(ShimSpec { run_generation: generation, cgroup, .. }) = spec else { return Recovered::NeverStarted };
+        self.cgroups.set_latest(id, cgroup);
+
         match shim_client::state(&bundle).await {
             Ok(state) => match state.status {
                 // The previous daemon exited between creating and starting the container, possibly before connecting

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use cgroup::Cgroup;
 use model::ContainerId;
 
 use super::Executor;
@@ -36,12 +35,11 @@ impl Executor {
             return None;
         }
 
-        let cgroup = Cgroup::new(&self.cgroup).find(&id.to_string());
-        let cgroup = cgroup.filter(|cgroup| !cgroup.processes().is_empty())?;
+        let cgroup = self.cgroups.find(id).filter(|cgroup| !cgroup.processes().is_empty())?;
         tracing::warn!(container = %id.short(), "killing a running container that has no record or no shim");
         poll(EXIT_TIMEOUT, || cgroup.send_kill().is_empty()).await;
 
-        // The shim's cleanup must not hit the next run, which has the same cgroup.
+        // The shim's cleanup must not hit the next run, which may have the same cgroup.
         poll(SHIM_TIMEOUT, || !self.paths.shim_state(id).exists()).await;
         Some(id)
     }

@@ -458,6 +458,9 @@ impl ApplyLoop {
                 let client = net::netd::Client::connect_or_spawn(self.controller.paths.run(), command.into()).await?;
                 self.watch_netd();
                 let before = std::mem::replace(&mut self.netd_pid, client.pid());
+                if before != client.pid() {
+                    crate::reexec::move_to_scope("netd", client.pid());
+                }
                 if before != 0 && before != client.pid() {
                     let message = format!(
                         "netd (PID {before}) exited; a new netd process now serves DNS and holds the published ports"

@@ -38,7 +38,7 @@ impl Process {
 
         let mut lines = BufReader::new(output.take(START_MESSAGE_MAX_BYTES)).lines();
         let reason = match timeout(REPLY_TIMEOUT, lines.next_line()).await {
-            Ok(Ok(Some(line))) if line == READY => return Ok(process),
+            Ok(Ok(Some(line))) if line == READY => return Ok(process.in_scope()),
             Ok(Ok(Some(line))) => line,
             Ok(_) => "the process exited during startup".into(),
             Err(_) => format!("the process did not start within {REPLY_TIMEOUT:?}"),
@@ -55,7 +55,7 @@ impl Process {
         let mut found = Vec::new();
         for path in paths {
             match Self::find(&path).await {
-                Some(process) => found.push(process),
+                Some(process) => found.push(process.in_scope()),
                 None => drop(std::fs::remove_file(path)),
             }
         }
@@ -73,6 +73,11 @@ impl Process {
     fn open(pid: u32, socket: PathBuf) -> io::Result<Self> {
         let pidfd = pidfd_open(Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::NotFound)?, PidfdFlags::empty())?;
         Ok(Self { pid, socket, pidfd: pipe::Receiver::from_owned_fd_unchecked(pidfd)? })
+    }
+
+    fn in_scope(self) -> Self {
+        crate::reexec::move_to_scope("proxy", self.pid);
+        self
     }
 
     /// Returns whether the process is known to run the same file as the daemon.

@@ -42,6 +42,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),
+        cgroup_driver: if cgroup::scope::daemon_unit().is_some() { "systemd" } else { "cgroupfs" }.into(),
         cgroup_version: if parts.node.host.unified_cgroups { "2" } else { "1" }.into(),
     })
 }

@@ -4,6 +4,7 @@ mod guest;
 mod managers;
 mod power_cuts;
 mod reboot;
+mod scopes;
 
 use std::path::Path;
 use std::process::Command;

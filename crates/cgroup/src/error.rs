@@ -15,6 +15,12 @@ pub enum Error {
     /// The host lacks a required cgroup controller.
     #[error("cannot {action}: this host has no {controller} cgroup for the container")]
     NoController { action: &'static str, controller: &'static str },
+    /// systemd did not start a scope.
+    #[error("cannot start the systemd unit {name}: {source}; see `journalctl --unit {name}` and `systemctl list-jobs`")]
+    Scope { name: String, source: io::Error },
+    /// The name of a slice is invalid.
+    #[error("expected a slice name such as apps.slice or apps-web.slice")]
+    SliceName,
 }
 
 impl Error {

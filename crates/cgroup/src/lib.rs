@@ -8,7 +8,9 @@ pub mod features;
 mod limits;
 mod removal;
 pub mod reservation;
+pub mod scope;
 mod settings;
+pub mod slice;
 pub mod usage;
 
 use std::collections::BTreeSet;
@@ -115,6 +117,11 @@ impl Cgroup {
         Self { relative_path: self.relative_path.join(name), ..*self }
     }
 
+    fn child_names(&self) -> BTreeSet<String> {
+        let dirs = self.directories().flat_map(|dir| children(&dir));
+        dirs.filter_map(|dir| dir.file_name()?.to_str().map(str::to_owned)).collect()
+    }
+
     /// Returns the child cgroup in which a container with systemd runs on cgroup v2.
     pub fn delegated_child(&self) -> Self {
         self.child(DELEGATED_CHILD)
@@ -123,8 +130,7 @@ impl Cgroup {
     /// Returns the container cgroup called `name` below this one. Does not look inside other containers, which may
     /// create cgroups of any name.
     pub fn find(&self, name: &str) -> Option<Self> {
-        let dirs = self.directories().flat_map(|dir| children(&dir));
-        let names: BTreeSet<String> = dirs.filter_map(|dir| dir.file_name()?.to_str().map(str::to_owned)).collect();
+        let names = self.child_names();
         if names.contains(name) {
             return Some(self.child(name));
         }

@@ -30,6 +30,8 @@ pub struct Config {
     pub cdi: Option<Vec<PathBuf>>,
     /// The ulimits of containers that do not set them, by name.
     pub default_ulimits: BTreeMap<String, model::Ulimit>,
+    /// The parent cgroup or systemd slice of containers that do not specify one.
+    pub cgroup_parent: Option<String>,
     /// The node's engine labels.
     pub labels: BTreeMap<String, String>,
     /// The generic resources that services can request.

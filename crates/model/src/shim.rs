@@ -43,7 +43,7 @@ pub const SOCKET_FILE: &str = "shim.sock";
 pub const API_SOCKET_FILE: &str = "api/api.sock";
 /// The [`ExitRecord`], written durably by the shim, or by `orca shim --cleanup` if the shim died before writing it.
 pub const EXIT_FILE: &str = "exit.json";
-/// The generations, one per line, of the runs during which the host's init sent the shim `SIGTERM`.
+/// The generations, one per line, of the runs during which the host's init asked the shim to stop.
 pub const SHUTDOWN_FILE: &str = "host-shutdown";
 /// The [`Failure`] of a container that could not be created or started.
 pub const ERROR_FILE: &str = "error.json";
@@ -119,6 +119,25 @@ pub struct ShimSpec {
     /// the shim compiles the filter itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seccomp_cache: Option<PathBuf>,
+    /// The systemd scope that the shim starts and enters. With `None`, the shim stays in the daemon's cgroup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<ContainerScope>,
+}
+
+/// The systemd scope of one run of a container (ADR 88).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerScope {
+    /// The unit's name, including `.scope`.
+    pub name: String,
+    /// The name of the slice that contains the scope.
+    pub slice: String,
+    pub description: String,
+    /// The daemon's service, which stops first when the host shuts down.
+    pub daemon_unit: String,
+    /// The signal that the container gets when systemd stops the scope.
+    pub stop_signal: i32,
+    /// The time between the stop signal and `SIGKILL`.
+    pub grace: std::time::Duration,
 }
 
 /// A listening socket that the shim keeps open for the daemon. See [`Request::ApiSocket`].

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 
 use cgroup::Cgroup;
 use model::cgroup::ROOT;
+use model::shim::ShimSpec;
 use oci_spec::runtime::LinuxResources;
 use serde::Deserialize;
 use serde_json::Value;
@@ -62,6 +63,18 @@ pub fn apply_resources(cgroup: &Cgroup, config: &[u8], is_delegated: bool) -> Re
     } else {
         devices::deny_console(&dir, &resources.devices)
     }
+}
+
+/// Removes the container's cgroup, and the parts of its scope that systemd does not remove.
+///
+/// # Errors
+/// Fails if the cgroup is still in use.
+pub fn remove(spec: &ShimSpec) -> Result<()> {
+    Cgroup::new(&spec.cgroup).remove()?;
+    if let Some(scope) = &spec.scope {
+        cgroup::scope::clean_up(scope);
+    }
+    Ok(())
 }
 
 /// Rejects paths that could refer to a cgroup other than the container's. For example, libcontainer treats an empty

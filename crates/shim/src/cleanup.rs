@@ -21,7 +21,7 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let cgroup = Cgroup::new(&spec.cgroup);
     let oom_killed = cgroup.oom_kills().is_some_and(|kills| kills > 0);
     cgroup.kill(|| {})?;
-    cgroup.remove()?;
+    crate::cgroup::remove(&spec)?;
 
     let state_dir = bundle.path().join(&spec.state_dir);
     let (exit_code, signal) = match std::fs::remove_dir_all(&state_dir) {

@@ -23,6 +23,7 @@ pub fn blocked_signals() -> SigSet {
         Signal::SIGUSR1,
         Signal::SIGUSR2,
         Signal::SIGALRM,
+        Signal::SIGURG,
     ]
     .into_iter()
     .collect()

@@ -109,6 +109,8 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
 
     // This reads the mount table, so do it only after the other containers' namespace mounts have been removed.
     let cgroup = Cgroup::new(&spec.cgroup);
+    spec.scope.as_ref().map_or(Ok(()), cgroup::scope::enter)?;
+
     let root = view.root(bundle.path());
     let users = spec.users.as_ref().map(userns::UserNamespace::open).transpose()?;
     if let Some(users) = &spec.users {
@@ -137,7 +139,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let uid = view.uid();
     process_io.chown(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
     let prepared = prepare_runtime(&bundle, &spec, &view, &bytes, rootfs, &cgroup);
-    let mut runtime = prepared.inspect_err(|_| drop(cgroup.remove()))?;
+    let mut runtime = prepared.inspect_err(|_| drop(crate::cgroup::remove(&spec)))?;
 
     // The init process is now in the cgroup and has not run any code from the image. External runtimes apply these
     // settings themselves.
@@ -167,7 +169,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let launched = match created {
         Ok(launched) => launched,
         Err(error) => {
-            clean_up_failed(&cgroup, runtime.as_mut());
+            clean_up_failed(&spec, &cgroup, runtime.as_mut());
             return Err(error);
         }
     };
@@ -243,10 +245,10 @@ fn prepare_runtime(
 }
 
 /// Removes the processes, cgroups and runtime state of a container whose creation failed.
-fn clean_up_failed(cgroup: &Cgroup, runtime: &mut dyn Runtime) {
+fn clean_up_failed(spec: &ShimSpec, cgroup: &Cgroup, runtime: &mut dyn Runtime) {
     // Ignore errors here, so that the original failure is the one reported.
     let _ = cgroup.kill(crate::serve::reap_all);
-    let _ = cgroup.remove();
+    let _ = crate::cgroup::remove(spec);
     let _ = runtime.delete();
     crate::serve::reap_all();
 }

@@ -7,12 +7,14 @@
 //! - [`exit`]: shutdown after the init process exits
 //! - [`poll`]: one iteration of the poll loop
 //! - [`lease`]: kills the container when its node loses contact with the managers
+//! - [`host_shutdown`]: stops the container when systemd stops its scope
 //! - [`splice`]: exec output that bypasses the daemon
 
 mod backlog;
 mod clients;
 mod execs;
 mod exit;
+mod host_shutdown;
 mod lease;
 mod poll;
 mod requests;
@@ -79,6 +81,8 @@ pub struct Supervisor {
     started_at: Option<u64>,
     failure: Option<ShimError>,
     exited: Option<InitExit>,
+    /// The end of the grace period, while the scope is stopping.
+    kill_at: Option<Instant>,
     output: Output,
     input: Option<StdinSink>,
     log: Option<Log>,
@@ -133,6 +137,7 @@ impl Supervisor {
             started_at: None,
             failure: None,
             exited: None,
+            kill_at: None,
             output,
             input,
             log: parts.log,
@@ -211,7 +216,7 @@ impl Supervisor {
         let now = Instant::now();
         let deadlines =
             self.execs.iter().filter_map(Exec::deadline).chain(self.exited.as_ref().map(|ended| ended.deadline));
-        let deadlines = deadlines.chain(self.log.as_ref().and_then(|log| log.deadline(now)));
+        let deadlines = deadlines.chain(self.log.as_ref().and_then(|log| log.deadline(now))).chain(self.kill_at);
         let next = deadlines.min().map(|deadline| deadline.saturating_duration_since(now) + Duration::from_millis(1));
         let idle = (self.buffer.capacity() > 0).then_some(IDLE_TIMEOUT);
         next.into_iter().chain(idle).min()

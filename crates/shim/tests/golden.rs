@@ -67,6 +67,7 @@ fn bundle_files_and_reports_match_golden_files() {
         lease: None,
         api_socket: None,
         seccomp_cache: None,
+        scope: None,
     };
 
     golden("shim", &spec);

@@ -51,7 +51,7 @@ const LINK_SOCKET: &str = concat!(
 
 /// Renders the systemd unit.
 ///
-/// Shims, netd and the proxy must outlive the daemon, so `KillMode=process` leaves them running when it stops.
+/// Shims, netd and the proxy must outlive the daemon, so `KillMode=process` spares those that have no scope yet.
 /// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup. See systemd.resource-control(5).
 ///
 /// Units stop in reverse order, so `After=` keeps the network, name resolution and remote mounts until the containers

@@ -86,6 +86,9 @@ pub struct DaemonArgs {
     /// CDI specification directories; later ones take precedence [default: /etc/cdi, /var/run/cdi]
     #[arg(long, global = true, value_name = "DIR")]
     cdi_spec_dir: Vec<PathBuf>,
+    /// Set the parent cgroup or systemd slice for all containers [default under systemd: orca.slice]
+    #[arg(long, global = true, value_name = "PARENT", value_parser = parse_cgroup_parent)]
+    cgroup_parent: Option<String>,
     /// Set a label on the node, for use in engine.labels constraints
     #[arg(long, global = true, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
@@ -186,6 +189,7 @@ impl DaemonArgs {
             }),
             cdi: Some(self.cdi_spec_dir).filter(|directories| !directories.is_empty()),
             default_ulimits: self.default_ulimit.into_iter().collect(),
+            cgroup_parent: self.cgroup_parent,
             labels: flags::labels(&self.label),
             generic: self.node_generic_resource.into_iter().collect(),
             remote: self.remote.config()?,
@@ -247,6 +251,11 @@ fn parse_ulimit(text: &str) -> Result<(String, model::Ulimit), String> {
     let spec = model::ContainerSpec { ulimits: [limit.clone()].into(), ..model::ContainerSpec::default() };
     spec.validate(&model::NetworkMode::Host).map_err(|error| error.to_string())?;
     Ok(limit)
+}
+
+fn parse_cgroup_parent(text: &str) -> Result<String, String> {
+    daemon::check_cgroup_parent(text).map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
 }
 
 /// Makes a path absolute for use by a systemd service, whose working directory is `/`.

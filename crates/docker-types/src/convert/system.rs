@@ -48,7 +48,7 @@ pub fn system_info(
         n_goroutines: node.running_tasks,
         system_time: now.to_rfc3339(),
         logging_driver: non_empty(node.logging_driver.clone()).unwrap_or_else(|| "json-file".into()),
-        cgroup_driver: "cgroupfs".into(),
+        cgroup_driver: node.cgroup_driver.clone(),
         cgroup_version: node.cgroup_version.clone(),
         n_events_listener: 0,
         kernel_version: node.kernel_version.clone(),

@@ -45,7 +45,7 @@ impl Client {
     /// Connects to netd, or starts it with `command` if it is not running. `command` must run [`main`](super::main).
     ///
     /// If netd is running a different binary, as after an upgrade, a new netd is started to take over. The caller must
-    /// set up stdout and stderr on `command`, and move the new process to a sibling cgroup.
+    /// set up stdout and stderr on `command`, and move the new process to its own cgroup.
     pub async fn connect_or_spawn(run_dir: &Path, mut command: Command) -> Result<Self, Error> {
         let before = match Self::connect(run_dir).await {
             Ok(client) if runs_same_binary(client.pid, &command) => return Ok(client),

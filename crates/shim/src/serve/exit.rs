@@ -167,7 +167,7 @@ impl Supervisor {
 
     fn remove_container(&mut self) {
         let emptied = self.cgroup.kill(reap_all).map_err(Into::into);
-        let results = [emptied, self.cgroup.remove().map_err(Into::into), self.runtime.delete()];
+        let results = [emptied, crate::cgroup::remove(&self.spec), self.runtime.delete()];
         for error in results.into_iter().filter_map(Result::err) {
             self.log_warning(&error.to_string());
         }

@@ -3,7 +3,6 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use model::shim::SHUTDOWN_FILE;
 use model::shim::frame::Kind;
 
 use super::splice::Splicer;
@@ -48,6 +47,7 @@ impl Supervisor {
             self.log_warning(&warning);
         }
 
+        self.enforce_grace_period();
         self.finish_execs();
         self.flush_clients();
     }
@@ -175,10 +175,12 @@ impl Supervisor {
     fn read_signals(&mut self) {
         let mut children = false;
         while let Ok(Some(info)) = self.signals.read_signal() {
-            children |= i32::try_from(info.ssi_signo) == Ok(libc::SIGCHLD);
-            // At the end of a shutdown, systemd signals all processes, including the container's.
-            if i32::try_from(info.ssi_signo) == Ok(libc::SIGTERM) && info.ssi_pid == 1 {
-                self.bundle.append_log(SHUTDOWN_FILE, &format!("{}\n", self.spec.run_generation));
+            match (i32::try_from(info.ssi_signo), info.ssi_pid) {
+                (Ok(libc::SIGCHLD), _) => children = true,
+                // At the end of a shutdown, init signals all processes, including the container's.
+                (Ok(libc::SIGTERM), 1) => self.record_shutdown(),
+                (Ok(libc::SIGURG), 1) => self.stop_with_scope(),
+                _ => {}
             }
         }
         // No signal ends a shim. It exits only when its container does.

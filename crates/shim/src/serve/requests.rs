@@ -211,7 +211,7 @@ impl Supervisor {
         Ok(())
     }
 
-    fn set_paused(&mut self, action: &'static str, paused: bool) -> Result<()> {
+    pub(super) fn set_paused(&mut self, action: &'static str, paused: bool) -> Result<()> {
         if !matches!(self.phase, Phase::Running) || self.paused == paused {
             return Err(self.wrong_state(action));
         }

@@ -91,6 +91,7 @@ impl Sandbox {
             lease: None,
             api_socket: None,
             seccomp_cache: None,
+            scope: None,
         };
         Self { dir, id, config, spec, children: Vec::new() }
     }

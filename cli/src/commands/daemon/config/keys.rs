@@ -38,6 +38,7 @@ pub const KEYS: &[Key] = &[
     key("bip", "bip", Shape::Text),
     key("bridge", "bridge", Shape::Text),
     key("cdi-spec-dirs", "cdi-spec-dir", Shape::Paths),
+    key("cgroup-parent", "cgroup-parent", Shape::Text),
     key("data-path-addr", "data-path-addr", Shape::Text),
     key("data-root", "data-dir", Shape::Path),
     key("debug", "debug", Shape::Bool),
@@ -134,7 +135,6 @@ pub const IGNORED: &[&str] = &[
 /// Docker's keys on which isolation or access control may depend, each with what to do instead.
 pub const REFUSED: &[(&str, &str)] = &[
     ("authorization-plugins", "give users roles with `orca user create`"),
-    ("cgroup-parent", "set limits on each container"),
     ("default-runtime", "select the runtime for each container"),
     ("ip-forward", "restrict forwarding with a firewall"),
     ("ip6tables", "limit published ports with the key ip or a firewall"),

@@ -1,0 +1,296 @@
+//! The systemd scopes of the processes that outlive the daemon (systemd.scope(5), ADR 88).
+//!
+//! `systemd-run` creates a delegated scope around a placeholder process. The real process is then moved into the scope,
+//! and the placeholder is ended.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use model::shim::ContainerScope;
+
+use crate::error::{Error, Result};
+use crate::{Cgroup, slice};
+
+const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
+/// The units that stop only after every scope has stopped.
+const NEEDED_UNITS: &str =
+    "local-fs.target remote-fs.target network.target network-online.target nss-lookup.target systemd-resolved.service";
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pauses between attempts to start a scope. An attempt fails while systemd re-executes itself.
+const RETRY_DELAYS_MS: [u64; 5] = [50, 200, 750, 1500, 2500];
+/// How long a shim has, after the grace period, to flush the log and record the exit.
+const SHIM_EXIT_SECS: u64 = 30;
+
+/// Returns the system service in which this process runs, or `None` if it must not use scopes.
+pub fn daemon_unit() -> Option<&'static str> {
+    static UNIT: LazyLock<Option<String>> = LazyLock::new(|| {
+        // A daemon in its own namespaces is a separate host, even if it can reach the machine's systemd.
+        let namespaces = |pid: &str| ["pid", "net"].map(|kind| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok());
+        let has_systemd = Path::new("/run/systemd/system").is_dir() && Path::new(SYSTEMD_RUN).exists();
+        if !has_systemd || namespaces("1") != namespaces("self") {
+            return None;
+        }
+
+        let init = fs::read_to_string("/proc/1/cgroup").ok()?;
+        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+        system_service(&init, &own).map(str::to_owned)
+    });
+    UNIT.as_deref()
+}
+
+/// Finds the service in the `/proc/PID/cgroup` text `own`, provided that `init` manages the whole cgroup tree.
+fn system_service<'a>(init: &str, own: &'a str) -> Option<&'a str> {
+    let unit = tracked_path(own)?.split('/').skip(1).find(|name| !slice::is_slice(name))?;
+    let is_system_service = unit.ends_with(".service") && !unit.starts_with("user@");
+    (is_system_service && tracked_path(init)? == "/init.scope").then_some(unit)
+}
+
+/// Returns the cgroup by which systemd tracks a process.
+fn tracked_path(cgroups: &str) -> Option<&str> {
+    let unified = cgroups.lines().find_map(|line| line.strip_prefix("0::")).filter(|path| *path != "/");
+    unified.or_else(|| cgroups.lines().find_map(|line| Some(line.split_once(":name=systemd:")?.1)))
+}
+
+/// Starts a container's scope and moves the calling shim into its child `shim`. On cgroup v2, the scope itself must
+/// have no processes, or the container's cgroup would get no controllers.
+///
+/// # Errors
+/// Fails if systemd does not start the scope after several attempts.
+pub fn enter(container: &ContainerScope) -> Result<()> {
+    let stop_secs = container.grace.as_secs().min(u64::from(u32::MAX)) + SHIM_EXIT_SECS;
+    let scope = Scope {
+        name: &container.name,
+        slice: &container.slice,
+        description: &container.description,
+        properties: vec![
+            format!("Before={}", container.daemon_unit),
+            // Whatever the container's slice is, the default one orders it against netd and the proxy.
+            format!("Wants={}", slice::DEFAULT),
+            format!("After={}", slice::DEFAULT),
+            // systemd signals every process of a scope. Only the shim reacts to this signal.
+            "KillSignal=SIGURG".to_owned(),
+            format!("TimeoutStopSec={stop_secs}"),
+        ],
+    };
+
+    let _placeholder = scope.start()?;
+    scope.attach("shim", std::process::id())
+}
+
+/// Removes the directories of a container's scope that systemd would leave behind.
+pub fn clean_up(container: &ContainerScope) {
+    if let Ok(slice) = slice::path(&container.slice) {
+        slice::remove_unmanaged(&slice.join(&container.name));
+    }
+}
+
+/// A running netd or proxy.
+pub struct Helper {
+    role: &'static str,
+    pid: u32,
+    daemon_unit: &'static str,
+    /// `/proc/PID/cgroup`, which becomes unreadable when the process is gone, even if its PID is reused.
+    cgroups: File,
+}
+
+impl Helper {
+    /// Opens process `pid`. Returns `None` if it has exited or the daemon does not use scopes.
+    pub fn open(role: &'static str, pid: u32) -> Option<Self> {
+        let daemon_unit = daemon_unit()?;
+        Some(Self { role, pid, daemon_unit, cgroups: File::open(format!("/proc/{pid}/cgroup")).ok()? })
+    }
+
+    /// Moves the process to its own scope, unless it is already there or has exited.
+    ///
+    /// # Errors
+    /// Fails if systemd does not start the scope after several attempts.
+    pub fn move_to_scope(&self) -> Result<()> {
+        let name = format!("orca-{}-{}.scope", self.role, self.pid);
+        if !self.runs_outside(&name) {
+            return Ok(());
+        }
+
+        let description = format!("Orca {}", self.role);
+        let properties = vec![format!("Before={} {}", self.daemon_unit, slice::DEFAULT)];
+        let scope = Scope { name: &name, slice: "system.slice", description: &description, properties };
+
+        let _placeholder = scope.start()?;
+        if self.runs_outside(&name) { scope.attach(self.role, self.pid) } else { Ok(()) }
+    }
+
+    fn runs_outside(&self, scope: &str) -> bool {
+        let mut text = [0; 8192];
+        let Ok(length) = self.cgroups.read_at(&mut text, 0) else { return false };
+        tracked_path(&String::from_utf8_lossy(&text[..length])).is_some_and(|path| !path.contains(scope))
+    }
+}
+
+struct Scope<'a> {
+    name: &'a str,
+    slice: &'a str,
+    description: &'a str,
+    properties: Vec<String>,
+}
+
+impl Scope<'_> {
+    fn start(&self) -> Result<Placeholder> {
+        let mut delays = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
+        loop {
+            match (Placeholder::start(self.command()), delays.next()) {
+                (Ok(placeholder), _) => return Ok(placeholder),
+                (Err(error), Some(delay)) if error.kind() != io::ErrorKind::TimedOut => std::thread::sleep(delay),
+                (Err(source), _) => return Err(Error::Scope { name: self.name.to_owned(), source }),
+            }
+        }
+    }
+
+    fn command(&self) -> Command {
+        // `yes` omits the controllers that only cgroup v1 has. systemd would then try to delete the container's
+        // cgroups in their hierarchies.
+        let delegated = if crate::is_unified() { "yes".to_owned() } else { slice::MANAGED_CONTROLLERS.join(" ") };
+
+        let mut command = Command::new(SYSTEMD_RUN);
+        command
+            .env_clear()
+            .args(["--scope", "--quiet", "--collect", "--no-ask-password"])
+            .arg(format!("--unit={}", self.name))
+            .arg(format!("--slice={}", self.slice))
+            .arg(format!("--description={}", self.description))
+            .arg(format!("--property=Delegate={delegated}"))
+            .arg("--property=TasksMax=infinity")
+            .arg(format!("--property=After={NEEDED_UNITS}"))
+            .args(self.properties.iter().map(|property| format!("--property={property}")))
+            .arg("/bin/cat");
+        command
+    }
+
+    /// Moves process `pid` to a new child of the scope, in each hierarchy in which systemd has created the scope.
+    fn attach(&self, child: &str, pid: u32) -> Result<()> {
+        let path = slice::path(self.slice)?.join(self.name);
+        let scope = Cgroup::new(&path);
+        let managed = scope.hierarchies.iter().filter(|hierarchy| slice::is_managed(hierarchy));
+        let dirs: Vec<PathBuf> = managed.map(|it| scope.directory_in(it)).filter(|dir| dir.exists()).collect();
+        if dirs.is_empty() {
+            return Err(Error::Io { action: "find cgroup", path, source: io::ErrorKind::NotFound.into() });
+        }
+
+        for dir in dirs.iter().map(|dir| dir.join(child)) {
+            fs::create_dir_all(&dir).map_err(Error::io("create cgroup", &dir))?;
+            fs::write(dir.join("cgroup.procs"), pid.to_string()).map_err(Error::io("enter cgroup", &dir))?;
+        }
+        Ok(())
+    }
+}
+
+/// A `cat` process that keeps a new scope alive until it is dropped. It also exits if its parent dies.
+struct Placeholder {
+    child: Child,
+    stdio: UnixStream,
+}
+
+impl Placeholder {
+    /// Runs `command` and waits until it echoes a byte, which shows that `systemd-run` has executed `cat`.
+    fn start(mut command: Command) -> io::Result<Self> {
+        let (mut stdio, peer) = UnixStream::pair()?;
+        stdio.set_read_timeout(Some(START_TIMEOUT))?;
+        stdio.write_all(b"\n")?;
+
+        let peer = OwnedFd::from(peer);
+        let child = command.stdin(peer.try_clone()?).stdout(peer).stderr(Stdio::piped()).spawn()?;
+        // The command's copies of the socket would hide the exit of the child.
+        drop(command);
+
+        let mut placeholder = Self { child, stdio };
+        match placeholder.stdio.read_exact(&mut [0]) {
+            Ok(()) => Ok(placeholder),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(io::ErrorKind::TimedOut.into()),
+            Err(_) => {
+                let message = placeholder.child.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
+                let status = placeholder.child.wait()?;
+                Err(io::Error::other(format!("systemd-run failed ({status}): {}", message.trim())))
+            }
+        }
+    }
+}
+
+impl Drop for Placeholder {
+    fn drop(&mut self) {
+        // The process may have exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Cgroup {
+    /// Returns the container cgroup called `name` in a scope whose name starts with `prefix`, in this slice or below.
+    pub fn find_in_scopes(&self, prefix: &str, name: &str) -> Option<Self> {
+        self.child_names().iter().find_map(|unit| {
+            if slice::is_slice(unit) {
+                return self.child(unit).find_in_scopes(prefix, name);
+            }
+            if unit.starts_with(prefix) { self.child(unit).find(name) } else { None }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::cgroup::Hierarchy;
+
+    use super::*;
+
+    #[test]
+    fn only_a_system_service_uses_scopes() {
+        let init = "0::/init.scope\n";
+        let service = "0::/system.slice/orca.service\n";
+        assert_eq!(system_service(init, service), Some("orca.service"));
+        assert_eq!(
+            system_service("1:name=systemd:/init.scope\n0::/\n", "1:name=systemd:/a.slice/b.service\n0::/\n"),
+            Some("b.service")
+        );
+
+        assert_eq!(system_service(service, service), None);
+        assert_eq!(system_service(init, "0::/user.slice/user-0.slice/session-1.scope\n"), None);
+        assert_eq!(system_service(init, "0::/user.slice/user@0.service/app.slice/terminal.service\n"), None);
+    }
+
+    #[test]
+    fn placeholder_runs_until_it_is_dropped() {
+        let mut placeholder = Placeholder::start(Command::new("cat")).unwrap();
+        let process = PathBuf::from(format!("/proc/{}", placeholder.child.id()));
+        assert!(placeholder.child.try_wait().unwrap().is_none());
+
+        drop(placeholder);
+        assert!(!process.exists());
+    }
+
+    #[test]
+    fn failed_start_reports_the_reason() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo Unit is masked >&2; exit 1"]);
+
+        let Err(error) = Placeholder::start(command) else { panic!("expected an error") };
+        assert_eq!(error.to_string(), "systemd-run failed (exit status: 1): Unit is masked");
+    }
+
+    #[test]
+    fn containers_of_other_daemons_are_not_found() {
+        let dir = tempfile::tempdir().unwrap();
+        let own = "a.slice/a-b.slice/orca-own-1.scope/one";
+        for path in [own, "a.slice/orca-other-1.scope/two"] {
+            fs::create_dir_all(dir.path().join(path)).unwrap();
+        }
+        let hierarchies = vec![Hierarchy { options: Vec::new(), mount_point: dir.path().into() }].leak();
+        let root = Cgroup { unified: true, hierarchies, relative_path: PathBuf::new() };
+
+        assert_eq!(root.find_in_scopes("orca-own-", "one").unwrap().relative_path, Path::new(own));
+        assert!(root.find_in_scopes("orca-own-", "two").is_none());
+    }
+}
