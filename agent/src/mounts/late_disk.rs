@@ -2,6 +2,9 @@
 //!
 //! A disk is expected wherever `/etc/fstab` mounts one above the path, and where the path's disk was at its last use.
 //! The caller chooses the record, a file that names that mount point.
+//!
+//! A disk below the path is expected only if it is in `/etc/fstab` and was mounted at the last use, because a container
+//! may have no use for it.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -25,12 +28,10 @@ pub fn check(path: &Path, record: Option<&Path>) -> Result<()> {
         if !is_above || has_disk(point)? {
             return Ok(());
         }
-        let point = point.display();
-        let reason = format!("its disk is not mounted at {point}; mount it, or {remedy} if the disk is gone for good");
-        Err(Error::io("use", path)(io::Error::other(reason)))
+        Err(missing_disk(path, point, remedy))
     };
 
-    for point in boot_mounts(&String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default())) {
+    for point in boot_mounts(&read_fstab()) {
         require(&point, &format!("remove it from {FSTAB}"))?;
     }
     if let Some(record) = record
@@ -56,11 +57,69 @@ fn update_record(path: &Path, record: &Path) -> Result<()> {
         return Ok(());
     }
 
-    let Some(point) = point else { return fs::remove_file(record).map_err(Error::io("remove", record)) };
+    write_record(record, point.as_slice())
+}
+
+/// Checks that the disks that were below `path` at its last use are mounted, and records those that are there now.
+pub(super) fn track_below(path: &Path, record: &Path) -> Result<()> {
+    let resolved = resolve(path);
+    let mut points = boot_mounts(&read_fstab());
+    points.retain(|point| {
+        point != path && *point != resolved && (point.starts_with(path) || point.starts_with(&resolved))
+    });
+    track(path, points, record)
+}
+
+/// Requires those of `points` that are in `record`, then records those that are mounted.
+fn track(path: &Path, mut points: Vec<PathBuf>, record: &Path) -> Result<()> {
+    if points.is_empty() {
+        return Ok(());
+    }
+
+    let before: Vec<PathBuf> = fs::read_to_string(record).unwrap_or_default().lines().map(PathBuf::from).collect();
+    let resolved = resolve(path);
+    let table = mount_table()?;
+    // The table comes first, because opening a mount of an unreachable file server blocks.
+    let is_listed = |point: &Path| {
+        let point = point.strip_prefix(path).map_or_else(|_| point.to_owned(), |rest| resolved.join(rest));
+        table.iter().any(|(mounted, kind)| *mounted == point && kind != "autofs")
+    };
+
+    for point in &points {
+        if before.contains(point) && !is_listed(point) && !has_disk(point)? {
+            return Err(missing_disk(path, point, &format!("remove it from {FSTAB} or delete {}", record.display())));
+        }
+    }
+
+    points.retain(|point| before.contains(point) || is_listed(point));
+    if points != before
+        && let Err(error) = write_record(record, &points)
+    {
+        tracing::warn!(%error, path = %path.display(), "failed to record the disks below a path");
+    }
+    Ok(())
+}
+
+fn missing_disk(path: &Path, point: &Path, remedy: &str) -> Error {
+    let point = point.display();
+    let reason = format!("its disk is not mounted at {point}; mount it, or {remedy} if the disk is gone for good");
+    Error::io("use", path)(io::Error::other(reason))
+}
+
+fn read_fstab() -> String {
+    String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default()).into_owned()
+}
+
+fn write_record(record: &Path, points: &[PathBuf]) -> Result<()> {
+    if points.is_empty() {
+        return fs::remove_file(record).map_err(Error::io("remove", record));
+    }
+
     if let Some(parent) = record.parent() {
         fs::create_dir_all(parent).map_err(Error::io("create", parent))?;
     }
-    let text = format!("{}\n", point.display());
+    let lines: Vec<_> = points.iter().map(|point| point.to_string_lossy()).collect();
+    let text = format!("{}\n", lines.join("\n"));
     write_atomic(record, text.as_bytes(), 0o644, Durability::Synced).map_err(Error::io("write", record))
 }
 
@@ -105,6 +164,23 @@ mod tests {
     fn only_automatic_mounts_are_expected() {
         let fstab = "a / ext4 rw\n #b /old xfs rw\n\nc none swap sw\nd /usb vfat ro,noauto\ne\t/a\\040b/ xfs nofail\n";
         assert_eq!(boot_mounts(fstab), [PathBuf::from("/a b")]);
+    }
+
+    #[test]
+    fn disk_below_is_required_only_if_it_was_mounted_and_is_still_in_fstab() {
+        let dir = tempfile::tempdir().unwrap();
+        let record = dir.path().join("record");
+        let disk = dir.path().join("disk");
+        let root = Path::new("/");
+
+        track(root, vec![disk.clone(), "/proc".into()], &record).unwrap();
+        assert_eq!(fs::read_to_string(&record).unwrap(), "/proc\n");
+
+        write_record(&record, std::slice::from_ref(&disk)).unwrap();
+        let error = track(root, vec![disk], &record).unwrap_err().to_string();
+        assert!(error.contains(&format!("delete {}", record.display())), "{error}");
+
+        track(root, vec!["/proc".into()], &record).unwrap();
     }
 
     #[test]
