@@ -218,6 +218,12 @@ impl Volumes {
         let _alone = lock.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.check_disk(name)?;
+        if self.is_host_path(name)
+            && let Some(device) = record.spec.driver_opts.get("device")
+        {
+            super::late_disk::check(Path::new(device), None)?;
+        }
+
         let data = self.mountpoint(name);
 
         match Driver::from_spec(name, &record.spec)? {
