@@ -52,7 +52,7 @@ impl Executor {
             Recovered::Exited { generation, exit }
                 if exit.code == 0
                     && generation >= record.lifecycle.generation
-                    && (record.is_balanced() || self.ran_at_shutdown(record.id, generation).await)
+                    && record.is_balanced()
                     && !self.paths.recovered_marker().exists() =>
             {
                 return Recovered::Exited { generation, exit: Exit { code: 255, ..exit } };
@@ -78,7 +78,12 @@ impl Executor {
         }
     }
 
-    /// Returns whether the shim of this run saw the host shut down, which that of a job that ended earlier did not.
+    /// Replaces the code 0 of a run that the init system has ended, because its work is not complete.
+    pub(super) async fn fail_if_interrupted(&self, id: ContainerId, generation: u64, exit: Exit) -> Exit {
+        if exit.code == 0 && self.ran_at_shutdown(id, generation).await { Exit { code: 255, ..exit } } else { exit }
+    }
+
+    /// Returns whether the shim of this run saw the host shut down or its scope stop.
     async fn ran_at_shutdown(&self, id: ContainerId, generation: u64) -> bool {
         let runs = tokio::fs::read_to_string(self.paths.bundle(id).join(SHUTDOWN_FILE)).await;
         runs.is_ok_and(|runs| runs.lines().any(|run| run.parse::<u64>() == Ok(generation)))
@@ -132,6 +137,8 @@ impl Executor {
         {
             return Recovered::Failed { generation };
         }
-        Recovered::Exited { generation, exit: self.read_exit(id, generation).await }
+
+        let exit = self.read_exit(id, generation).await;
+        Recovered::Exited { generation, exit: self.fail_if_interrupted(id, generation, exit).await }
     }
 }

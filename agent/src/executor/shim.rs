@@ -169,10 +169,12 @@ impl Executor {
             // Reap the shim in the background. Callers that need it to have exited wait on its lock file.
             tokio::spawn(async move { child.wait().await });
         }
-        match waited {
+
+        let exit = match waited {
             Ok(record) if record.run_generation == generation => to_exit(&record),
             _ => self.read_exit(id, generation).await,
-        }
+        };
+        self.fail_if_interrupted(id, generation, exit).await
     }
 
     /// Returns the exit status of a run whose shim has exited. If the shim died without writing an exit record, the

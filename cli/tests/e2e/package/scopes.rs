@@ -30,6 +30,10 @@ fn processes_run_in_scopes() {
 
     containers_survive_reloads_and_restarts(&guest);
     shutdown_without_daemon_is_orderly(&mut guest);
+
+    // The container exits with 0 when its slice stops, which is not completion.
+    guest.run("rm /dev/shm/app; systemctl stop orca apps.slice; systemctl start orca");
+    guest.wait_for("test -e /dev/shm/app");
 }
 
 fn slice_limits_apply(guest: &Guest) {
