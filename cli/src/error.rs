@@ -26,6 +26,9 @@ pub enum Error {
     /// The connection to the daemon failed.
     #[error(transparent)]
     Connect(#[from] api::Error),
+    /// The output stream of an attached process failed in a way that may pass, as when the daemon restarts.
+    #[error("{0}")]
+    StreamLost(String),
     /// A daemon could not be started in the background.
     #[error("the daemon failed to start: {reason}; see its log at {}", log.display())]
     DaemonStart {

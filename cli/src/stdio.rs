@@ -192,7 +192,7 @@ impl Sink {
             first.copy_to(stdout, stderr).await.map_err(error)?;
         }
 
-        while let Some(message) = rest.message().await? {
+        while let Some(message) = rest.message().await.map_err(stream_error)? {
             match message.output {
                 Some(Output::Stdout(bytes)) => write(stdout, &bytes).map_err(error)?,
                 Some(Output::Stderr(bytes)) => write(stderr, &bytes).map_err(error)?,
@@ -201,6 +201,14 @@ impl Sink {
             }
         }
         Ok(AttachEnd::OutputEnded)
+    }
+}
+
+fn stream_error(status: tonic::Status) -> Error {
+    if api::client::retry::is_transient(&status) {
+        Error::StreamLost(api::client::status_message(&status))
+    } else {
+        status.into()
     }
 }
 

@@ -6,7 +6,12 @@ use tracing::Level;
 
 /// Returns whether standard error is connected to the journal.
 pub fn is_stderr() -> bool {
-    std::env::var("JOURNAL_STREAM").is_ok_and(|value| identifies(&value, std::io::stderr()))
+    is_stream(std::io::stderr())
+}
+
+/// Returns whether `stream` is connected to the journal.
+pub fn is_stream(stream: impl AsFd) -> bool {
+    std::env::var("JOURNAL_STREAM").is_ok_and(|value| identifies(&value, stream))
 }
 
 /// Returns whether `value` is the `DEVICE:INODE` of `stream`. A process whose output is redirected still inherits the

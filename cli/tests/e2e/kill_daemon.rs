@@ -1,5 +1,6 @@
 //! Tests that the daemon can be killed at any time without affecting containers.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use crate::networks::fetch_by_name_script;
@@ -39,6 +40,30 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
         assert_eq!(line, (index + 1).to_string().as_bytes(), "every line once, in order");
     }
     node.ok(&["down", "-f", &file]);
+}
+
+#[test]
+fn foreground_run_survives_daemon_restart_unless_piped() {
+    let mut node = Node::start().with_busybox();
+    let script = "trap 'exit 7' TERM; while :; do echo tick >&2; sleep 0.1; done";
+    let files = node.files();
+    let stderr = |name: &str| std::fs::read_to_string(files.join(name)).unwrap();
+    let [mut unit, mut piped] = [("unit", Stdio::null()), ("piped", Stdio::piped())].map(|(name, stdout)| {
+        let mut run = node.orca_command(&["run", "--rm", "--name", name, "busybox", "sh", "-c", script]);
+        run.stdout(stdout).stderr(std::fs::File::create(files.join(name)).unwrap()).spawn().unwrap()
+    });
+    node.wait_for("both clients are attached", || stderr("unit").contains("tick") && stderr("piped").contains("tick"));
+
+    node.kill_daemon();
+    assert_eq!(piped.wait().unwrap().code(), Some(125));
+    node.start_daemon();
+    node.wait_for("the output resumes", || {
+        stderr("unit").split_once("lost the connection").is_some_and(|(_, rest)| rest.contains("tick"))
+    });
+
+    rustix::process::kill_process(rustix::process::Pid::from_child(&unit), rustix::process::Signal::TERM).unwrap();
+    assert_eq!(unit.wait().unwrap().code(), Some(7));
+    node.ok(&["rm", "-f", "piped"]);
 }
 
 #[test]

@@ -3,10 +3,12 @@
 use api::node::{AttachInput, AttachStart, Container, WaitCondition, WaitContainerRequest, attach_input};
 use api::types::ContainerPhase;
 use clap::Args;
+use docker_types::convert::summary::is_up;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::batch::inspect;
+use super::reconnect;
 use crate::client::{Client, DaemonTarget, locate};
 use crate::error::{Error, Result};
 use crate::output::terminal;
@@ -120,6 +122,39 @@ pub async fn attach_streams(
 
 /// Like [`attach_streams`], and has the managers start `task_container` once the client is attached.
 async fn attach_and_start(
+    client: &mut Client,
+    start: AttachStart,
+    options: stdio::AttachOptions,
+    task_container: Option<&Container>,
+) -> Result<Option<i32>> {
+    let id = start.container.clone();
+    let mut end = attach_once(client, start, options.clone(), task_container).await;
+
+    while matches!(end, Err(Error::StreamLost(_))) && reconnect::can_resume(&options) {
+        tokio::select! {
+            // Catch the signals before the wait is announced.
+            biased;
+            Some(error) = reconnect::interrupted(&id), if options.signals => return Err(error),
+            returned = reconnect::wait_for_daemon(client, &id) => returned?,
+        }
+        end = Box::pin(attach_again(client, &id, options.clone())).await;
+    }
+    end
+}
+
+/// Resumes a session after the daemon has returned. The container may have exited in the meantime.
+async fn attach_again(client: &mut Client, id: &str, options: stdio::AttachOptions) -> Result<Option<i32>> {
+    let start = AttachStart { container: id.into(), ..AttachStart::default() };
+    let end = attach_once(client, start, stdio::AttachOptions { stdin: false, ..options }, None).await;
+
+    if matches!(end, Err(Error::Daemon { .. })) && !is_up(&inspect(client, id).await?) {
+        return reconnect::wait_for_exit(client, id).await.map(Some);
+    }
+    end
+}
+
+/// Runs one session, which ends with the connection at the latest.
+async fn attach_once(
     client: &mut Client,
     start: AttachStart,
     options: stdio::AttachOptions,

@@ -17,6 +17,7 @@ pub mod pause;
 pub mod port;
 pub mod prune;
 pub mod ps;
+mod reconnect;
 pub mod remove;
 pub mod rename;
 pub mod request;

@@ -58,7 +58,7 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
 
     match attach::attach_to(&mut client, &container, start, &args.keys, true).await {
         // Unlike `run`, `start` exits with 1 whatever keeps the container from starting.
-        Err(error @ Error::Daemon { .. }) => Err(error.with_exit_code(1)),
+        Err(error @ (Error::Daemon { .. } | Error::StreamLost(_))) => Err(error.with_exit_code(1)),
         Err(Error::Detached) => Ok(()),
         other => other,
     }

@@ -1,8 +1,7 @@
 //! `orca container wait`.
 
-use api::node::{WaitCondition, WaitContainerRequest};
-
 use super::batch::ContainerNames;
+use super::reconnect;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -14,23 +13,22 @@ pub async fn wait(host: &DaemonTarget, args: ContainerNames) -> Result<()> {
         .containers
         .into_iter()
         .map(|container| {
-            let mut node = client.node.clone();
-            let wait = WaitContainerRequest { container, condition: WaitCondition::NotRunning.into() };
+            let client = client.clone();
             // Wait for all containers concurrently. Otherwise a `--rm` container could be deleted while the command is
             // still waiting for an earlier one.
-            tokio::spawn(async move { node.wait_container(wait).await })
+            tokio::spawn(async move { reconnect::wait_for_exit(&client, &container).await })
         })
         .collect();
 
     let mut failures = 0;
     for wait in waits {
         match wait.await {
-            Ok(Ok(reply)) => {
-                let _ = format::write(&format!("{}\n", reply.into_inner().exit_code));
+            Ok(Ok(code)) => {
+                let _ = format::write(&format!("{code}\n"));
             }
-            Ok(Err(status)) => {
+            Ok(Err(error)) => {
                 failures += 1;
-                eprintln!("orca: {}", Error::from(status));
+                eprintln!("orca: {error}");
             }
             Err(error) => return Err(Error::ContainerWait(error)),
         }
