@@ -185,16 +185,16 @@ impl Executor {
 
     /// Returns the path of the container's OCI runtime, or `None` for the built-in runtime.
     fn runtime(&self, record: &ContainerRecord) -> Result<Option<PathBuf>> {
-        match record.spec.runtime.as_deref().filter(|name| !self.host.is_built_in_runtime(name)) {
-            None => Ok(None),
-            Some(name) => match self.host.runtimes.read().get(name) {
-                Some(program) => Ok(Some(program.clone())),
-                None => {
-                    let reason = "it is not among the runtimes in the daemon's configuration".into();
-                    Err(Error::Spec { key: Setting::Runtime, value: name.into(), reason })
-                }
-            },
-        }
+        let Some(name) = record.spec.runtime.as_deref().filter(|name| !self.host.is_built_in_runtime(name)) else {
+            return Ok(None);
+        };
+        let Some(path) = self.host.runtimes.read().get(name).cloned() else {
+            let reason = "it is not among the runtimes in the daemon's configuration".into();
+            return Err(Error::Spec { key: Setting::Runtime, value: name.into(), reason });
+        };
+
+        let missing = |reason: String| Error::io("run the runtime", Path::new(name))(std::io::Error::other(reason));
+        crate::runtimes::find(&path).map(Some).map_err(missing)
     }
 
     fn shim_spec(

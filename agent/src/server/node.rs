@@ -22,6 +22,9 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let proxy_ports = parts.node.networks.assignments().proxy_ports;
     let data_dir = std::path::absolute(&parts.data_dir).unwrap_or_else(|_| parts.data_dir.clone());
 
+    let mut config_warnings = parts.node.config_warnings.lock().clone();
+    config_warnings.extend(crate::runtimes::warnings(&parts.node.host.runtimes.read()));
+
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
         local_id: parts.id.local.to_string(),
@@ -38,7 +41,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         security_options: security_options(&parts.node.host),
         logging_driver: default.driver.name().into(),
         runtimes: parts.node.host.runtimes.read().iter().map(runtime).collect(),
-        config_warnings: parts.node.config_warnings.lock().clone(),
+        config_warnings,
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),

@@ -104,6 +104,7 @@ fn runtime_must_be_selected_by_registered_name_not_path() {
     assert!(error.contains("crun, orca, runc"), "{error}");
     let output = node.orca(&["daemon", "--add-runtime", "orca=/bin/true"]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("built-in runtime"));
-    let output = node.orca(&["daemon", "--add-runtime", "x=/nonexistent"]);
+    let output = node.orca(&["daemon", "--validate", "--add-runtime", "x=/nonexistent"]);
+    assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("/nonexistent"));
 }

@@ -74,7 +74,9 @@ fn apply(node: &Node, id: &CurrentId, reloaded: Reloaded) {
 }
 
 fn publish_warnings(node: &Node, warnings: Vec<String>) {
-    for warning in &warnings {
+    // These are not stored, because `info` looks for the binaries each time.
+    let missing = crate::runtime_warnings(&node.host.runtimes.read());
+    for warning in warnings.iter().chain(&missing) {
         tracing::warn!("{warning}");
     }
     *node.config_warnings.lock() = warnings;

@@ -229,20 +229,16 @@ pub async fn run_client_command(host: &DaemonTarget, args: DaemonArgs) -> Result
     }
 }
 
-/// Parses an `--add-runtime` value in the form `NAME=PATH`. As in Docker, a bare file name is looked up in `$PATH`.
+/// Parses an `--add-runtime` value in the form `NAME=PATH`. The binary need not exist yet.
 fn parse_runtime(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=PATH")?;
-    let search = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&search).map(|dir| dir.join(path)).find(|file| file.is_file());
-    let path = found.filter(|_| !path.contains('/')).unwrap_or_else(|| path.into());
-
     if name.is_empty() || name == daemon::BUILT_IN_RUNTIME {
         return Err(format!("{name:?} is reserved for the built-in runtime: choose another name"));
     }
-    if !path.is_absolute() || !path.is_file() {
-        return Err(format!("{} is neither an absolute path to an executable nor in $PATH", path.display()));
+    if path.is_empty() || (path.contains('/') && !path.starts_with('/')) {
+        return Err(format!("{path:?} is neither an absolute path nor a file name to look up in $PATH"));
     }
-    Ok((name.to_owned(), path))
+    Ok((name.to_owned(), path.into()))
 }
 
 /// Parses a `--default-ulimit` value, and refuses one with which no container could start.
@@ -282,7 +278,7 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
             users.validate().map_err(|error| Error::Start { action: "start", reason: error.to_string() })?;
         }
 
-        for warning in loaded.warnings {
+        for warning in loaded.warnings.into_iter().chain(daemon::runtime_warnings(&loaded.config.runtimes)) {
             eprintln!("WARNING: {warning}");
         }
         eprintln!("configuration OK");
