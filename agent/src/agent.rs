@@ -233,6 +233,7 @@ impl Agent {
             last_clone: watch::Sender::default(),
             default_log,
             description: watch::Sender::new(description),
+            listener_warnings: parking_lot::Mutex::default(),
             config_warnings: parking_lot::Mutex::default(),
             build_caches: KeyedLocks::default(),
         });

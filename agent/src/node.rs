@@ -46,6 +46,8 @@ pub struct Node {
     pub description: tokio::sync::watch::Sender<model::NodeDescription>,
     /// Warnings about the daemon's configuration, for `info`.
     pub config_warnings: parking_lot::Mutex<Vec<String>>,
+    /// Warnings about addresses that the daemon cannot listen on yet, by setting and address, for `info`.
+    pub listener_warnings: parking_lot::Mutex<std::collections::BTreeMap<(&'static str, std::net::SocketAddr), String>>,
     /// Locks for the build cache directories, which persist across builds.
     pub build_caches: KeyedLocks<String, tokio::sync::Mutex<()>>,
 }

@@ -23,6 +23,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let data_dir = std::path::absolute(&parts.data_dir).unwrap_or_else(|_| parts.data_dir.clone());
 
     let mut config_warnings = parts.node.config_warnings.lock().clone();
+    config_warnings.extend(parts.node.listener_warnings.lock().values().cloned());
     config_warnings.extend(crate::runtimes::warnings(&parts.node.host.runtimes.read()));
 
     Ok(wire::GetNodeResponse {

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use super::support::Node;
-use crate::support::orca_binary;
 
 const ADDRESS: &str = "127.0.0.1:9400";
 
@@ -91,7 +90,7 @@ fn parse_row(line: &str) -> Option<String> {
 }
 
 #[test]
-fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
+fn metrics_port_serves_only_metrics() {
     let node = Node::start_with(&["--metrics-addr", ADDRESS]);
     let code = |arguments: &[&str]| {
         let fixed = ["curl", "-s", "-o", "/dev/null", "-w", "%{http_code}", "--max-time", "10"];
@@ -102,15 +101,18 @@ fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
     assert_eq!(code(&["-X", "POST", &url]), "405");
     assert_eq!(code(&[&format!("http://{ADDRESS}/")]), "404");
     assert_eq!(code(&[&format!("http://{ADDRESS}/orca.node.v1.Node/ListContainers")]), "404");
+}
 
-    let second = node.files().join("second");
-    let data = second.join("data");
-    let run = second.join("run");
-    let mut daemon = node.host_command(orca_binary());
-    daemon.arg("daemon").arg("--data-dir").arg(data).arg("--run-dir").arg(run).args(["--metrics-addr", ADDRESS]);
-    let output = daemon.output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success(), "{stderr}");
-    assert!(stderr.contains(ADDRESS), "{stderr}");
-    assert!(stderr.contains("--metrics-addr"), "{stderr}");
+#[test]
+fn late_and_busy_addresses_warn_and_are_retried() {
+    let late = "10.7.7.7:9400";
+    let hosts = ["-H", "tcp://127.0.0.1:2376", "-H", "tcp://0.0.0.0:2376", "--tlsverify"];
+    let node = Node::start_with(&[hosts.as_slice(), &["--metrics-addr", late]].concat());
+    let warns = |address: &str| format!("{:?}", node.orca(&["info"])).contains(&format!("cannot listen on {address}"));
+    assert!(warns(late));
+    assert!(warns("0.0.0.0:2376"));
+
+    node.in_host(&["ip", "addr", "add", "10.7.7.7/32", "dev", "lo"]);
+    node.wait_for("the warning ends", || !warns(late));
+    node.get(&format!("http://{late}/metrics")).expect("metrics are served");
 }

@@ -1,7 +1,6 @@
 //! The daemon's error type.
 
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 /// A failure to start or run the daemon, with a message for the operator.
@@ -23,14 +22,6 @@ pub enum Error {
     },
     #[error("cannot watch for signals: {0}")]
     Signals(#[source] io::Error),
-    #[error(
-        "the daemon cannot listen: tcp://{address}: {source}; choose another port with -H, or stop the process that is using it"
-    )]
-    ListenTcp { address: SocketAddr, source: io::Error },
-    #[error(
-        "the daemon cannot listen: {address}: {source}; choose another address or port with --metrics-addr, or stop the process that is using it"
-    )]
-    ListenMetrics { address: SocketAddr, source: io::Error },
     #[error(
         "the daemon cannot load its cluster membership: {} is damaged ({source})",
         path.display()

@@ -5,7 +5,7 @@
 //! - `clients`: serves gRPC and the Docker Engine API on the same listeners
 //! - `policy`, `quota`: authorize and limit each request by the role of its client
 //! - `router`, `caller`: route each request to the local manager or to the node's services
-//! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
+//! - `socket`, `tcp`, `late_address`, `grpc`: listeners and gRPC servers
 //! - `audit`: records local changes and denied requests
 //! - `conditions`: monitors the node for problems such as disk pressure
 //! - `start_reserve`: disk space for starting, and for removing projects, on a full disk
@@ -27,6 +27,7 @@ mod demo_image;
 mod error;
 mod grpc;
 pub mod host_check;
+mod late_address;
 mod metrics;
 mod node;
 mod policy;

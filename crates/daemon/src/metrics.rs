@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
-use crate::error::{Error, Result};
+use crate::late_address::LateListener;
 use crate::node::ClusterNode;
 
 /// The media type of the Prometheus text format.
@@ -58,12 +58,14 @@ impl Metrics {
         Self { node, data_dir, cluster, collector: Arc::default() }
     }
 
-    /// Binds `address` and serves metrics from a background task.
-    pub async fn serve(self, address: SocketAddr) -> Result<()> {
-        let listener = TcpListener::bind(address).await.map_err(|source| Error::ListenMetrics { address, source })?;
-        tracing::info!(%address, "serving metrics at /metrics");
-        tokio::spawn(serve_routes(listener, routes(move || self.clone().text())));
-        Ok(())
+    /// Serves metrics from a background task, as soon as `address` is available.
+    pub async fn serve(self, address: SocketAddr) {
+        let listener = LateListener::bind(Arc::clone(&self.node), "metrics-addr", address).await;
+        tokio::spawn(async move {
+            let listener = listener.wait().await;
+            tracing::info!(%address, "serving metrics at /metrics");
+            serve_routes(listener, routes(move || self.clone().text())).await
+        });
     }
 
     /// Returns the metrics as text, from a collection that started after this call began. Concurrent scrapes share one

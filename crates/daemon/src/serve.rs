@@ -93,10 +93,6 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     upgrade::reap()?;
     create_run_dir(&run_dir)?;
     let listening = remote.iter().flat_map(|remote| remote.addresses.iter().copied()).chain(metrics).collect();
-    let tcp = match &remote {
-        Some(remote) => Some(remote.bind().await?),
-        None => None,
-    };
     let program = executable_path()?;
     let manager_socket = run_dir.join("manager.sock");
     // Adopt existing containers first, because they do not need a manager.
@@ -143,8 +139,12 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     tokio::spawn(cluster.protect_ports(listening));
     reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
+    let tcp = match &remote {
+        Some(remote) => Some(remote.bind(agent.node()).await),
+        None => None,
+    };
     if let Some(address) = metrics {
-        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
+        Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await;
     }
     let mut servers = Servers::default();
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());

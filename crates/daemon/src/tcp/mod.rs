@@ -17,7 +17,6 @@ use manager::middleware::AuthProxyLayer;
 use manager::state::UserRejection;
 use model::ApiUser;
 use model::access::{Principal, Role};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::server::Connected;
@@ -26,7 +25,7 @@ use self::tls::ListenerTls;
 use crate::audit::Recorder;
 use crate::caller::certificate_name;
 use crate::clients::ApiServer;
-use crate::error::{Error, Result};
+use crate::late_address::LateListener;
 
 /// The TCP addresses to listen on, and their TLS configuration.
 #[derive(Clone)]
@@ -38,34 +37,37 @@ pub struct TcpConfig {
 }
 
 impl TcpConfig {
-    /// Binds the ports without accepting connections yet. Called before the rest of the daemon starts.
-    pub(crate) async fn bind(&self) -> Result<BoundListeners> {
-        let mut listeners = Vec::new();
+    /// Binds the ports that are available, without accepting connections yet.
+    pub(crate) async fn bind(&self, node: &Arc<agent::Node>) -> Listeners {
+        let mut ports = Vec::new();
         for &address in &self.addresses {
-            let listener = TcpListener::bind(address).await.map_err(|source| Error::ListenTcp { address, source })?;
-            listeners.push(listener);
+            ports.push(LateListener::bind(Arc::clone(node), "hosts", address).await);
         }
-        Ok(BoundListeners { listeners, tls: ListenerTls::new(self.operator.clone()) })
+        Listeners { ports, tls: ListenerTls::new(self.operator.clone()) }
     }
 }
 
-/// TCP ports that are bound but not yet accepting connections.
-pub struct BoundListeners {
-    listeners: Vec<TcpListener>,
+/// TCP ports that are not yet accepting connections.
+pub struct Listeners {
+    ports: Vec<LateListener>,
     tls: ListenerTls,
 }
 
-impl BoundListeners {
+impl Listeners {
     /// Passes authenticated clients to `api` until the future is dropped. `manager` is the local manager, if any.
     pub async fn serve(self, api: ApiServer, manager: watch::Receiver<Option<AuthProxyLayer>>, audit: Recorder) {
-        let Self { listeners, tls } = self;
+        let Self { ports, tls } = self;
         let authenticator = Arc::new(Authenticator { tls, handshakes: Handshakes::default(), manager, audit, api });
         let admission = Admission::new("tcp://");
         let mut loops = Vec::new();
-        for listener in listeners {
-            tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
+        for port in ports {
+            let admission = admission.clone();
             let authenticator = authenticator.clone();
-            loops.push(admission.clone().serve(listener, move |socket| authenticator.clone().serve(socket)));
+            loops.push(async move {
+                let listener = port.wait().await;
+                tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
+                admission.serve(listener, move |socket| authenticator.clone().serve(socket)).await
+            });
         }
         futures::future::join_all(loops).await;
     }
