@@ -35,7 +35,7 @@ mod quota;
 mod reexec;
 mod reload;
 mod router;
-mod sd_notify;
+pub mod sd_notify;
 mod serve;
 mod socket;
 mod start_reserve;

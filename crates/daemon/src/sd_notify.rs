@@ -12,6 +12,16 @@ pub fn ready() {
     send("READY=1");
 }
 
+/// Sets the line that `systemctl status` shows. An empty text removes it.
+pub fn status(text: &str) {
+    send(&format!("STATUS={}", text.replace('\n', " ")));
+}
+
+/// Returns whether a service manager waits for this process's notifications.
+pub fn is_supervised() -> bool {
+    socket_name().is_some()
+}
+
 /// Asks systemd to wait for at least `time` from now before it kills a unit that is stopping.
 pub fn extend_timeout(time: Duration) {
     send(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
@@ -19,7 +29,7 @@ pub fn extend_timeout(time: Duration) {
 
 /// Returns the exit code of a daemon that systemd must not restart.
 pub fn final_exit_code() -> u8 {
-    if socket_name().is_some() { NO_RESTART } else { 0 }
+    if is_supervised() { NO_RESTART } else { 0 }
 }
 
 fn socket_name() -> Option<String> {

@@ -57,7 +57,7 @@ const LINK_SOCKET: &str = concat!(
 /// Units stop in reverse order, so `After=` keeps the network, name resolution and remote mounts until the containers
 /// have stopped. The daemon exits with 100 after `system stop` and `system reset`, and must then stay down.
 ///
-/// There is no start limit, because a disk or an address may be late. Unlike Docker's, the unit does not enable core
+/// There is no start limit, because the cause of a failure may pass. Unlike Docker's, the unit does not enable core
 /// dumps, which would contain secrets.
 fn unit(commands: &str) -> String {
     let reload = escape(RELOAD);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use api::feature_level::LEVEL;
 use clap::{Args, Subcommand};
+use daemon::sd_notify;
 use tracing_subscriber::EnvFilter;
 
 use crate::client::{DaemonTarget, autostart};
@@ -293,12 +294,11 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
         return Err(Error::Start { action: "run", reason: "root privileges are required; try sudo".into() });
     }
 
-    let loaded = config::load(&args)?;
-    config::check_disk(&args, &loaded.config)?;
+    let loaded = load_with_disk(&args)?;
 
     // A daemon that is neither configured nor a service leaves nothing in /etc.
     let has_file = Path::new(config::DEFAULT_PATH).exists();
-    let disk_record = config::disk_record(&args).filter(|_| has_file || std::env::var_os("NOTIFY_SOCKET").is_some());
+    let disk_record = config::disk_record(&args).filter(|_| has_file || sd_notify::is_supervised());
     let skips_file = config::path(&args).is_none() && has_file;
     let source = Arc::new(config::Source::new(args, &loaded));
     logging::init_daemon(loaded.filter, Path::new(autostart::LOG_PATH));
@@ -312,6 +312,33 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
     match daemon::run(loaded.config, source).map_err(|error| Error::Server(error.into()))? {
         0 => Ok(()),
         code => Err(Error::Exit(code)),
+    }
+}
+
+/// Loads the configuration. Under systemd, waits for the data directory's disk, because a failed start would cancel the
+/// units that depend on this one. No signal handler is installed yet, so SIGTERM ends the wait.
+fn load_with_disk(args: &DaemonArgs) -> Result<config::Loaded> {
+    let mut reported = String::new();
+    loop {
+        // The operator may choose another data directory meanwhile.
+        let loaded = config::load(args)?;
+        let Err(error) = config::check_disk(args, &loaded.config) else {
+            if !reported.is_empty() {
+                sd_notify::status("");
+            }
+            return Ok(loaded);
+        };
+        if !sd_notify::is_supervised() {
+            return Err(error);
+        }
+
+        let status = format!("waiting for a disk: {error}");
+        if status != reported {
+            eprintln!("orca: {status}");
+            sd_notify::status(&status);
+            reported = status;
+        }
+        std::thread::sleep(std::time::Duration::from_secs(1));
     }
 }
 

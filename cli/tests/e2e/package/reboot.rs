@@ -52,4 +52,18 @@ fn workloads_survive_reboot_and_power_cut() {
     boot_with_late_disk(&mut guest);
     wait_for_workloads(&guest);
     assert_eq!(guest.run("orca run --rm -v data:/var/data busybox cat /var/data/seed"), "from-the-image\n");
+
+    dependent_unit_waits_for_late_data_disk(&guest);
+}
+
+fn dependent_unit_waits_for_late_data_disk(guest: &Guest) {
+    guest.run(
+        "systemctl stop orca
+        echo '/var/lib/orca /var/lib/orca none bind,nofail' >>/etc/fstab
+        systemd-run --no-block -p Requires=orca.service -p After=orca.service touch /dev/shm/dependent",
+    );
+    guest.wait_for("systemctl show --property StatusText orca | grep 'waiting for a disk'");
+
+    guest.run("test ! -e /dev/shm/dependent; mount /var/lib/orca");
+    guest.wait_for("test -e /dev/shm/dependent");
 }
