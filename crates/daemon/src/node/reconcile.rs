@@ -258,8 +258,9 @@ impl ClusterNode {
     /// Returns an updated membership if the node's addresses have changed, either on the machine or through the
     /// daemon's flags.
     fn detect_address_change(&self, membership: &MembershipState) -> Option<MembershipState> {
-        let address_flags = membership.address_flags.clone().overridden_by(&self.flags);
-        match address_flags.resolve(&membership.manager_addresses(), Some(membership.address.ip())) {
+        let address_flags = membership.address_flags.clone();
+        let effective = address_flags.clone().overridden_by(&self.flags);
+        match effective.resolve(&membership.manager_addresses(), Some(membership.address.ip())) {
             Ok(found) => Some(membership.with_addresses(address_flags, found)).filter(|moved| moved != membership),
             Err(error) => {
                 tracing::warn!(

@@ -94,8 +94,7 @@ impl ClusterNode {
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let address_flags = AddressSpec::new(header.listen_address, header.advertise_address, header.data_path_address);
-        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
-        let addresses = address_flags.resolve(&[], None)?;
+        let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&[], None)?;
         let advertised = addresses.advertised;
         Self::check_discard(&running, header.discard)?;
         let alive = if header.force { Vec::new() } else { live_managers(&backup.state).await? };
@@ -246,14 +245,14 @@ impl ClusterNode {
     pub(super) async fn force_new(&self, request: InitRequest) -> Result<InitResponse, Status> {
         let mut running = self.running.lock().await;
         let before = self.check_force_new_cluster(&running).await?;
-        let later = AddressSpec::new(request.listen_address, request.advertise_address, String::new())
-            .merge_daemon_flags(&self.flags)?;
+        let later = AddressSpec::new(request.listen_address, request.advertise_address, String::new());
+        let merged = later.clone().merge_daemon_flags(&self.flags)?;
         let mut address_flags = before.address_flags.clone().overridden_by(&later);
-        let mut addresses = address_flags.resolve(&[], Some(before.address.ip()))?;
+        let mut addresses = address_flags.clone().overridden_by(&self.flags).resolve(&[], Some(before.address.ip()))?;
         // No advertise address was given, and the previous one no longer belongs to this machine.
-        if later.advertise.is_empty() && !address::is_local_address(addresses.advertised.ip()) {
+        if merged.advertise.is_empty() && !address::is_local_address(addresses.advertised.ip()) {
             address_flags.advertise.clear();
-            addresses = address_flags.resolve(&[], None)?;
+            addresses = address_flags.clone().overridden_by(&self.flags).resolve(&[], None)?;
         }
         let warning = addresses.check_advertised()?;
         let mut membership = before.with_addresses(address_flags, addresses);

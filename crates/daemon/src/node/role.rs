@@ -104,8 +104,7 @@ impl ClusterNode {
 
         let address_flags =
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
-        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
-        let addresses = address_flags.resolve(&[], None)?;
+        let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&[], None)?;
         let warning = addresses.check_advertised()?;
         let advertised = addresses.advertised;
         let spec = initial_spec(request.spec, manager.store().snapshot().proxy_ports())?;
@@ -213,8 +212,7 @@ impl ClusterNode {
         self.require_standalone()?;
         let address_flags =
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
-        let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
-        let addresses = address_flags.resolve(&managers, None)?;
+        let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&managers, None)?;
         Self::check_discard(&running, request.discard)?;
 
         let listener = bind(addresses.listen).await?;

@@ -72,7 +72,7 @@ pub struct MembershipState {
     /// The address for container traffic from other nodes, if it differs from the advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path: Option<IpAddr>,
-    /// The address flags as the user specified them.
+    /// The address flags of the `swarm` command. The daemon's own are not stored, so that removing one takes effect.
     pub(super) address_flags: AddressSpec,
     /// The address that the managers have on record for this node. `None` until it requests a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
