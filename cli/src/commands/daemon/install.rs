@@ -182,7 +182,9 @@ pub fn install(daemon: &DaemonArgs, args: &InstallArgs) -> Result<()> {
     }
 
     let (text, loaded) = config::merge(path, &daemon.given)?;
-    for warning in &loaded.warnings {
+    // Without its disk, the service would keep `systemctl` waiting.
+    config::check_disk(daemon, &loaded.config)?;
+    for warning in loaded.warnings.iter().chain(&daemon::runtime_warnings(&loaded.config.runtimes)) {
         eprintln!("WARNING: {warning}");
     }
     if has_settings || !path.exists() {
