@@ -142,6 +142,10 @@ impl ContainerManagerInner {
     }
 
     async fn perform(self: Arc<Self>, id: ContainerId, action: Action) {
+        if matches!(action, Action::Prepare | Action::Start { .. }) {
+            drop(self.recovery.read().await);
+        }
+
         match action {
             Action::Prepare => {
                 let event = match self.prepare(id).await {
@@ -501,7 +505,10 @@ impl ContainerManager {
         let ids = shared.state.lock().entries.keys().copied().collect();
         let orphans = shared.executor.kill_strays(&ids).await;
 
+        let recovery = shared.recovery.write().await;
         futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
+        drop(recovery);
+
         shared.executor.finish_recovery().await;
         shared.executor.unmount_unused().await;
         shared.restart_sharers();

@@ -129,6 +129,9 @@ pub(crate) struct ContainerManagerInner {
     changes: watch::Sender<u64>,
     /// Wakes the timer when deadlines have changed.
     wake: Notify,
+    /// Locked for writing until it is known which of the previous daemon's containers run. Before that, their
+    /// addresses, ports and volumes look free, so no container may be prepared or started.
+    recovery: tokio::sync::RwLock<()>,
     hooks: Mutex<BTreeMap<ContainerId, AttachHook>>,
     /// Set while the node is being reset, to prevent new containers from being created.
     closed: AtomicBool,
@@ -168,6 +171,7 @@ impl ContainerManager {
             event_log,
             changes: watch::Sender::new(0),
             wake: Notify::new(),
+            recovery: tokio::sync::RwLock::default(),
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),

@@ -1,7 +1,9 @@
 //! Tests that the daemon can be killed at any time without affecting containers.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::networks::fetch_by_name_script;
 use crate::support::Node;
@@ -61,9 +63,39 @@ fn foreground_run_survives_daemon_restart_unless_piped() {
         stderr("unit").split_once("lost the connection").is_some_and(|(_, rest)| rest.contains("tick"))
     });
 
-    rustix::process::kill_process(rustix::process::Pid::from_child(&unit), rustix::process::Signal::TERM).unwrap();
+    kill_process(Pid::from_child(&unit), Signal::TERM).unwrap();
     assert_eq!(unit.wait().unwrap().code(), Some(7));
     node.ok(&["rm", "-f", "piped"]);
+}
+
+#[test]
+fn restarting_container_does_not_take_the_address_of_one_that_is_recovered_later() {
+    let mut node = Node::start().with_busybox();
+    let inspect = |node: &Node, name: &str, format: &str| node.ok(&["inspect", "-f", format, name]);
+    let mount = format!("{}:/files", node.files().display());
+    let script = "test -e /files/fixed && touch /files/started && exec sleep 1000";
+    node.ok(&["run", "-d", "--name", "public", "busybox", "sleep", "1000"]);
+    node.ok(&["run", "-d", "--name", "private", "--restart", "always", "-v", &mount, "busybox", "sh", "-c", script]);
+    node.wait_for("the backoff is long", || {
+        inspect(&node, "private", "{{and .State.Restarting (ge .RestartCount 5)}}") == "true\n"
+    });
+
+    let bundle = node.data_dir().join("containers").join(inspect(&node, "public", "{{.Id}}").trim());
+    node.kill_daemon();
+    node.file("fixed", "");
+
+    // A FIFO in place of a file that the daemon reads delays the recovery of the running container.
+    let shell = |script: &str| Command::new("sh").args(["-ec", script]).current_dir(&bundle).spawn().unwrap();
+    assert!(shell("mv shim.json saved; mkfifo shim.json").wait().unwrap().success());
+    let mut slow_disk = shell("exec >shim.json; mv saved shim.json; sleep 1; cat shim.json");
+    node.start_daemon();
+    assert!(slow_disk.wait().unwrap().success());
+
+    node.wait_for("the container has restarted", || {
+        node.files().join("started").exists() && inspect(&node, "private", "{{.State.Status}}") == "running\n"
+    });
+    let address = "{{.NetworkSettings.Networks.bridge.IPAddress}}";
+    assert_ne!(inspect(&node, "private", address), inspect(&node, "public", address));
 }
 
 #[test]
