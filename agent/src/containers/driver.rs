@@ -255,6 +255,8 @@ impl ContainerManagerInner {
             return Some(Err(error));
         }
 
+        // The daemon's `ip` may have changed since the container was created.
+        self.executor.networks().apply_host_binding(&mut record);
         if has_dynamic_ports(&record)
             && let Err(error) = self.choose_ports(&state, id, &mut record.ports)
         {

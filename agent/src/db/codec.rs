@@ -63,6 +63,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         spec,
         network,
         ports,
+        ports_with_default_ip,
         required_ports,
         auto_remove,
         publish_all,
@@ -88,6 +89,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         spec: Some(spec.into()),
         network: Some(network.into()),
         ports: ports.into_iter().map(Into::into).collect(),
+        ports_with_default_ip: ports_with_default_ip.into_iter().collect(),
         required_ports: required_ports.into_iter().map(Into::into).collect(),
         auto_remove,
         task: task.map(
@@ -132,6 +134,7 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
         spec: wire.spec.ok_or_else(|| missing("spec"))?.try_into()?,
         network: wire.network.ok_or_else(|| missing("network"))?.try_into()?,
         ports: all(wire.ports)?,
+        ports_with_default_ip: wire.ports_with_default_ip.into_iter().collect(),
         required_ports: wire.required_ports.into_iter().filter_map(|port| port.try_into().ok()).collect(),
         auto_remove: wire.auto_remove,
         publish_all: wire.publish_all,

@@ -35,6 +35,7 @@ pub(crate) fn record() -> ContainerRecord {
             name: None,
             snat: false,
         }],
+        ports_with_default_ip: Default::default(),
         required_ports: Default::default(),
         auto_remove: true,
         publish_all: false,

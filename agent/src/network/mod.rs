@@ -291,9 +291,21 @@ impl NetworkController {
             return Err(Error::Network { name: first.name.clone(), reason });
         }
 
-        let Some(address) = networks.first().and_then(|(_, network)| network.link.host_binding) else { return Ok(()) };
-        record.ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(Some(address)));
+        self.apply_host_binding(record);
         Ok(())
+    }
+
+    /// Gives each port for which the user named no host IP the current default of the container's first network.
+    pub fn apply_host_binding(&self, record: &mut ContainerRecord) {
+        let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
+        let Some((_, network)) = networks.first() else { return };
+
+        for (index, port) in (0..).zip(&mut record.ports) {
+            if port.host_ip.is_none() || record.ports_with_default_ip.contains(&index) {
+                port.host_ip = network.link.host_binding;
+                record.ports_with_default_ip.insert(index);
+            }
+        }
     }
 
     /// Returns the name of the first network if all the networks bypass the host (macvlan, ipvlan). A network that does

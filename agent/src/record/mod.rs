@@ -28,6 +28,8 @@ pub struct ContainerRecord {
     pub network: NetworkMode,
     /// The container's published ports. Empty if it [is balanced](Self::is_balanced).
     pub ports: Vec<PortSpec>,
+    /// The indexes of the `ports` whose host IP is the network's default, which may change between runs.
+    pub ports_with_default_ip: BTreeSet<u32>,
     /// The TCP ports on which the container must listen before its task serves.
     pub required_ports: BTreeSet<u16>,
     /// Whether to remove the container when it exits.

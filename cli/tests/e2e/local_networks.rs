@@ -333,7 +333,7 @@ fn default_network_avoids_docker_and_moves_only_while_unused() {
     node.in_host(&["sh", "-ec", "ip link add docker0 type bridge; ip address add 172.17.0.1/16 dev docker0"]);
     node.start_daemon();
     let mut node = node.with_busybox();
-    node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
+    node.ok(&["run", "-d", "--name", "box", "-p", "8080:80", "busybox", "sleep", "1000"]);
     node.ok(&["stop", "-t", "0", "box"]);
     node.in_host(&["ip", "link", "delete", "docker0"]);
     node.kill_daemon();
@@ -341,10 +341,11 @@ fn default_network_avoids_docker_and_moves_only_while_unused() {
     assert_eq!(subnet(&node, "bridge"), "172.18.0.0/16");
 
     node.ok(&["start", "box"]);
-    node.add_args(&["--bip", "10.77.0.1/24"]);
+    node.add_args(&["--bip", "10.77.0.1/24", "--ip", "127.0.0.1"]);
     node.kill_daemon();
     node.start_daemon();
     assert_eq!(subnet(&node, "bridge"), "172.18.0.0/16", "a container is running");
+    assert!(node.ok(&["port", "box"]).contains("0.0.0.0:8080"), "a running container keeps its ports");
 
     node.ok(&["stop", "-t", "0", "box"]);
     node.wait_for("the container's namespace is removed", || {
@@ -355,6 +356,23 @@ fn default_network_avoids_docker_and_moves_only_while_unused() {
     node.ok(&["start", "box"]);
     assert!(exec(&node, "box", "ip -4 addr show eth0; ping -c 1 -w 5 10.77.0.1").contains("10.77.0.2/24"));
     assert!(!node.in_host(&["ip", "route"]).contains("172.18."));
+    assert_eq!(node.ok(&["port", "box"]).trim(), "80/tcp -> 127.0.0.1:8080");
+}
+
+#[test]
+fn changed_default_ip_applies_only_to_ports_without_their_own() {
+    let mut node = Node::prepare(&[]);
+    let config = node.file("daemon.json", r#"{"ip": "127.0.0.1"}"#);
+    node.add_args(&["--config-file", config.to_str().unwrap()]);
+    node.start_daemon();
+    let mut node = node.with_busybox();
+    node.ok(&["create", "--name", "box", "-p", "8080:80", "-p", "127.0.0.1:8081:81", "busybox", "sleep", "1000"]);
+
+    node.kill_daemon();
+    node.file("daemon.json", r#"{"ip": "127.0.0.2"}"#);
+    node.start_daemon();
+    node.ok(&["start", "box"]);
+    assert_eq!(node.ok(&["port", "box"]), "80/tcp -> 127.0.0.2:8080\n81/tcp -> 127.0.0.1:8081\n");
 }
 
 #[test]
