@@ -33,6 +33,7 @@ mod log_mux;
 mod logging;
 mod opts;
 mod output;
+mod process;
 mod registry;
 mod server_tls;
 mod stdio;

@@ -11,6 +11,7 @@ use api::{blocking_io, exec_fastpath};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::PollFlags;
+use rustix::fs::{FileType, fstat};
 use rustix::io::read;
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use tokio::io::AsyncReadExt;
@@ -21,6 +22,7 @@ use tonic::Streaming;
 
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
+use crate::logging::journal;
 use crate::opts::detach_keys::{self, DetachKeys};
 use crate::output::terminal::{self, InputMode};
 
@@ -202,6 +204,24 @@ impl Sink {
         }
         Ok(AttachEnd::OutputEnded)
     }
+}
+
+/// Returns whether a session may continue after a gap in its streams. A gap would corrupt input, a pipe or a file.
+pub fn can_resume(options: &AttachOptions) -> bool {
+    (!options.stdin || stdin_is_null()) && (!options.stdout || stdout_tolerates_gaps())
+}
+
+/// Returns whether standard input is `/dev/null`, as it is in a systemd unit.
+fn stdin_is_null() -> bool {
+    let null = rustix::fs::stat("/dev/null");
+    fstat(std::io::stdin()).is_ok_and(|stdin| null.is_ok_and(|null| null.st_rdev == stdin.st_rdev))
+}
+
+/// Returns whether standard output is the journal or a character device, such as a terminal. Other sockets do not
+/// count, because some programs use them as pipes.
+fn stdout_tolerates_gaps() -> bool {
+    journal::is_stream(std::io::stdout())
+        || fstat(std::io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice)
 }
 
 fn stream_error(status: tonic::Status) -> Error {

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use image::store::Image;
 use model::{
@@ -20,12 +22,14 @@ use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_gener
 use crate::health::Check;
 use crate::mounts::{VolumeRecord, Volumes, image_volumes};
 use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
-use crate::task::{DesiredState, HookCounts, PersistedState, Policy, StateMachine};
+use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
 use crate::{Error, Result, bundle, clock, random};
 
 /// The number of generated names to try before falling back to a random hexadecimal name.
 const NAME_ATTEMPTS: u32 = 32;
+/// How long to wait for an auto-removal to free a name.
+const AUTO_REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl ContainerManagerInner {
     pub async fn create(self: Arc<Self>, request: CreateContainer) -> Result<CreatedContainer> {
@@ -33,6 +37,7 @@ impl ContainerManagerInner {
             request;
         if let Some(name) = &name {
             check_object_name("container", name)?;
+            self.wait_for_auto_removal(name).await;
         }
         check_auto_remove(auto_remove, &spec.restart)?;
 
@@ -119,6 +124,25 @@ impl ContainerManagerInner {
         self.event_log.record_container(&record, "create", &[]);
         self.notify_changed(id, false);
         Ok(CreatedContainer { id, name: record.name, warnings })
+    }
+
+    /// Waits until `name` is free, if it belongs to a `--rm` container that has exited.
+    async fn wait_for_auto_removal(&self, name: &str) {
+        let has_exited = |entry: &Entry| match entry.machine.state() {
+            // A daemon that has just started may not have heard of the exit yet.
+            ContainerState::Running { pid, .. } => !Path::new(&format!("/proc/{pid}")).exists(),
+            ContainerState::Exited | ContainerState::Removing => true,
+            _ => false,
+        };
+        let progress = {
+            let state = self.state.lock();
+            let holder = state.by_name(name).and_then(|id| state.get(id).ok());
+            let Some(entry) = holder.filter(|entry| entry.record.auto_remove && has_exited(entry)) else { return };
+            entry.progress.subscribe()
+        };
+
+        // If the container stays, registering the new one reports the conflict.
+        let _ = tokio::time::timeout(AUTO_REMOVAL_TIMEOUT, super::wait::removed(progress, 0)).await;
     }
 
     /// Assigns a container's name, addresses and ports, and stores its record. The record is on disk when this returns.

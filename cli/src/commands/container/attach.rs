@@ -130,11 +130,13 @@ async fn attach_and_start(
     let id = start.container.clone();
     let mut end = attach_once(client, start, options.clone(), task_container).await;
 
-    while matches!(end, Err(Error::StreamLost(_))) && reconnect::can_resume(&options) {
+    while matches!(end, Err(Error::StreamLost(_))) && stdio::can_resume(&options) {
         tokio::select! {
             // Catch the signals before the wait is announced.
             biased;
-            Some(error) = reconnect::interrupted(&id), if options.signals => return Err(error),
+            Some(signal) = reconnect::interrupted(), if options.signals => {
+                return Err(reconnect::signal_directly(&id, signal).await);
+            }
             returned = reconnect::wait_for_daemon(client, &id) => returned?,
         }
         end = Box::pin(attach_again(client, &id, options.clone())).await;

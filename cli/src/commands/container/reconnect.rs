@@ -4,34 +4,15 @@ use std::time::Duration;
 
 use api::client::retry::{RetryWindow, is_transient};
 use api::node::{WaitCondition, WaitContainerRequest};
-use rustix::fs::{FileType, fstat};
+use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::logging::journal;
-use crate::stdio::AttachOptions;
+use crate::process::Process;
 
 /// How long the daemon may be away.
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Returns whether a session may continue after a gap in its streams. A gap would corrupt input, a pipe or a file.
-pub fn can_resume(options: &AttachOptions) -> bool {
-    (!options.stdin || stdin_is_null()) && (!options.stdout || stdout_tolerates_gaps())
-}
-
-/// Returns whether standard input is `/dev/null`, as it is in a systemd unit.
-fn stdin_is_null() -> bool {
-    let null = rustix::fs::stat("/dev/null");
-    fstat(std::io::stdin()).is_ok_and(|stdin| null.is_ok_and(|null| null.st_rdev == stdin.st_rdev))
-}
-
-/// Returns whether standard output is the journal or a character device, such as a terminal. Other sockets do not
-/// count, because some programs use them as pipes.
-fn stdout_tolerates_gaps() -> bool {
-    journal::is_stream(std::io::stdout())
-        || fstat(std::io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice)
-}
 
 /// Waits until the daemon answers again, and checks that the container still exists. Never starts a daemon.
 pub async fn wait_for_daemon(client: &Client, container: &str) -> Result<()> {
@@ -68,16 +49,55 @@ pub async fn wait_for_exit(client: &Client, container: &str) -> Result<i32> {
 }
 
 /// Waits for SIGINT or SIGTERM. Forwarding has replaced their default action, which would end the process.
-pub async fn interrupted(container: &str) -> Option<Error> {
+pub async fn interrupted() -> Option<Signal> {
     let mut interrupt = signal(SignalKind::interrupt()).ok()?;
     let mut terminate = signal(SignalKind::terminate()).ok()?;
-    let code = tokio::select! {
-        _ = interrupt.recv() => 130,
-        _ = terminate.recv() => 143,
-    };
+    tokio::select! {
+        _ = interrupt.recv() => Some(Signal::INT),
+        _ = terminate.recv() => Some(Signal::TERM),
+    }
+}
 
-    let message = format!("interrupted while the daemon was away; check whether container {container} still runs");
-    Some(Error::Incomplete(message).with_exit_code(code))
+/// Signals a container on this host without the daemon, and waits for its exit or for another signal. Waiting for the
+/// daemon would not help, because systemd stops the units that require it before it starts it again.
+pub async fn signal_directly(id: &str, signal: Signal) -> Error {
+    let mut outcome = format!("check whether container {id} still runs");
+    if let Some(process) = main_process(id).filter(|process| process.signal(signal)) {
+        tokio::select! {
+            () = process.exited() => outcome = format!("container {id} received the signal and exited"),
+            Some(_) = interrupted() => {}
+            () = tokio::time::sleep(TIMEOUT) => {}
+        }
+    }
+
+    let code = if signal == Signal::INT { 130 } else { 143 };
+    Error::Incomplete(format!("interrupted while the daemon was away; {outcome}")).with_exit_code(code)
+}
+
+/// Opens the oldest process in the container's cgroup.
+fn main_process(id: &str) -> Option<Process> {
+    let started = |pid: i32| {
+        let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
+        if !is_in_container(&read("cgroup")?, id) {
+            return None;
+        }
+        start_time(&read("stat")?)
+    };
+    let entries = std::fs::read_dir("/proc").ok()?;
+    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
+    let (time, pid) = pids.filter_map(|pid| Some((started(pid)?, pid))).min()?;
+
+    // The PID may have been reused before it was opened.
+    Process::open(pid).filter(|_| started(pid) == Some(time))
+}
+
+/// Only a full ID counts, because a name could match an unrelated cgroup.
+fn is_in_container(cgroups: &str, id: &str) -> bool {
+    id.len() == 64 && cgroups.split(['/', '\n']).any(|name| name == id)
+}
+
+fn start_time(stat: &str) -> Option<u64> {
+    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
 fn until_stopped(container: &str) -> WaitContainerRequest {
@@ -88,4 +108,22 @@ fn removed(container: &str) -> Error {
     Error::Incomplete(format!(
         "container {container} ended and was removed while the daemon was away, so its exit code is unknown"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cgroup_of_the_container_matches() {
+        let id = "a".repeat(64);
+        assert!(is_in_container(&format!("0::/orca.slice/n.scope/{id}\n"), &id));
+        assert!(!is_in_container("0::/orca.slice/n-aaaaaaaaaaaa-7.scope\n", &id));
+        assert!(!is_in_container("0::/orca.slice\n", "orca.slice"));
+    }
+
+    #[test]
+    fn start_time_is_found_after_any_command_name() {
+        assert_eq!(start_time("1 (a) b) S 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23"), Some(22));
+    }
 }

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use api::client::Endpoint;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::net::UnixStream;
-use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
+use crate::process::Process;
 
 /// How long the daemon may take to exit after its reply.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,15 +20,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Stops this node's containers and its daemon, as a shutdown of the host does.
 pub async fn stop(host: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let process = Process::listening_at(host).await.filter(|_| !host.dry_run);
+    let process = listening_at(host).await.filter(|_| !host.dry_run);
     let mut failures = client::system::stop(&mut client).await?;
     // The daemon waits for its connections to close.
     drop(client);
 
     if let Some(process) = process {
         if timeout(EXIT_TIMEOUT, process.exited()).await.is_ok() {
-            let _ = timeout(UNIT_TIMEOUT, process.left_unit()).await;
-        } else if !process.is_forwarder() {
+            let _ = timeout(UNIT_TIMEOUT, left_unit(process.pid)).await;
+        } else if !is_forwarder(process.pid) {
             failures
                 .push(format!("the daemon (PID {}) did not exit within {EXIT_TIMEOUT:?}; see its log", process.pid));
         }
@@ -43,61 +42,26 @@ pub async fn stop(host: &DaemonTarget) -> Result<()> {
     Ok(())
 }
 
-/// The process behind a local socket.
-struct Process {
-    pid: i32,
-    pidfd: pipe::Receiver,
+/// Returns `None` if the daemon is remote, or outside this PID namespace, where its PID reads as 0.
+async fn listening_at(host: &DaemonTarget) -> Option<Process> {
+    let Endpoint::Unix(socket) = Endpoint::parse(&host.address).ok()? else { return None };
+    Process::open(UnixStream::connect(socket).await.ok()?.peer_cred().ok()?.pid()?)
 }
 
-impl Process {
-    /// Returns `None` if the daemon is remote, or outside this PID namespace, where its PID reads as 0.
-    async fn listening_at(host: &DaemonTarget) -> Option<Self> {
-        let Endpoint::Unix(socket) = Endpoint::parse(&host.address).ok()? else { return None };
-        Self::open(UnixStream::connect(socket).await.ok()?.peer_cred().ok()?.pid()?)
-    }
-
-    fn open(pid: i32) -> Option<Self> {
-        let pidfd = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
-        Some(Self { pid, pidfd: pipe::Receiver::from_owned_fd_unchecked(pidfd).ok()? })
-    }
-
-    /// Returns whether this is another program, such as `ssh -L`, which outlives the daemon.
-    fn is_forwarder(&self) -> bool {
-        let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", self.pid));
-        arguments.is_ok_and(|text| !text.is_empty() && !text.contains("daemon"))
-    }
-
-    /// Waits for the exit, but not for the parent to reap the process.
-    async fn exited(&self) {
-        let _ = self.pidfd.readable().await;
-    }
-
-    /// Waits until systemd has noticed the exit, before which `systemctl start` does nothing. Waiting for the unit to
-    /// become inactive would block its own `ExecStop`.
-    async fn left_unit(&self) {
-        let mut show = Command::new("systemctl");
-        show.args(["show", "--property=MainPID", "orca.service"]).kill_on_drop(true);
-
-        let unchanged = format!("MainPID={}\n", self.pid);
-        while show.output().await.is_ok_and(|output| output.stdout == unchanged.as_bytes()) {
-            sleep(POLL_INTERVAL).await;
-        }
-    }
+/// Returns whether `pid` is another program, such as `ssh -L`, which outlives the daemon.
+fn is_forwarder(pid: i32) -> bool {
+    let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
+    arguments.is_ok_and(|text| !text.is_empty() && !text.contains("daemon"))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Waits until systemd has noticed the exit, before which `systemctl start` does nothing. Waiting for the unit to
+/// become inactive would block its own `ExecStop`.
+async fn left_unit(pid: i32) {
+    let mut show = Command::new("systemctl");
+    show.args(["show", "--property=MainPID", "orca.service"]).kill_on_drop(true);
 
-    #[tokio::test]
-    async fn zombie_has_exited() {
-        let mut child = std::process::Command::new("true").spawn().unwrap();
-        Process::open(child.id().cast_signed()).unwrap().exited().await;
-        assert!(child.wait().unwrap().success());
-    }
-
-    #[test]
-    fn process_in_another_namespace_is_not_awaited() {
-        assert!(Process::open(0).is_none());
+    let unchanged = format!("MainPID={pid}\n");
+    while show.output().await.is_ok_and(|output| output.stdout == unchanged.as_bytes()) {
+        sleep(POLL_INTERVAL).await;
     }
 }

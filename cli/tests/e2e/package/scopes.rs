@@ -29,6 +29,7 @@ fn processes_run_in_scopes() {
     }
 
     containers_survive_reloads_and_restarts(&guest);
+    unit_with_foreground_run_survives_daemon_crash(&guest);
     shutdown_without_daemon_is_orderly(&mut guest);
 
     // The container exits with 0 when its slice stops, which is not completion.
@@ -60,6 +61,22 @@ fn containers_survive_reloads_and_restarts(guest: &Guest) {
     assert_eq!(guest.run(limit), "40\n");
     let denied = guest.run("orca exec app sh -c 'mknod /dev/loop b 7 0 && head -c 1 /dev/loop' 2>&1 || true");
     assert!(denied.contains("Operation not permitted"), "{denied}");
+}
+
+/// systemd restarts the unit together with the daemon, so the first container must free its name.
+fn unit_with_foreground_run_survives_daemon_crash(guest: &Guest) {
+    guest.run(
+        r#"systemd-run --unit foreground -p Requires=orca.service -p After=orca.service -p Restart=always \
+        orca run --rm --name foreground busybox sh -c 'trap exit TERM; echo up; sleep 1000 & wait'"#,
+    );
+    let wait_for_run = |count: u32| {
+        guest.wait_for(&format!("test $(journalctl --unit foreground --output cat | grep -cx up) = {count}"));
+    };
+
+    wait_for_run(1);
+    guest.run("kill -KILL $(systemctl show --value --property MainPID orca)");
+    wait_for_run(2);
+    guest.run("systemctl stop foreground");
 }
 
 fn shutdown_without_daemon_is_orderly(guest: &mut Guest) {
