@@ -390,7 +390,11 @@ fn check_bind_sources(spec: &ContainerSpec) -> Result<()> {
             && !model::api_socket::is_source(path)
             && !Path::new(path).exists()
         {
-            return Err(Error::BindSource { path: path.into() });
+            let source = Path::new(path);
+            crate::mounts::late_disk::wait_for(|| crate::mounts::late_disk::check(source, None))?;
+            if !source.exists() {
+                return Err(Error::BindSource { path: path.into() });
+            }
         }
     }
     Ok(())

@@ -7,6 +7,7 @@
 //! may have no use for it.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use sys::fs::{Durability, write_atomic};
@@ -16,6 +17,24 @@ use super::volume_disk::mount_of;
 use crate::{Error, Result};
 
 const FSTAB: &str = "/etc/fstab";
+/// Keeps a restarting unit below systemd's default limit of 5 starts in 10 s. A stop
+/// may have to wait as long.
+const WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Repeats a check for disks until it passes, for a limited time. Blocks the thread.
+pub(crate) fn wait_for(mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
+    let mut result = attempt();
+    let deadline = Instant::now() + WAIT;
+    while result.is_err() {
+        std::thread::sleep(POLL_INTERVAL);
+        result = attempt();
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    result
+}
 
 /// Checks that the disks that should hold `path` are mounted. Neither `path` nor `record` need exist.
 ///
@@ -159,6 +178,13 @@ fn boot_mounts(fstab: &str) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wait_ends_when_the_disk_arrives() {
+        let mut results = vec![Ok(()), Err(missing_disk(Path::new("/a/b"), Path::new("/a"), "forget it"))];
+        wait_for(|| results.pop().unwrap()).unwrap();
+        assert!(results.is_empty());
+    }
 
     #[test]
     fn only_automatic_mounts_are_expected() {

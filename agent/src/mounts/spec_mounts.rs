@@ -47,14 +47,14 @@ pub fn prepare_mount(
         }
         MountSource::Bind { path, create, propagation, recursive, relabel } => {
             let disk_record = sources.paths.bind_disk(record.id, index);
-            late_disk::check(Path::new(path), Some(&disk_record))?;
+            late_disk::wait_for(|| late_disk::check(Path::new(path), Some(&disk_record)))?;
             let source = host_path(path, *create)?;
             let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
             if sources.for_run(record) && !record.auto_remove {
                 // Only such a mount would keep writing under a disk that arrives later.
                 let is_private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
                 if is_private && !mount.read_only && *recursive != Recursive::Disabled {
-                    late_disk::track_below(&source, &disk_record.with_extension("below"))?;
+                    late_disk::wait_for(|| late_disk::track_below(&source, &disk_record.with_extension("below")))?;
                 }
                 late_disk::remember(&source, &disk_record);
             }
