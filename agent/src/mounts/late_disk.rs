@@ -129,7 +129,8 @@ fn read_fstab() -> String {
     String::from_utf8_lossy(&fs::read(FSTAB).unwrap_or_default()).into_owned()
 }
 
-fn write_record(record: &Path, points: &[PathBuf]) -> Result<()> {
+/// Writes one path per line, or removes the record if there are none.
+pub(super) fn write_record(record: &Path, points: &[PathBuf]) -> Result<()> {
     if points.is_empty() {
         return fs::remove_file(record).map_err(Error::io("remove", record));
     }

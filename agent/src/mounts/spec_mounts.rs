@@ -48,7 +48,8 @@ pub fn prepare_mount(
         MountSource::Bind { path, create, propagation, recursive, relabel } => {
             let disk_record = sources.paths.bind_disk(record.id, index);
             late_disk::wait_for(|| late_disk::check(Path::new(path), Some(&disk_record)))?;
-            let source = host_path(path, *create)?;
+            let file_marker = disk_record.with_extension("file");
+            let source = host_path(path, *create, &file_marker)?;
             let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
             if sources.for_run(record) && !record.auto_remove {
                 // Only such a mount would keep writing under a disk that arrives later.
@@ -57,6 +58,7 @@ pub fn prepare_mount(
                     late_disk::wait_for(|| late_disk::track_below(&source, &disk_record.with_extension("below")))?;
                 }
                 late_disk::remember(&source, &disk_record);
+                remember_kind(&source, &file_marker);
             }
 
             // Relabeling has no effect without SELinux. The user gets a warning when the container is created.
@@ -88,9 +90,26 @@ fn effective_propagation(data_dir: &Path, source: &Path, propagation: Propagatio
     }
 }
 
-fn host_path(path: &str, create: bool) -> Result<PathBuf> {
+/// Keeps `file_marker` in existence for as long as `source` is not a directory. Only logs a failure.
+fn remember_kind(source: &Path, file_marker: &Path) {
+    let written = match (source.is_dir(), file_marker.exists()) {
+        (false, false) => late_disk::write_record(file_marker, &[source.to_owned()]),
+        (true, true) => late_disk::write_record(file_marker, &[]),
+        _ => return,
+    };
+    if let Err(error) = written {
+        tracing::warn!(%error, path = %source.display(), "failed to record the type of a bind source");
+    }
+}
+
+fn host_path(path: &str, create: bool, file_marker: &Path) -> Result<PathBuf> {
     let source = Path::new(path);
     if create && !source.exists() {
+        if file_marker.exists() {
+            let reason =
+                "it is missing, and was a file or socket at the last start; restore it, or create a directory there";
+            return Err(Error::io("use", source)(std::io::Error::other(reason)));
+        }
         fs::create_dir_all(source).map_err(Error::io("create", source))?;
     }
     if !source.exists() {
@@ -200,6 +219,24 @@ pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<Own
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn missing_source_is_created_unless_it_was_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let source = dir.path().join("source");
+        let marker = dir.path().join("marker");
+        let prepare = || host_path(source.to_str().unwrap(), true, &marker);
+
+        fs::write(&source, "").unwrap();
+        remember_kind(&source, &marker);
+        fs::remove_file(&source).unwrap();
+        assert!(prepare().unwrap_err().to_string().contains("restore it"));
+
+        fs::create_dir(&source).unwrap();
+        remember_kind(&prepare().unwrap(), &marker);
+        fs::remove_dir(&source).unwrap();
+        assert!(prepare().unwrap().is_dir());
+    }
 
     #[test]
     fn binds_overlapping_data_dir_become_rslave() {
