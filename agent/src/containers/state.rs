@@ -166,7 +166,7 @@ impl Entry {
         let lifecycle = self.machine.save();
         let mut status = task_status(&self.record, &self.machine);
         (status.revision, status.at) = (self.record.status.revision, self.record.status.at);
-        let reported = status != self.record.status;
+        let reported = status != self.record.status && !self.machine.defers_exit_report();
         if reported {
             status.revision += 1;
             status.at = now.wall;

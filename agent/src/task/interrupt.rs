@@ -29,6 +29,12 @@ impl StateMachine {
         self.interruption == Some(Interruption::Saved)
     }
 
+    /// Returns whether the exit of this Compose container is left for the next daemon to report, as after a power cut.
+    /// At boot, the managers run a migration again only if they last saw it running.
+    pub fn defers_exit_report(&self) -> bool {
+        self.failed_by_shutdown && self.should_run() && !self.policy.standalone && self.policy.stops_on_user_signal()
+    }
+
     /// Returns whether the container has a process, or is getting one.
     pub fn has_process(&self) -> bool {
         matches!(self.state, ContainerState::Starting | ContainerState::Running { .. })

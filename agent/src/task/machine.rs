@@ -95,6 +95,8 @@ pub struct StateMachine {
     pub(super) starts_suspended: bool,
     /// Set if a shutdown of the node ends the current run.
     pub(super) interruption: Option<Interruption>,
+    /// Whether this daemon's shutdown has made the task fail. It is not saved.
+    pub(super) failed_by_shutdown: bool,
 }
 
 impl StateMachine {
@@ -178,6 +180,7 @@ impl StateMachine {
             user_signaled,
             pre_stop_deadline: None,
             starts_suspended: false,
+            failed_by_shutdown: false,
             interruption: interrupted.then_some(Interruption::Saved),
             stopped_unhealthy,
         }
@@ -494,6 +497,7 @@ impl StateMachine {
             }
             self.state = ContainerState::Waiting { until: now.monotonic + self.policy.delay(self.attempts) };
         } else {
+            self.failed_by_shutdown = interrupted && self.starts_suspended && !stays_stopped;
             let code = exit.code;
             self.error = self.error.take().or_else(|| match (self.stopped_unhealthy, post_start_done) {
                 (true, _) => Some("the container failed its health check".into()),

@@ -101,6 +101,21 @@ fn interrupted_job_keeps_its_code_but_is_not_complete() {
 }
 
 #[test]
+fn only_an_interrupted_jobs_failure_is_left_for_the_next_daemon_to_report() {
+    let mut harness = interrupted(RestartCondition::No);
+    harness.exited(143);
+    assert!(harness.machine.defers_exit_report());
+
+    restart_daemon(&mut harness);
+    assert!(!harness.machine.defers_exit_report());
+
+    let mut harness = Harness::running(policy(RestartCondition::No));
+    harness.machine.suspend_starts();
+    harness.exited(1);
+    assert!(!harness.machine.defers_exit_report());
+}
+
+#[test]
 fn next_daemon_finishes_an_interruption() {
     for still_runs in [false, true] {
         let mut harness = interrupted(RestartCondition::OnFailure);
