@@ -30,7 +30,7 @@ impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
     pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
         let is_periodic = matches!(event, Event::Tick | Event::Probed(_));
-        let outcome = {
+        let (outcome, generation) = {
             let mut state = self.state.lock();
             let is_stopping = state.is_stopping;
             let is_confirmed = state.is_confirmed;
@@ -42,6 +42,7 @@ impl ContainerManagerInner {
 
             let before = StateSnapshot::capture(&entry.machine);
             let outcome = entry.step(event, clock::now());
+            let generation = entry.machine.generation();
             for (action, attributes) in transitions::events_between(before, StateSnapshot::capture(&entry.machine)) {
                 self.event_log.record_container(&entry.record, action, &attributes);
             }
@@ -62,7 +63,7 @@ impl ContainerManagerInner {
             } else if let Some(record) = &outcome.save {
                 self.db.save_container(record);
             }
-            outcome
+            (outcome, generation)
         };
 
         let only_probes = outcome.actions.iter().all(|action| matches!(action, Action::Probe(_)));
@@ -76,7 +77,7 @@ impl ContainerManagerInner {
         for action in outcome.actions {
             // Each action leads to the next, so a span with a parent would form an endless chain.
             let span = tracing::info_span!(parent: None, "container", id = %id.short());
-            self.spawn(self.clone().perform(id, action).instrument(span));
+            self.spawn(self.clone().perform(id, generation, action).instrument(span));
         }
     }
 
@@ -141,7 +142,7 @@ impl ContainerManagerInner {
         self.state.lock().entries.get(&id).map(|entry| entry.record.clone())
     }
 
-    async fn perform(self: Arc<Self>, id: ContainerId, action: Action) {
+    async fn perform(self: Arc<Self>, id: ContainerId, generation: u64, action: Action) {
         if matches!(action, Action::Prepare | Action::Start { .. }) {
             drop(self.recovery.read().await);
         }
@@ -155,7 +156,7 @@ impl ContainerManagerInner {
                 self.dispatch(id, event);
             }
             Action::Start { generation } => self.run(id, generation).await,
-            Action::Signal(signal) => match self.executor.signal(id, signal).await {
+            Action::Signal(signal) => match self.executor.send_stop_signal(id, generation, signal).await {
                 // The container may have exited already.
                 Ok(())
                 | Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
@@ -533,6 +534,12 @@ impl ContainerManager {
                 shared.executor.adopt_mounts(&record);
                 shared.executor.networks().adopt(&record, generation);
                 shared.executor.networks().remove_stale_interfaces(&record, generation).await;
+                if shared.executor.was_stop_signal_sent(id, generation).await
+                    && let Some(entry) = shared.state.lock().entries.get_mut(&id)
+                {
+                    entry.machine.adopt_stop_signal(generation);
+                }
+
                 shared.report_started(&record, generation, pid, started_at);
                 if paused {
                     shared.adopt_pause(id);

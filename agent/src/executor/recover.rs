@@ -1,5 +1,7 @@
 //! Recovers the state of containers that the previous daemon started.
 
+use std::path::PathBuf;
+
 use model::shim::{ERROR_FILE, Failure, SHUTDOWN_FILE, SPEC_FILE, ShimSpec, Status};
 use model::{ContainerId, ContainerPhase, Timestamp};
 
@@ -69,6 +71,39 @@ impl Executor {
             }
             _ => found,
         }
+    }
+
+    /// Sends the stop signal of a run, and then records the delivery for the next daemon. A crash in between repeats
+    /// the signal, which is better than losing it.
+    ///
+    /// # Errors
+    /// Fails if the shim is not running or rejects the request.
+    pub async fn send_stop_signal(&self, id: ContainerId, generation: u64, signal: i32) -> crate::Result<()> {
+        // The shim removes the directory when the run exits, and a file that is created meanwhile would make that fail.
+        let marker =
+            tokio::fs::OpenOptions::new().create(true).append(true).open(self.stop_marker(id, generation)).await;
+        self.signal(id, signal).await?;
+
+        let recorded = match marker {
+            Ok(file) => file.set_len(1).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = recorded
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            tracing::warn!(container = %id.short(), %error, "failed to record that the stop signal was delivered");
+        }
+        Ok(())
+    }
+
+    /// Returns whether the stop signal of this run is known to have been delivered.
+    pub async fn was_stop_signal_sent(&self, id: ContainerId, generation: u64) -> bool {
+        tokio::fs::read(self.stop_marker(id, generation)).await.is_ok_and(|content| !content.is_empty())
+    }
+
+    /// Returns the file that is missing or empty until the stop signal of this run is delivered.
+    fn stop_marker(&self, id: ContainerId, generation: u64) -> PathBuf {
+        self.paths.shim_state(id).join(format!("stop-signaled-{generation}"))
     }
 
     /// Records that the exits from before the last reboot have been handled.

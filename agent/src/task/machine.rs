@@ -48,6 +48,10 @@ pub struct StateMachine {
     /// The options for the current or next stop.
     pub(super) options: StopOptions,
     pub(super) stopping: Option<Stopping>,
+    /// The run that got its stop signal from a previous daemon.
+    pub(super) signaled_run: Option<u64>,
+    /// Whether this daemon has had a request to stop or restart the container, as opposed to only resuming one.
+    pub(super) has_new_stop: bool,
     /// Whether the current run is paused.
     pub(super) paused: bool,
     pub(super) generation: u64,
@@ -156,6 +160,8 @@ impl StateMachine {
             first_failed_start: None,
             options: StopOptions::default(),
             stopping: None,
+            signaled_run: None,
+            has_new_stop: false,
             paused: false,
             generation,
             attempts,
@@ -213,6 +219,11 @@ impl StateMachine {
         }
     }
 
+    /// Records that a previous daemon delivered the stop signal of a run. Call this before [`Event::Started`].
+    pub fn adopt_stop_signal(&mut self, generation: u64) {
+        self.signaled_run = Some(generation);
+    }
+
     /// Applies one event and returns the actions to perform.
     pub fn step(&mut self, event: Event, now: Now) -> Vec<Action> {
         if self.state == ContainerState::Removed {
@@ -226,6 +237,8 @@ impl StateMachine {
     }
 
     fn apply_event(&mut self, event: Event, now: Now) {
+        self.has_new_stop |= matches!(event, Event::Stop(_) | Event::Hold(_) | Event::Restart { .. });
+
         match event {
             Event::SetDesiredState(desired_state) => self.set_desired_state(desired_state),
             Event::Stop(options) => self.stop(options),
@@ -646,7 +659,11 @@ impl StateMachine {
             Some(stopping) => stopping,
             None if forced => Stopping { kill_at: now.monotonic },
             None => {
-                actions.push(Action::Signal(self.options.signal.unwrap_or(self.policy.stop_signal)));
+                // Many programs quit immediately on a second signal, so a resumed stop does not repeat it.
+                if self.has_new_stop || self.signaled_run != Some(self.generation) {
+                    actions.push(Action::Signal(self.options.signal.unwrap_or(self.policy.stop_signal)));
+                }
+
                 let grace = self.options.grace.unwrap_or(self.policy.grace);
                 Stopping {
                     kill_at: now.monotonic.saturating_add(if self.is_killed() { KILL_RETRY_INTERVAL } else { grace }),

@@ -36,6 +36,37 @@ fn starts_at_boot(harness: &mut Harness) -> bool {
     starts(harness)
 }
 
+/// Restarts the daemon during the stop of run 1, with a delivery recorded for `signaled_run`.
+fn resumed_stop(signaled_run: Option<u64>) -> Harness {
+    let mut harness = Harness::running(standalone(No));
+    harness.step(Event::Stop(StopOptions::default()));
+    harness.machine = StateMachine::resume(harness.machine.policy().clone(), harness.machine.save());
+    if let Some(generation) = signaled_run {
+        harness.machine.adopt_stop_signal(generation);
+    }
+    harness
+}
+
+#[test]
+fn resumed_stop_sends_only_an_undelivered_signal_and_still_kills() {
+    for (run, actions) in [(Some(1), vec![]), (Some(0), vec![Action::Signal(15)]), (None, vec![Action::Signal(15)])] {
+        let mut harness = resumed_stop(run);
+        assert_eq!(harness.started(), actions, "{run:?}");
+        assert_eq!(harness.step(Event::Recovered), []);
+        assert_eq!(harness.after(9 * SECOND), []);
+        assert_eq!(harness.after(SECOND), [Action::Kill]);
+    }
+}
+
+#[test]
+fn new_request_during_a_resumed_stop_sends_its_signal() {
+    for (options, signal) in [(StopOptions::default(), 15), (StopOptions::KILL, 9)] {
+        let mut harness = resumed_stop(Some(1));
+        assert_eq!(harness.started(), []);
+        assert_eq!(harness.step(Event::Stop(options)), [Action::Signal(signal)]);
+    }
+}
+
 #[test]
 fn failed_start_at_boot_is_retried_until_it_works() {
     let compose = Policy { standalone: false, ..standalone(OnFailure) };
