@@ -124,6 +124,7 @@ impl Agent {
                 netns::mount_private_dir(&dir)?;
             }
             mount_secrets(&opening.secrets())?;
+            crate::identity::begin_boot_if_ended(&opening)?;
             let images = image::Store::open(opening.data())?;
             let database = Db::open(&opening.database())?;
             crate::directories::restrict_state(&opening)?;
@@ -337,6 +338,13 @@ impl Agent {
     /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
     pub fn set_tunnel_services(&self, services: Routes) {
         self.services.send_replace(Some(services));
+    }
+
+    /// Makes the next start of the daemon count as a boot. Called after `system stop` has stopped the containers.
+    pub fn end_boot(&self) {
+        if let Err(error) = crate::identity::end_boot(&self.paths) {
+            tracing::warn!(%error, "failed to record the stop; run `orca up` to repeat an interrupted migration");
+        }
     }
 
     /// Releases node-wide resources, such as the secrets tmpfs and the node's cgroups. Called during a reset, after all

@@ -11,6 +11,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, write_atomic};
 
+use crate::paths::Paths;
 use crate::{Error, Result, random};
 
 /// Name of the identity file in the data directory.
@@ -19,6 +20,10 @@ pub const FILE: &str = "node.json";
 pub(crate) const LOCK: &str = "daemon.lock";
 /// The format version of `node.json`.
 pub(crate) const FORMAT: u32 = 1;
+/// Name of the file on the secrets tmpfs in which `system stop` leaves a random number for the next daemon.
+const NEXT_BOOT: &str = "next-boot";
+/// Name of that file once a daemon has started with it.
+const CURRENT_BOOT: &str = "current-boot";
 
 #[derive(Serialize, Deserialize)]
 struct IdentityFile {
@@ -61,15 +66,38 @@ impl Identity {
 /// Returns a number that survives a restart of the daemon, and that no other running machine has.
 ///
 /// Nodes in containers share the kernel's boot ID, so the device number of the node's own `tmpfs` is mixed in. So is
-/// its creation time, because the next boot often gets the same device number.
+/// its creation time, because the next boot often gets the same device number. [`end_boot`] also changes it.
 pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
     let root = fs::metadata(tmpfs).map_err(Error::io("inspect", tmpfs))?;
     let created = root.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let own = root.dev() ^ u64::try_from(created.unwrap_or_default().as_nanos()).unwrap_or_default();
+    let salt = fs::read_to_string(tmpfs.join(CURRENT_BOOT)).unwrap_or_default().parse::<u64>().unwrap_or_default();
 
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits = kernel.chars().filter_map(|digit| digit.to_digit(16));
-    Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ own)
+    Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ own ^ salt)
+}
+
+/// Makes the next start of the daemon count as a boot.
+pub(crate) fn end_boot(paths: &Paths) -> Result<()> {
+    let next = paths.secrets().join(NEXT_BOOT);
+    let salt = (random::bits128()? >> 64).to_string();
+    write_atomic(&next, salt.as_bytes(), 0o600, Durability::Unsynced).map_err(Error::io("write", &next))
+}
+
+/// Changes the boot ID and discards the lease, as a reboot does, if the last daemon has called [`end_boot`].
+pub(crate) fn begin_boot_if_ended(paths: &Paths) -> Result<()> {
+    let next = paths.secrets().join(NEXT_BOOT);
+    if !next.exists() {
+        return Ok(());
+    }
+
+    // The managers let the old boot's lease expire, which would kill the singletons that had started under it.
+    let lease = paths.lease();
+    if lease.exists() {
+        fs::remove_file(&lease).map_err(Error::io("remove", &lease))?;
+    }
+    sys::fs::rename(&next, paths.secrets().join(CURRENT_BOOT)).map_err(Error::io("rename", &next))
 }
 
 /// A file that holds its own inode number and creation time, and so reveals that the data directory is a copy.
@@ -145,6 +173,29 @@ mod tests {
         fs::write(dir.path().join("secret"), "").unwrap();
         assert_eq!(boot_id(dir.path()).unwrap(), id);
         assert_ne!(new_id(), id);
+    }
+
+    #[test]
+    fn only_the_first_start_after_a_stop_is_a_boot() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::new(dir.path(), dir.path());
+        fs::create_dir(paths.secrets()).unwrap();
+        let start = || {
+            fs::write(paths.lease(), "").unwrap();
+            begin_boot_if_ended(&paths).unwrap();
+            boot_id(&paths.secrets()).unwrap()
+        };
+
+        for _ in 0..2 {
+            let old = start();
+            end_boot(&paths).unwrap();
+            let new = start();
+            assert_ne!(new, old);
+            assert!(!paths.lease().exists());
+
+            assert_eq!(start(), new);
+            assert!(paths.lease().exists());
+        }
     }
 
     #[test]

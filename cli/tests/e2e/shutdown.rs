@@ -37,3 +37,35 @@ fn containers_stop_in_order_and_return_with_the_daemon() {
     assert_eq!(inspect("db", "{{.RestartCount}}"), "0");
     assert_eq!(inspect("web", "{{.State.Status}} {{.State.ExitCode}}"), "exited 0");
 }
+
+#[test]
+fn interrupted_migration_runs_again_without_a_reboot() {
+    let mut node = Node::start().with_busybox();
+    let project = "
+name: shop
+services:
+  migrate:
+    image: busybox
+    command: sh -c 'test -e /out/began && exit 0; touch /out/began; exec sleep 1000'
+    volumes: ['.:/out']
+    stop_signal: SIGKILL
+  app:
+    image: busybox
+    command: touch /out/served
+    volumes: ['.:/out']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+";
+    let file = node.file("compose.yml", project);
+
+    let mut up = node.orca_command(&["up", "-d", "-f", file.to_str().unwrap()]).spawn().unwrap();
+    node.wait_for("the migration runs", || node.files().join("began").exists());
+    up.kill().unwrap();
+    up.wait().unwrap();
+
+    node.ok(&["system", "stop"]);
+    node.wait_for_exit();
+    let served_early = node.files().join("served").exists();
+    node.start_daemon();
+    assert!(!served_early);
+    node.wait_for("the app starts after the migration", || node.files().join("served").exists());
+}

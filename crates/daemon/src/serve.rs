@@ -203,6 +203,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         }
         () = daemon_api.node_stop().requested() => {
             daemon_api.node_stop().run(agent.node(), &cluster).await;
+            agent.end_boot();
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
         Some(next) = upgrade_rx.recv() => ending = Ending::Upgrade { next, program },
