@@ -185,6 +185,9 @@ pub enum Error {
         action: &'static str,
         reason: String,
     },
+    /// A disk that the daemon needs is not mounted yet.
+    #[error("the daemon cannot start: {0}")]
+    LateDisk(String),
     /// An operation that the CLI performs itself, without a daemon, failed.
     #[error("cannot {action}: {reason}")]
     Local {

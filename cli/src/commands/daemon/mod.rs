@@ -315,22 +315,27 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
     }
 }
 
-/// Loads the configuration. Under systemd, waits for the data directory's disk, because a failed start would cancel the
-/// units that depend on this one. No signal handler is installed yet, so SIGTERM ends the wait.
+/// Fails with [`Error::LateDisk`] unless the disk of `path` is mounted.
+fn require_disk(path: &Path, record: Option<&Path>) -> Result<()> {
+    daemon::late_disk::check(Path::new(&absolute(path)), record).map_err(|error| Error::LateDisk(error.to_string()))
+}
+
+/// Loads the configuration. Under systemd, waits for the disks of the data directory and the TLS files, because a
+/// failed start would cancel dependent units. No signal handler is installed yet, so SIGTERM ends the wait.
 fn load_with_disk(args: &DaemonArgs) -> Result<config::Loaded> {
     let mut reported = String::new();
     loop {
         // The operator may choose another data directory meanwhile.
-        let loaded = config::load(args)?;
-        let Err(error) = config::check_disk(args, &loaded.config) else {
-            if !reported.is_empty() {
-                sd_notify::status("");
+        let checked = config::load(args).and_then(|loaded| config::check_disk(args, &loaded.config).map(|()| loaded));
+        let error = match checked {
+            Err(error @ Error::LateDisk(_)) if sd_notify::is_supervised() => error,
+            result => {
+                if !reported.is_empty() {
+                    sd_notify::status("");
+                }
+                return result;
             }
-            return Ok(loaded);
         };
-        if !sd_notify::is_supervised() {
-            return Err(error);
-        }
 
         let status = format!("waiting for a disk: {error}");
         if status != reported {

@@ -52,6 +52,10 @@ impl TcpArgs {
     fn identity(&self) -> Result<Option<Identity>> {
         let files = [(&self.tlscacert, "ca.pem"), (&self.tlscert, "cert.pem"), (&self.tlskey, "key.pem")];
         let files = files.map(|(given, name)| (given, Path::new(DEFAULT_DIR).join(name)));
+        for (given, default) in &files {
+            super::require_disk(given.as_ref().unwrap_or(default), None)?;
+        }
+
         if files.iter().all(|(given, default)| given.is_none() && !default.exists()) {
             return Ok(None);
         }

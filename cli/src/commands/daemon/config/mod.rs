@@ -176,8 +176,7 @@ pub fn disk_record(args: &DaemonArgs) -> Option<&'static Path> {
 /// # Errors
 /// Fails if the disk is missing.
 pub fn check_disk(args: &DaemonArgs, config: &daemon::Config) -> Result<()> {
-    daemon::late_disk::check(Path::new(&super::absolute(&config.data_dir)), disk_record(args))
-        .map_err(|error| Error::Start { action: "start", reason: error.to_string() })
+    super::require_disk(&config.data_dir, disk_record(args))
 }
 
 /// Reads the configuration file, combines it with the command line, and validates the result.
