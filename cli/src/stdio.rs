@@ -11,7 +11,7 @@ use api::{blocking_io, exec_fastpath};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, fstat};
+use rustix::fs::{FileType, Stat, fstat};
 use rustix::io::read;
 use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use tokio::io::AsyncReadExt;
@@ -206,7 +206,7 @@ impl Sink {
     }
 }
 
-/// Returns whether a session may continue after a gap in its streams. A gap would corrupt input, a pipe or a file.
+/// Returns whether a session may continue after a gap in its streams. A gap would corrupt input or piped data.
 pub fn can_resume(options: &AttachOptions) -> bool {
     (!options.stdin || stdin_is_null()) && (!options.stdout || stdout_tolerates_gaps())
 }
@@ -217,11 +217,22 @@ fn stdin_is_null() -> bool {
     fstat(std::io::stdin()).is_ok_and(|stdin| null.is_ok_and(|null| null.st_rdev == stdin.st_rdev))
 }
 
-/// Returns whether standard output is the journal or a character device, such as a terminal. Other sockets do not
-/// count, because some programs use them as pipes.
+/// Returns whether standard output is the journal, a unit's log file or a character device, such as a terminal. Other
+/// sockets do not count, because some programs use them as pipes.
 fn stdout_tolerates_gaps() -> bool {
     journal::is_stream(std::io::stdout())
+        || is_unit_log(std::env::var("SYSTEMD_EXEC_PID").ok().as_deref(), std::io::stdout(), std::io::stderr())
         || fstat(std::io::stdout()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice)
+}
+
+/// Returns whether systemd started this process, with both outputs in one regular file. Such a file is a log, where the
+/// message about the lost connection marks the gap. A script's commands inherit `exec_pid`, but have other PIDs.
+fn is_unit_log(exec_pid: Option<&str>, stdout: impl AsFd, stderr: impl AsFd) -> bool {
+    let (Ok(output), Ok(errors)) = (fstat(stdout), fstat(stderr)) else { return false };
+    let identity = |stat: &Stat| (stat.st_dev, stat.st_ino);
+    exec_pid.and_then(|pid| pid.parse::<u32>().ok()) == Some(std::process::id())
+        && FileType::from_raw_mode(output.st_mode) == FileType::RegularFile
+        && identity(&output) == identity(&errors)
 }
 
 fn stream_error(status: tonic::Status) -> Error {
@@ -408,6 +419,19 @@ pub fn detach_keys(flag: Option<&str>) -> Result<DetachKeys> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unit_log_is_one_regular_file_of_the_unit_process() {
+        let pid = std::process::id().to_string();
+        let log = tempfile::tempfile().unwrap();
+        let (_reader, pipe) = rustix::pipe::pipe().unwrap();
+
+        assert!(is_unit_log(Some(&pid), &log, log.try_clone().unwrap()));
+        assert!(!is_unit_log(None, &log, &log));
+        assert!(!is_unit_log(Some("0"), &log, &log));
+        assert!(!is_unit_log(Some(&pid), &log, tempfile::tempfile().unwrap()));
+        assert!(!is_unit_log(Some(&pid), &pipe, &pipe));
+    }
 
     #[test]
     fn only_external_signals_are_forwarded() {
