@@ -96,6 +96,11 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::Volume`] if a volume is missing or has another identity.
     pub fn verify(&self, claims: &VolumeClaims) -> Result<()> {
+        for name in claims.keys().filter(|name| self.disk_file(name).exists()) {
+            // A disk that stays away is reported below, after the cached ID is dropped.
+            let _ = self.wait_for_host_disk(name);
+        }
+
         let lost = claims.iter().find(|(name, id)| id.is_some() && self.reload_id(name) != **id);
         let Some((name, _)) = lost else { return Ok(()) };
         self.check_disk(name)?;

@@ -214,15 +214,13 @@ impl Volumes {
         holder: &str,
         work: impl FnOnce(&Path, Option<&Path>) -> Result<T>,
     ) -> Result<T> {
+        // Wait outside the lock, so that the waits of several containers do not add up.
+        self.wait_for_host_disk(name)?;
+
         let lock = self.volume_locks.get(name.to_owned());
         let _alone = lock.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.check_disk(name)?;
-        if self.is_host_path(name)
-            && let Some(device) = record.spec.driver_opts.get("device")
-        {
-            super::late_disk::check(Path::new(device), None)?;
-        }
 
         let data = self.mountpoint(name);
 
@@ -245,6 +243,17 @@ impl Volumes {
                 work(&data, Some(&self.root.join(name).join(STAGING_DIR)))
             }
         }
+    }
+
+    /// Waits briefly for the disks that `/etc/fstab` expects for a volume that is a host path. Blocks the thread.
+    pub(super) fn wait_for_host_disk(&self, name: &str) -> Result<()> {
+        if self.is_host_path(name)
+            && let Some(record) = self.get(name)
+            && let Some(device) = record.spec.driver_opts.get("device")
+        {
+            super::late_disk::wait_for(|| super::late_disk::check(Path::new(device), None))?;
+        }
+        Ok(())
     }
 
     /// Unregisters volumes that were created for a container whose creation failed. They have nothing on disk yet.
