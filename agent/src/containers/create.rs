@@ -129,7 +129,7 @@ impl ContainerManagerInner {
     /// Waits until `name` is free, if it belongs to a `--rm` container that has exited.
     async fn wait_for_auto_removal(&self, name: &str) {
         let has_exited = |entry: &Entry| match entry.machine.state() {
-            // A daemon that has just started may not have heard of the exit yet.
+            // A daemon that has just started may not have recorded the exit yet.
             ContainerState::Running { pid, .. } => !Path::new(&format!("/proc/{pid}")).exists(),
             ContainerState::Exited | ContainerState::Removing => true,
             _ => false,
