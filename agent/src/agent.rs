@@ -340,7 +340,7 @@ impl Agent {
         self.services.send_replace(Some(services));
     }
 
-    /// Makes the next start of the daemon count as a boot. Called after `system stop` has stopped the containers.
+    /// Makes the next start of the daemon count as a boot. Called before `system stop` interrupts anything.
     pub fn end_boot(&self) {
         if let Err(error) = crate::identity::end_boot(&self.paths) {
             tracing::warn!(%error, "failed to record the stop; run `orca up` to repeat an interrupted migration");

@@ -38,17 +38,21 @@ fn containers_stop_in_order_and_return_with_the_daemon() {
     assert_eq!(inspect("web", "{{.State.Status}} {{.State.ExitCode}}"), "exited 0");
 }
 
-#[test]
-fn interrupted_migration_runs_again_without_a_reboot() {
-    let mut node = Node::start().with_busybox();
+/// Starts a project whose migration blocks the first time. On SIGTERM, it creates `signalled` and waits for `exit`.
+fn start_migration() -> Node {
+    let node = Node::start().with_busybox();
     let project = "
 name: shop
 services:
   migrate:
     image: busybox
-    command: sh -c 'test -e /out/began && exit 0; touch /out/began; exec sleep 1000'
+    command:
+      - sh
+      - -c
+      - cd /out; test -e began && exit 0;
+        trap 'touch signalled; until test -e exit; do sleep 0.1; done; exit 1' TERM; touch began; sleep 1000 & wait
     volumes: ['.:/out']
-    stop_signal: SIGKILL
+    stop_grace_period: 5m
   app:
     image: busybox
     command: touch /out/served
@@ -61,6 +65,27 @@ services:
     node.wait_for("the migration runs", || node.files().join("began").exists());
     up.kill().unwrap();
     up.wait().unwrap();
+    node
+}
+
+#[test]
+fn interrupted_migration_runs_again_if_the_daemon_dies_during_the_stop() {
+    let mut node = start_migration();
+    let mut stop = node.orca_command(&["system", "stop"]).spawn().unwrap();
+    node.wait_for("the migration gets its signal", || node.files().join("signalled").exists());
+    stop.kill().unwrap();
+    stop.wait().unwrap();
+
+    node.kill_daemon();
+    node.file("exit", "");
+    node.start_daemon();
+    node.wait_for("the app starts after the migration", || node.files().join("served").exists());
+}
+
+#[test]
+fn interrupted_migration_runs_again_without_a_reboot() {
+    let mut node = start_migration();
+    node.file("exit", "");
 
     node.ok(&["system", "stop"]);
     node.wait_for_exit();

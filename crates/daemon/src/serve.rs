@@ -202,8 +202,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
         () = daemon_api.node_stop().requested() => {
-            daemon_api.node_stop().run(agent.node(), &cluster).await;
             agent.end_boot();
+            daemon_api.node_stop().run(agent.node(), &cluster).await;
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
         Some(next) = upgrade_rx.recv() => ending = Ending::Upgrade { next, program },
