@@ -92,6 +92,10 @@ pub struct Liveness {
     order: BTreeSet<(Duration, NodeId)>,
     /// Nodes whose machine responds but whose daemon does not.
     hung: BTreeSet<NodeId>,
+    /// The nodes that have a deadline, but have sent no heartbeat in this term.
+    unheard: BTreeSet<NodeId>,
+    /// When this leader ended a period in which the cluster had no leader with a quorum.
+    outage_ended_at: Option<Duration>,
 }
 
 impl Default for Liveness {
@@ -106,6 +110,8 @@ impl Default for Liveness {
             last_heartbeat,
             order,
             hung,
+            unheard: BTreeSet::new(),
+            outage_ended_at: None,
         }
     }
 }
@@ -134,6 +140,12 @@ pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
     match event {
         Event::Known(node) if liveness.last_heartbeat.contains_key(&node) => Vec::new(),
         Event::Known(node) | Event::Heartbeat(node) => {
+            if event == Event::Known(node) {
+                liveness.unheard.insert(node);
+            } else {
+                liveness.unheard.remove(&node);
+            }
+
             if let Some(before) = liveness.last_heartbeat.insert(node, now) {
                 liveness.order.remove(&(before, node));
             }
@@ -196,6 +208,18 @@ impl Liveness {
     /// Returns whether the node's daemon is running but unresponsive.
     pub fn is_hung(&self, node: NodeId) -> bool {
         self.hung.contains(&node)
+    }
+
+    /// Records that the cluster had no leader with a quorum until `at`.
+    pub fn end_outage(&mut self, at: Duration) {
+        self.outage_ended_at = Some(at);
+    }
+
+    /// Returns how long the node had been silent when the last outage ended, as far as this leader knows. Returns
+    /// `None` if there was no outage, or the node has sent a heartbeat since.
+    pub fn silence_in_outage(&self, node: NodeId) -> Option<Duration> {
+        let silence = self.since_heartbeat(node, self.outage_ended_at?);
+        (!silence.is_zero() || self.unheard.contains(&node)).then_some(silence)
     }
 
     /// Returns the nearest heartbeat deadline.

@@ -214,6 +214,8 @@ pub struct Node {
     /// The state version at which the node went down, until it has applied current assignments again. Its proxy, load
     /// balancers and DNS records may use outdated addresses meanwhile (ADR 81).
     pub stale_since: Option<u64>,
+    /// Whether the node is down, and disappeared while the cluster had no leader to notify of a shutdown (ADR 86).
+    pub lost_in_outage: bool,
 }
 
 /// The properties that a node reports to the managers.
@@ -328,7 +330,19 @@ impl Node {
         let key = Vec::new();
         let manager = None;
         let address = String::new();
-        Self { id, meta, description, state, spec, key, manager, address, agent_key: Vec::new(), stale_since: None }
+        Self {
+            id,
+            meta,
+            description,
+            state,
+            spec,
+            key,
+            manager,
+            address,
+            agent_key: Vec::new(),
+            stale_since: None,
+            lost_in_outage: false,
+        }
     }
 
     /// Returns whether the node's agent has ever opened a session.

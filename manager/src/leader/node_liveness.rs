@@ -18,6 +18,9 @@ use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
 use crate::state::{Command, Entry, State, apply};
 use crate::store::{self, Store};
 
+/// How often a leader without a quorum checks whether it has one again.
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Tracks node heartbeats and decides when to orphan the tasks of down nodes. The dispatcher records heartbeats, and
 /// the leader acts on them.
 pub struct NodeMonitor {
@@ -73,6 +76,7 @@ impl NodeMonitor {
                 self.inner.lock().liveness.set_hung(hung);
             }
 
+            self.await_quorum(store).await;
             self.detect_stall();
             if let Err(error) = self.reconcile(store).await {
                 backoff.wait("failed to update node states", &error).await;
@@ -88,6 +92,17 @@ impl NodeMonitor {
                 () = self.wake.notified() => {}
                 () = self.next_deadline() => {}
             }
+        }
+    }
+
+    /// Waits for a quorum, and records the end of an outage. A proposal made without a quorum would be committed when
+    /// the quorum returns, although it took no account of the outage.
+    async fn await_quorum(&self, store: &Store) {
+        while !store.raft().is_confirmed() {
+            tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+        }
+        if let Some(at) = store.raft().outage_ended_at() {
+            self.inner.lock().liveness.end_outage(at.saturating_duration_since(self.start));
         }
     }
 
@@ -159,13 +174,15 @@ impl NodeMonitor {
         inner.next_check_at = inner.liveness.next_check(now);
         inner.down.extend(late.into_iter().map(|Down(node)| node));
         let is = |node: &NodeId, wanted: NodeState| state.nodes.get(node).is_none_or(|node| node.state == wanted);
-        let MonitorState { newly_alive, down, .. } = &mut *inner;
+        let MonitorState { newly_alive, down, liveness, .. } = &mut *inner;
         newly_alive.retain(|node| !is(node, NodeState::Ready));
         down.retain(|node| !is(node, NodeState::Down));
 
         let ready = newly_alive.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Ready });
         let lost = down.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Down });
-        let mut commands: Vec<Command> = ready.chain(lost).collect();
+        let in_outage = down.iter().filter(|node| liveness.silence_in_outage(**node).is_some());
+        let in_outage = in_outage.map(|node| Command::NodeLostInOutage { node: *node });
+        let mut commands: Vec<Command> = ready.chain(lost).chain(in_outage).collect();
         if commands.is_empty() && state.nodes.down().chain(state.nodes.with_failed_disk()).next().is_none() {
             (inner.next_orphan_at, inner.orphaned_nodes) = Default::default();
             return commands;
@@ -231,6 +248,7 @@ fn orphaned_task_node(state: &State, command: &Command) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::codec;
     use crate::test_fixture::{TestCluster, rolling, stack};
     use model::{ClusterSpec, NodeDescription, ServiceSpec};
 
@@ -261,6 +279,36 @@ mod tests {
 
         apply_commands(&mut state, ready);
         assert_eq!(watch.pending_commands(&state), []);
+    }
+
+    #[test]
+    fn only_a_node_that_is_silent_since_an_outage_is_lost_in_it() {
+        let node = NodeId::from_random(1);
+        let hour = Duration::from_secs(3600);
+        for (heard_before, outage, heard_after, expected) in [
+            (false, Some(Duration::ZERO), false, true),
+            (true, Some(hour), false, true),
+            (false, Some(hour), true, false),
+            (false, None, false, false),
+        ] {
+            let mut state = State::default();
+            apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
+            let mut watch = NodeMonitor::default();
+            watch.pending_commands(&state);
+            if let Some(at) = outage {
+                watch.inner.lock().liveness.end_outage(at);
+            }
+            for is_heard in [heard_before, heard_after] {
+                if is_heard {
+                    watch.record_heartbeat(node);
+                }
+                watch.start -= hour;
+            }
+
+            let entry = Entry::new(Timestamp(1), watch.pending_commands(&state));
+            apply(&mut state, &codec::decode_entry(&codec::encode_entry(&entry)).unwrap()).unwrap();
+            assert_eq!((state.nodes[&node].state, state.nodes[&node].lost_in_outage), (NodeState::Down, expected));
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! - Most nodes were lost together, which suggests a network failure.
 //! - Only the node's daemon is hung.
 //! - No other node can run the task.
-//! - The node announced its shutdown, and holds the task's data.
+//! - The node announced its shutdown or had no leader to notify, and holds the task's data.
 //!
 //! Also gives up the tasks that a node with a failed disk cannot start or stop (ADR 82).
 
@@ -26,7 +26,7 @@ const MASS_FAILURE_TIMEOUTS: u32 = 6;
 const HUNG_DAEMON_GRACE: Duration = Duration::from_secs(60);
 /// How long orphaning is delayed for a running task that no other node can run.
 const IMMOVABLE_GRACE: Duration = Duration::from_secs(60);
-/// How long orphaning is delayed for a task whose data is on a node that announced its shutdown.
+/// How long orphaning is delayed for a task whose data is on a node that may be rebooting.
 const REBOOT_GRACE: Duration = Duration::from_secs(300);
 
 /// The decisions for the tasks on down nodes.
@@ -55,7 +55,7 @@ pub enum DelayReason {
     HungDaemon,
     /// No other node can run the task, so replacing it would only restart it when its node returns.
     Immovable,
-    /// The node announced its shutdown, and a replacement would start without the task's data.
+    /// The node may be rebooting, and a replacement would start without the task's data.
     Reboot,
     /// Most nodes were lost at the same time.
     MassFailure {
@@ -102,6 +102,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
     for node in state.nodes.down() {
         let silence = liveness.since_heartbeat(node.id, now);
         let lease = liveness.max_lease(now.saturating_sub(silence));
+        let reboot_grace = REBOOT_GRACE + liveness.silence_in_outage(node.id).unwrap_or_default();
         for task in state.tasks_on(node.id).filter(|task| can_orphan(state, node, task)) {
             let leased = task.fencing_token.map(|_| fencing_delay(lease, task.spec.container.stop_grace()));
             let reasons = [
@@ -111,7 +112,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
                     .then_some((HUNG_DAEMON_GRACE, DelayReason::HungDaemon)),
                 (needs_no_daemon(task) && is_immovable(state, node, task))
                     .then_some((IMMOVABLE_GRACE, DelayReason::Immovable)),
-                awaits_reboot(state, node, task).then_some((REBOOT_GRACE, DelayReason::Reboot)),
+                awaits_reboot(state, node, task).then_some((reboot_grace, DelayReason::Reboot)),
             ];
 
             let longest =
@@ -189,7 +190,7 @@ fn needs_no_daemon(task: &Task) -> bool {
 /// Returns whether the down `node` holds the task's data, and is expected to run the task again.
 fn awaits_reboot(state: &State, node: &Node, task: &Task) -> bool {
     let is_given_up = node.spec.availability == Availability::Drain || state.has_left(node);
-    node.description.conditions.stopping
+    (node.description.conditions.stopping || node.lost_in_outage)
         && !is_given_up
         && task.desired == TaskState::Running
         && leaves_data_behind(task)
@@ -323,6 +324,35 @@ mod tests {
             assert_eq!(is_kept(REBOOT_GRACE / 2), stopping && has_data);
             assert!(!is_kept(REBOOT_GRACE));
         }
+    }
+
+    #[test]
+    fn task_with_local_data_waits_for_a_node_that_was_lost_in_an_outage() {
+        let mut world = first_node_down(2, false);
+        world.apply([Command::NodeLostInOutage { node: node(1) }]);
+        let is_kept = |world: &TestCluster, outage: Option<Duration>, now: Duration| {
+            let mut liveness = Liveness::default();
+            step(&mut liveness, Event::Known(node(1)), Duration::ZERO);
+            step(&mut liveness, Event::Heartbeat(node(2)), now);
+            if let Some(at) = outage {
+                liveness.end_outage(at);
+            }
+            orphan_tasks(&world.state, &liveness, now).commands.is_empty()
+        };
+        let soon = REBOOT_GRACE / 2;
+        assert!(!is_kept(&world, None, soon), "the task has no data");
+
+        let mut task = world.task("web");
+        task.status.has_anonymous_volume = true;
+        world.state.put_task(task);
+        assert!(is_kept(&world, None, soon), "a later leader waits too");
+
+        let end = 2 * REBOOT_GRACE;
+        assert!(is_kept(&world, Some(end), end + soon), "the outage does not count");
+        assert!(!is_kept(&world, Some(end), end + REBOOT_GRACE));
+
+        world.apply([NodeState::Ready, NodeState::Down].map(|state| Command::SetNodeState { node: node(1), state }));
+        assert!(!is_kept(&world, None, soon), "a later crash is an ordinary one");
     }
 
     #[test]

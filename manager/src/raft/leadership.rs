@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::address_book::AddressBook;
 use super::node::OpenRaft;
+use super::outage::OutageTracker;
 use super::types::Types;
 
 /// Heartbeat interval in milliseconds. A follower misses four heartbeats before it starts an election.
@@ -63,6 +65,16 @@ fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook, 
     }
 }
 
+/// Records when a quorum last confirmed this manager, which must be the leader.
+pub fn record_confirmation(raft: &OpenRaft, outages: &Mutex<OutageTracker>) {
+    let alone = is_sole_voter(raft);
+    let acknowledged = raft.metrics().borrow_watched().last_quorum_acked;
+    let age = if alone { Some(Duration::ZERO) } else { acknowledged.map(|at| at.elapsed()) };
+    if let Some(at) = age.and_then(|age| std::time::Instant::now().checked_sub(age)) {
+        outages.lock().lead(at, alone);
+    }
+}
+
 /// Publishes leadership changes until Raft stops. Drives the heartbeat and election timers while the group has other
 /// members.
 pub async fn watch_leadership(
@@ -70,6 +82,7 @@ pub async fn watch_leadership(
     address_book: Arc<AddressBook>,
     disk_full: watch::Receiver<bool>,
     leadership: watch::Sender<Leadership>,
+    outages: Arc<Mutex<OutageTracker>>,
 ) {
     // `metrics` changes on every entry and tick. `roles` changes only with the vote, role or membership.
     let mut metrics = raft.metrics();
@@ -82,6 +95,9 @@ pub async fn watch_leadership(
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
         let alone = is_sole_voter(&raft);
         let is_leader = matches!(now, Leadership::Leader { .. });
+        if is_leader {
+            record_confirmation(&raft, &outages);
+        }
 
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();

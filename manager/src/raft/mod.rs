@@ -7,6 +7,7 @@
 //! - `snapshot`, `state_machine`: Raft snapshots
 //! - `batcher`: proposal batching
 //! - `membership`: membership changes
+//! - `outage`: detection of periods without a leader
 //! - `force_new_cluster`: recovery of a log as a single-member cluster
 //! - `runtime`: the async runtime
 //! - `simulated`: the same source files, compiled against a virtual clock
@@ -25,6 +26,7 @@ mod log;
 mod membership;
 mod network;
 mod node;
+mod outage;
 mod record;
 mod rpc_timeout;
 mod runtime;

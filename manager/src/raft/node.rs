@@ -22,6 +22,7 @@ use super::leadership::{self, HEARTBEAT_MS, Leadership, is_sole_voter};
 use super::log::{self, Log};
 use super::membership;
 use super::network::{Network, PeerConfig};
+use super::outage::OutageTracker;
 use super::record::MemberRecord;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
@@ -105,6 +106,7 @@ pub struct Raft {
     dir: PathBuf,
     key: RaftKey,
     leadership: watch::Receiver<Leadership>,
+    outages: Arc<Mutex<OutageTracker>>,
     /// When a check last found ample free disk space.
     disk_check_passed_at: Mutex<Option<std::time::Instant>>,
     runtime: Option<Runtime>,
@@ -130,7 +132,8 @@ impl Raft {
             .build()
             .map_err(|source| Error::Thread { name: "raft", source })?;
 
-        let started = runtime.spawn(start_node(config.clone(), replica)).await;
+        let outages = Arc::new(Mutex::new(OutageTracker::default()));
+        let started = runtime.spawn(start_node(config.clone(), replica, outages.clone())).await;
         let result = started.unwrap_or_else(|error| Err(Error::Stopped { reason: format!("startup failed: {error}") }));
         match result {
             Ok((raft, log, snapshots, address_book, key, leadership)) => {
@@ -149,6 +152,7 @@ impl Raft {
                     dir,
                     key,
                     leadership,
+                    outages,
                     disk_check_passed_at,
                     runtime,
                 })
@@ -192,7 +196,7 @@ impl Raft {
 
     /// Returns the gRPC service that handles Raft requests from other managers.
     pub fn service(&self) -> PeerApi {
-        PeerApi::new(self.raft.clone(), self.address_book.clone(), self.snapshots.clone())
+        PeerApi::new(self.raft.clone(), self.address_book.clone(), self.snapshots.clone(), self.outages.clone())
     }
 
     /// Returns the members of the Raft group.
@@ -224,6 +228,13 @@ impl Raft {
         let metrics = self.raft.metrics();
         let acknowledged = metrics.borrow_watched().last_quorum_acked;
         is_sole_voter(&self.raft) || acknowledged.is_some_and(|at| at.elapsed() < CONFIRMATION_WINDOW)
+    }
+
+    /// Returns when this leader ended a period in which the cluster had no leader with a quorum. Returns `None` if it
+    /// took over in an ordinary election, and has kept its quorum.
+    pub fn outage_ended_at(&self) -> Option<std::time::Instant> {
+        leadership::record_confirmation(&self.raft, &self.outages);
+        self.outages.lock().ended_at()
     }
 
     /// Returns whether this node is certainly the leader, so that its state includes every acknowledged write. Regular
@@ -431,7 +442,11 @@ pub(crate) async fn verify_key(dir: &Path) -> Result<(), Error> {
 
 type Started = (OpenRaft, Log, Arc<SnapshotStore>, Arc<AddressBook>, RaftKey, watch::Receiver<Leadership>);
 
-async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, Error> {
+async fn start_node(
+    config: RaftConfig,
+    replica: Box<dyn Replica>,
+    outages: Arc<Mutex<OutageTracker>>,
+) -> Result<Started, Error> {
     let RaftConfig { dir, node, peers, joins, unlock } = config;
     create_dir(&dir)?;
     let log_path = dir.join(log::FILE);
@@ -468,7 +483,7 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
 
     tokio::spawn(compact_by_size(raft.clone(), checkpoints));
     let (sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
-    tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), log.disk_full(), sender));
+    tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), log.disk_full(), sender, outages));
     if is_sole_voter(&raft) {
         let elected = leadership.wait_for(|now| !matches!(now, Leadership::Follower { .. }));
         let waited = tokio::time::timeout(START_TIMEOUT, elected).await.map(|_| ());

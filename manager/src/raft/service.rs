@@ -7,12 +7,15 @@ use api::swarm::RaftMessage;
 use api::swarm::raft_server::Raft as RaftApi;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
+use openraft::raft::AppendEntriesResponse;
 use openraft::type_config::alias::SnapshotOf;
+use parking_lot::Mutex;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::address_book::AddressBook;
 use super::node::OpenRaft;
+use super::outage::OutageTracker;
 use super::record;
 use super::snapshot::{SnapshotFile, SnapshotStore};
 use super::types::Types;
@@ -34,6 +37,7 @@ pub struct PeerApi {
     address_book: Arc<AddressBook>,
     started: Instant,
     snapshots: Arc<SnapshotStore>,
+    outages: Arc<Mutex<OutageTracker>>,
 }
 
 fn invalid(error: impl ToString) -> Status {
@@ -46,8 +50,13 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 
 impl PeerApi {
     /// Creates the service for the local Raft node.
-    pub fn new(raft: OpenRaft, address_book: Arc<AddressBook>, snapshots: Arc<SnapshotStore>) -> Self {
-        Self { raft, address_book, started: Instant::now(), snapshots }
+    pub fn new(
+        raft: OpenRaft,
+        address_book: Arc<AddressBook>,
+        snapshots: Arc<SnapshotStore>,
+        outages: Arc<Mutex<OutageTracker>>,
+    ) -> Self {
+        Self { raft, address_book, started: Instant::now(), snapshots, outages }
     }
 
     /// Validates a message's format and target Raft ID, and returns the message body. The target can be wrong if this
@@ -91,6 +100,9 @@ impl RaftApi for PeerApi {
     async fn append(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
         let message: AppendMessage = self.decode_request(request)?;
         let response = self.raft.append_entries(message.try_into().map_err(invalid)?).await.map_err(unavailable)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.outages.lock().follow(Instant::now());
+        }
         self.respond(&AppendResponse::from(response))
     }
 

@@ -224,6 +224,8 @@ pub enum Command {
     RebuildTasks { node: NodeId, tasks: Vec<api::held_task::HeldTask> },
     /// Records that a node which was down has applied current assignments.
     NodeCaughtUp { node: NodeId },
+    /// Sets [`model::Node::lost_in_outage`] for a node that is down.
+    NodeLostInOutage { node: NodeId },
     /// Makes one node the only manager, using its current state. The other managers are removed from the cluster.
     ForceNewCluster(Box<ForceNewCluster>),
     /// Sets or clears the autolock key of the managers.

@@ -54,6 +54,7 @@ messages! {
         address,
         agent_key,
         stale_since,
+        lost_in_outage,
     }
 
     NodeSpec as "node_spec" { role: Enum, availability: Enum, labels }

@@ -47,7 +47,10 @@ impl Draft<'_> {
     pub(super) fn put_node(&mut self, node: Node) {
         self.events.insert(Event::Node(node.id));
         let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));
-        self.state.nodes.insert(node.id, Node { meta: self.updated_meta(node.meta), stale_since, ..node });
+        let lost_in_outage = node.lost_in_outage && node.state == NodeState::Down;
+        self.state
+            .nodes
+            .insert(node.id, Node { meta: self.updated_meta(node.meta), stale_since, lost_in_outage, ..node });
     }
 
     /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
@@ -88,6 +91,12 @@ impl Draft<'_> {
                 self.trigger_auto_rebalance();
             }
         }
+        Ok(())
+    }
+
+    pub(super) fn node_lost_in_outage(&mut self, id: NodeId) -> Result<(), ApplyError> {
+        let node = self.node(id)?;
+        self.put_node(Node { lost_in_outage: true, ..node });
         Ok(())
     }
 

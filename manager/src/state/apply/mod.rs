@@ -191,6 +191,7 @@ impl Draft<'_> {
                 self.set_rebalance(*service, *on, *expected_version)
             }
             Command::NodeCaughtUp { node } => self.node_caught_up(*node),
+            Command::NodeLostInOutage { node } => self.node_lost_in_outage(*node),
             Command::RebuildTasks { node, tasks } => self.rebuild_tasks(*node, tasks),
             Command::NodeLeft { node } => self.node_left(*node),
             Command::ForceNewCluster(seed) => self.recover(seed),

@@ -283,6 +283,7 @@ impl Command {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }
             }
+            Wire::NodeLostInOutage(node) => Self::NodeLostInOutage { node: parse(node)? },
             Wire::NodeCaughtUp(node) => Self::NodeCaughtUp { node: parse(node)? },
             Wire::RebuildTasks(wire::RebuildTasks { node, tasks }) => Self::RebuildTasks {
                 node: parse(node)?,

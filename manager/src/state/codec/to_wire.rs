@@ -198,6 +198,7 @@ impl Command {
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }
+            Command::NodeLostInOutage { node } => Wire::NodeLostInOutage(node.to_string()),
             Command::NodeCaughtUp { node } => Wire::NodeCaughtUp(node.to_string()),
             Command::RebuildTasks { node, tasks } => Wire::RebuildTasks(wire::RebuildTasks {
                 node: node.to_string(),

@@ -204,12 +204,12 @@ prop_compose! {
         availability in one_of(&[Availability::Active, Availability::Pause, Availability::Drain]),
         labels in btree_map(text(), text(), 0..3),
         key in proptest::collection::vec(any::<u8>(), 0..8),
-        manager in proptest::option::of((any::<u64>(), text())),
+        (manager, lost_in_outage) in (proptest::option::of((any::<u64>(), text())), any::<bool>()),
         (address, agent_key, stale_since) in (text(), proptest::collection::vec(any::<u8>(), 0..8), any::<Option<u64>>()),
     ) -> Node {
         let manager = manager.map(|(raft, address)| RaftMember { raft, address });
         let spec = NodeSpec { role, availability, labels };
-        Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since }
+        Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since, lost_in_outage }
     }
 }
 
