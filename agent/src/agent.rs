@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use image::Unpacker;
 use model::ipam::LocalNetworkConfig;
-use model::{NodeDescription, NodeId};
+use model::{Assignments, NodeDescription, NodeId};
 use net::netlink::netns;
 use net::plan::NodeKey;
 use tokio::sync::watch;
@@ -176,8 +176,6 @@ impl Agent {
         let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
-        let (assigned, assignments) =
-            watch::channel(contents.assigned.map(|saved| ManagerUpdates::restored(node_id, saved)));
         let (handled_tx, submitted) = watch::channel(Default::default());
         let db = Arc::new(db);
         let host = Arc::new(host);
@@ -255,6 +253,9 @@ impl Agent {
 
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
+        let restored = contents.assigned.map(|saved| without_dropped_endpoints(saved, &networks, &db));
+        let (assigned, assignments) = watch::channel(restored.map(|saved| ManagerUpdates::restored(node_id, saved)));
+
         loops.spawn(containers.clone().run_timer());
         loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(containers.clone().retry_addresses());
@@ -423,6 +424,18 @@ fn watch_advertise_addr(
             }
         }
     }
+}
+
+/// Removes the endpoints of other nodes that the controller has dropped after a boot. The result is saved, so that a
+/// restart of the daemon does not bring them back.
+fn without_dropped_endpoints(mut saved: Assignments, networks: &NetworkController, db: &Db) -> Assignments {
+    let kept = networks.assignments();
+    if saved.endpoints != kept.endpoints || saved.peer_endpoints != kept.peer_endpoints {
+        saved.endpoints.clone_from(&kept.endpoints);
+        saved.peer_endpoints.clone_from(&kept.peer_endpoints);
+        db.save_networks(&saved);
+    }
+    saved
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::event::EventType;
-use model::{Assignments, NodeId};
+use model::{Assignments, NodeId, TemplateContext};
 use tokio::sync::watch;
 
 use crate::conditions::avoid_unreachable;
@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::proxy::config::{LocalFacts, proxy_config, stored_proxy_config};
 use crate::session::{ManagerUpdates, MessageId, SessionStatus, Source, Submitted};
 use crate::volume_mover::VolumeMover;
-use crate::worker::with_projects;
+use crate::worker::{is_of_project, refresh_own_backends};
 
 /// The components that follow the assignments.
 pub struct AssignmentLoop {
@@ -60,6 +60,11 @@ impl AssignmentLoop {
                     self.node.proxy.reserve_ports(&update.assignments);
                     routed = self.apply_network(&before, &update, &unreachable).await;
                     applied = Some((update.assignments.clone(), unreachable));
+                } else if update.primary.is_stored {
+                    routed = self.routed(&update, &unreachable);
+                    if routed.endpoints != self.node.networks.assignments().endpoints {
+                        self.node.networks.set_assignments(update.node, Arc::clone(&routed));
+                    }
                 }
 
                 self.configure_proxy(&update, &routed, has_changed);
@@ -128,12 +133,7 @@ impl AssignmentLoop {
         let assigned = &update.assignments;
         emit_network_events(events, before, assigned);
 
-        // After a reboot, the controller has dropped the stored backends of other nodes, which must not come back.
-        let routed = if update.primary.is_stored {
-            with_projects(before, assigned, update.node)
-        } else {
-            avoid_unreachable(assigned, unreachable)
-        };
+        let routed = self.routed(update, unreachable);
         if update.node == networks.node() && network_inputs(before) == network_inputs(&routed) {
             return routed;
         }
@@ -152,6 +152,31 @@ impl AssignmentLoop {
             containers.on_claims_updated();
         }
         routed
+    }
+
+    /// Returns the assignments with the backends that get traffic. Until a manager responds, the node's own backends
+    /// follow its containers.
+    fn routed(&self, update: &ManagerUpdates, unreachable: &BTreeSet<NodeId>) -> Arc<Assignments> {
+        let assigned = &update.assignments;
+        if !update.primary.is_stored || assigned.endpoints.values().all(is_of_project) {
+            return avoid_unreachable(assigned, unreachable);
+        }
+
+        let host = &self.node.host;
+        let statuses = self.node.containers.reports();
+        let mut current = Assignments::clone(assigned);
+        for endpoint in current.endpoints.values_mut().filter(|endpoint| !is_of_project(endpoint)) {
+            refresh_own_backends(endpoint, assigned, update.node, &statuses);
+
+            let service = assigned.endpoints.get(&endpoint.service);
+            for backend in &mut endpoint.backends {
+                let Some((name, task)) = backend.hostname.as_mut().zip(assigned.tasks.get(&backend.task)) else {
+                    continue;
+                };
+                *name = TemplateContext::new(task, service, &host.hostname, &host.architecture).expand(name);
+            }
+        }
+        avoid_unreachable(&Arc::new(current), unreachable)
     }
 
     fn configure_proxy(&self, update: &ManagerUpdates, routed: &Assignments, has_changed: bool) {

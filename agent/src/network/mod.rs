@@ -546,7 +546,6 @@ impl NetworkController {
     /// Finishes startup after the previous daemon's containers have been adopted. Removes stale network namespaces and
     /// requests that the kernel and netd be reconciled. `used` is whether this node has ever had a container.
     pub async fn finish_restore(self: &Arc<Self>, used: bool) {
-        self.state.lock().mark_restored();
         let networks = self.clone();
         let swept = tokio::task::spawn_blocking(move || {
             let entries = std::fs::read_dir(networks.paths.netns_dir()).into_iter().flatten().flatten();
@@ -575,6 +574,8 @@ impl NetworkController {
         if is_bare {
             self.state.lock().clear_remote_endpoints();
         }
+        // An earlier apply pass would make a boot look like a restart of the daemon.
+        self.state.lock().mark_restored();
 
         let has_networks = !self.assignments().networks.is_empty() || !self.state.lock().local.is_empty();
         // Apply the plan even if no container is left: an interrupted removal may have left interfaces behind, and netd

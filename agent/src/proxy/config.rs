@@ -7,6 +7,8 @@ use model::proxy::{ProxyBackend, ProxyConfig, RoutedService};
 use model::{Assignments, Attachment, Backend, NodeId, ServiceEndpoint, Task, TaskId, TaskStatus};
 use net::peers::assign_zones;
 
+use crate::worker::refresh_own_backends;
+
 /// What the proxy's own node knows without the managers.
 pub struct LocalFacts {
     pub node: NodeId,
@@ -60,17 +62,8 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
 pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConfig {
     let mut own = stored.clone();
     for endpoint in own.endpoints.values_mut() {
-        let tasks = stored.tasks.values().filter(|task| task.service == endpoint.service && !task.is_canary());
-        let backend = |task: &std::sync::Arc<Task>| {
-            let status = local.statuses.get(&task.id).filter(|status| status.is_serving())?.clone();
-            Backend::from_task(&Task { status, node: Some(local.node), ..Task::clone(task) })
-        };
-
-        // The managers may have withheld traffic from a healthy task, as from the old half of a blue-green update.
-        let was_routed =
-            |now: &Backend| endpoint.backends.iter().any(|it| it.task == now.task && it.accepts_requests());
-        let (routed, others): (Vec<_>, _) = tasks.filter_map(backend).partition(was_routed);
-        endpoint.backends = if routed.is_empty() { others } else { routed };
+        endpoint.backends.retain(|backend| backend.node == local.node);
+        refresh_own_backends(endpoint, stored, local.node, &local.statuses);
     }
     proxy_config(&own, local)
 }
@@ -123,24 +116,25 @@ mod tests {
     }
 
     #[test]
-    fn task_that_had_no_traffic_gets_it_only_if_it_is_alone() {
-        // Task 65 had traffic, and task 67 had none.
+    fn version_that_had_no_traffic_gets_it_only_if_it_is_alone() {
+        // Task 65 had traffic, and task 67 of another version had none. The shutdown has unlisted task 68.
         let web = ServiceEndpoint { routes: vec![RouteSpec::default()], ..endpoint(EndpointMode::Vip, Vec::new()) };
         let status = running(web.backends[0].attachments.clone());
-        let tasks = [65, 67].map(|number| task(number, "web", TaskState::Running));
+        let tasks = [(65, 2), (67, 1), (68, 2)]
+            .map(|(number, spec_version)| Task { spec_version, ..task(number, "web", TaskState::Running) });
         let stored = Assignments {
             tasks: tasks.into_iter().map(|task| (task.id, task.into())).collect(),
             endpoints: [(web.service, web)].into_iter().collect(),
             ..Assignments::default()
         };
 
-        for (started, expected) in [(&[65, 67][..], 65), (&[67], 67)] {
+        for (started, expected) in [(&[65, 67, 68][..], &[65, 68][..]), (&[67], &[67]), (&[68], &[68])] {
             let statuses = started.iter().map(|&number| (TaskId::from_random(number), status.clone())).collect();
             let local = LocalFacts { node: NodeId::from_random(1), ingress_device: String::new(), statuses };
 
             let config = stored_proxy_config(&stored, local);
-            let routed = Vec::from_iter(config.services[0].backends.iter().map(|backend| backend.task));
-            assert_eq!(routed, [TaskId::from_random(expected)]);
+            let routed = BTreeSet::from_iter(config.services[0].backends.iter().map(|backend| backend.task));
+            assert_eq!(routed, BTreeSet::from_iter(expected.iter().copied().map(TaskId::from_random)));
         }
     }
 }

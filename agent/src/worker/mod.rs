@@ -3,6 +3,7 @@
 //! Reconciliation works from any state and is idempotent: if its actions are interrupted, the next call returns the
 //! remaining ones.
 
+mod backends;
 mod projects;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Timestamp};
 
 use crate::task::DesiredState;
+pub use backends::refresh_own_backends;
 pub use projects::{is_of_project, with_projects};
 pub use writers::VolumeWriter;
 use writers::Writers;

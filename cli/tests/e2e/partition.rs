@@ -138,6 +138,31 @@ fn node_restarts_tasks_after_boot_without_managers() {
     cluster.wait_for("the worker's secret store key is deleted", || !key.exists());
 }
 
+#[test]
+fn stopped_node_serves_its_own_tasks_after_boot_without_managers() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    cluster.host(1).ok(&["network", "create", "-d", "overlay", "net"]);
+    let create = "service create -q --name shop_web --mode global --network net -p 8080:80 --stop-grace-period 0s \
+                  busybox httpd -f -h /etc";
+    cluster.host(1).ok(&Vec::from_iter(create.split(' ')));
+
+    cluster.host(2).ok(&["system", "stop"]);
+    cluster.cut_power(1);
+    cluster.cut_power(2);
+    cluster.boot(2);
+
+    let worker = cluster.host(2);
+    for target in ["shop_web", "tasks.shop_web"] {
+        let url = format!("http://{target}/hostname");
+        cluster.wait_for(&format!("{target} responds"), || {
+            let web = running_container(worker, "web");
+            worker.orca(&["exec", &web, "timeout", "2", "wget", "-qO-", &url]).status.success()
+        });
+    }
+}
+
 /// Script that appends the uptime in seconds to a file named after the task's fencing token. All hosts share one
 /// machine, so uptimes are comparable.
 const TICK_SCRIPT: &str = "while :; do cut -d' ' -f1 /proc/uptime >> /ticks/$$ORCA_FENCING_TOKEN; sleep 0.05; done";
