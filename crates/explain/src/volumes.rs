@@ -12,7 +12,7 @@ pub struct ClusterVolumes {
     pub nodes: BTreeMap<NodeId, Node>,
     /// Sorted by name and hostname.
     pub copies: Vec<ClusterVolume>,
-    /// The moves in progress and the most recently finished ones.
+    /// The moves in progress and the most recently finished ones, in the order of their last steps.
     pub moves: Vec<VolumeMove>,
     /// The global services that use each copy. They are not bound to it, so it does not move with them.
     global_users: BTreeMap<(NodeId, String), Vec<VolumeUser>>,
@@ -75,6 +75,19 @@ impl ClusterVolumes {
         self.moves.iter().find(|it| it.involves(copy.node) && it.volumes.contains_key(&copy.name))
     }
 
+    /// Explains why the last move of a copy failed, if it did. The command that started it may not have seen its end.
+    pub fn describe_failed_move(&self, copy: &ClusterVolume) -> Option<String> {
+        let last = self.moves.iter().rfind(|it| it.source == copy.node && it.volumes.contains_key(&copy.name))?;
+        let [source, target] = [last.source, last.target].map(|id| self.node_name(id));
+
+        (last.phase == MovePhase::Failed).then(|| {
+            format!(
+                "volume {0} was not moved from {source} to {target}: {1}. To try again, run `orca volume move {0} --to {target}`",
+                copy.name, last.error
+            )
+        })
+    }
+
     /// Returns `available`, `conflict`, `missing`, `disk failed`, `node down` or `node removed`.
     pub fn status(&self, copy: &ClusterVolume) -> &'static str {
         match self.nodes.get(&copy.node) {
@@ -113,5 +126,43 @@ impl ClusterVolumes {
             }
             _ => phase,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_move_is_reported_until_the_copy_moves_again() {
+        let [source, target] = [1, 2].map(NodeId::from_random);
+        let copy = |name: &str, node: NodeId| ClusterVolume::new(name.into(), node, String::new());
+        let started = VolumeMove {
+            id: model::MoveId::from_random(1),
+            source,
+            target,
+            volumes: [("data".to_owned(), None)].into(),
+            images: BTreeSet::new(),
+            bind_sources: BTreeSet::new(),
+            host_ports: Vec::new(),
+            phase: MovePhase::Copying,
+            step: 0,
+            error: String::new(),
+        };
+        let mut cluster = ClusterVolumes {
+            nodes: BTreeMap::new(),
+            copies: Vec::new(),
+            moves: vec![started.failed("Input/output error".into())],
+            global_users: BTreeMap::new(),
+            conflicts: Vec::new(),
+        };
+
+        let text = cluster.describe_failed_move(&copy("data", source)).unwrap();
+        assert!(text.contains(&format!("from {source} to {target}: Input/output error")), "{text}");
+        assert_eq!(cluster.describe_failed_move(&copy("data", target)), None);
+        assert_eq!(cluster.describe_failed_move(&copy("other", source)), None);
+
+        cluster.moves.push(VolumeMove { id: model::MoveId::from_random(2), ..started });
+        assert_eq!(cluster.describe_failed_move(&copy("data", source)), None);
     }
 }

@@ -16,7 +16,7 @@ use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
-use crate::output::human;
+use crate::output::{human, options};
 
 /// How long a node may take to measure its volumes before they are listed without a size.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -134,6 +134,10 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             Some(moving) => format!("moving from {}", cluster.node_name(moving.source)),
             None => cluster.status(copy).to_owned(),
         };
+
+        if let Some(failure) = cluster.describe_failed_move(copy).filter(|_| is_selected && !quiet) {
+            options::warn(&failure);
+        }
 
         let row = json!({
             "Driver": "local",
