@@ -5,6 +5,8 @@
 
 mod cache;
 mod compile;
+mod enosys;
+mod opcodes;
 mod ranges;
 
 use std::io;

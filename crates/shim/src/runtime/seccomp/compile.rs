@@ -9,6 +9,8 @@ use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, S
 use oci_spec::runtime::{LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompOperator, LinuxSyscall};
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use super::enosys;
+
 /// Returns the program as an array of `struct sock_filter`. As in runc, unknown system calls are skipped.
 ///
 /// # Errors
@@ -30,7 +32,13 @@ pub fn to_bpf(profile: &LinuxSeccomp) -> io::Result<Vec<u8>> {
     let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
     context.export_bpf(&file).map_err(io::Error::other)?;
     file.rewind()?;
+
     let mut program = Vec::new();
+    for libc::sock_filter { code, jt, jf, k } in enosys::prefix(profile) {
+        program.extend(code.to_ne_bytes());
+        program.extend([jt, jf]);
+        program.extend(k.to_ne_bytes());
+    }
     file.read_to_end(&mut program)?;
     Ok(program)
 }

@@ -7,12 +7,7 @@ use std::collections::BTreeSet;
 
 use libc::sock_filter;
 
-// The opcodes of `linux/bpf_common.h`. Jumps only go forward, by the number of instructions to skip.
-const CLASS_MASK: u16 = 0x07;
-const JUMP: u16 = 0x05;
-const JUMP_IF_EQUAL: u16 = 0x15;
-const JUMP_IF_GREATER: u16 = 0x25;
-const JUMP_IF_AT_LEAST: u16 = 0x35;
+use super::opcodes::{CLASS_MASK, JUMP, JUMP_IF_AT_LEAST, JUMP_IF_EQUAL, JUMP_IF_GREATER};
 
 /// Replaces each run of comparisons with consecutive numbers by two comparisons with the ends of the range.
 pub fn merge(program: &[sock_filter]) -> Vec<sock_filter> {
@@ -68,33 +63,9 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
+    use super::super::opcodes::{LOAD, RETURN, evaluate};
     use super::super::{compile, instruction};
     use super::*;
-
-    const LOAD: u16 = 0x20;
-    const AND: u16 = 0x54;
-    const RETURN: u16 = 0x06;
-
-    /// Runs `program` on the 32-bit words of a `struct seccomp_data`.
-    fn evaluate(program: &[sock_filter], data: &[u32]) -> u32 {
-        let mut position = 0;
-        let mut value = 0;
-        loop {
-            let sock_filter { code, jt, jf, k } = program[position];
-            let branch = |taken: bool| usize::from(if taken { jt } else { jf });
-            position += 1;
-            match code {
-                LOAD => value = data[k as usize / 4],
-                AND => value &= k,
-                JUMP => position += k as usize,
-                JUMP_IF_EQUAL => position += branch(value == k),
-                JUMP_IF_GREATER => position += branch(value > k),
-                JUMP_IF_AT_LEAST => position += branch(value >= k),
-                RETURN => return k,
-                _ => panic!("unknown opcode {code:#x}"),
-            }
-        }
-    }
 
     #[test]
     fn default_profile_gets_shorter_and_keeps_every_result() {
