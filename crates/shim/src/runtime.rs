@@ -9,6 +9,7 @@ pub mod embedded;
 mod exec;
 pub mod external;
 pub mod init_process;
+mod keyring;
 mod nested_mounts;
 pub mod process;
 pub mod rootfs_setup;

@@ -1,4 +1,4 @@
-//! Sets the SELinux labels that cannot be set through mount options: the process label and the label of `/dev/mqueue`.
+//! Sets the SELinux labels that mount options cannot set: those of the process, its keyring and `/dev/mqueue`.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,13 +19,25 @@ const MQUEUE_DIR: &str = "dev/mqueue";
 /// Fails if `/proc` is not procfs or a mount covers the attribute file (CVE-2019-16884, CVE-2025-52881), or if the
 /// kernel rejects the label.
 pub fn set_exec_label(label: &str) -> io::Result<()> {
+    write_attribute("thread-self/attr/exec", label)
+}
+
+/// Sets the SELinux label of the keys that this thread creates until its next exec.
+///
+/// # Errors
+/// Fails like [`set_exec_label`].
+pub fn set_key_label(label: &str) -> io::Result<()> {
+    write_attribute("thread-self/attr/keycreate", label)
+}
+
+fn write_attribute(path: &str, label: &str) -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let proc = rustix::fs::open("/proc", flags, Mode::empty())?;
     if !is_on_fs(&proc, PROCFS) {
         return Err(io::Error::other("/proc is not procfs"));
     }
     let rules = ResolveFlags::NO_XDEV | ResolveFlags::NO_MAGICLINKS;
-    let attribute = openat2(&proc, "thread-self/attr/exec", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty(), rules)?;
+    let attribute = openat2(&proc, path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty(), rules)?;
     File::from(attribute).write_all(label.as_bytes())
 }
 

@@ -21,7 +21,7 @@ use super::exec::ExecLauncher;
 use super::init_process::{InitExecutor, InitProcess};
 use super::process::{ExecPlan, ExecTemplate, Isolation};
 use super::seccomp::Filter;
-use super::{Launched, ProcessIo, Runtime};
+use super::{Launched, ProcessIo, Runtime, keyring};
 use crate::daemonize::{oom_score_adj, set_oom_score_adj};
 use crate::error::{Result, ShimError};
 use crate::error_pipe;
@@ -126,6 +126,8 @@ impl Embedded {
         if let Some(profile) = &init_process.seccomp {
             self.filter = Some(Rc::new(Filter::new(profile, self.seccomp_cache.as_deref())?));
         }
+
+        keyring::join_new(init_process.process.selinux_label().as_deref())?;
 
         let inherited = Rc::new(ShimDescriptors::list()?);
         let container = builder

@@ -23,7 +23,7 @@ use crate::error_pipe;
 
 /// The settings of the init process that the shim applies instead of libcontainer.
 pub struct InitProcess {
-    process: Process,
+    pub(super) process: Process,
     /// The profile that is compiled to [`InitExecutor::filter`].
     pub(super) seccomp: Option<LinuxSeccomp>,
     setup: RootfsSetup,
