@@ -12,9 +12,9 @@ use libcontainer::container::{Container, ContainerStatus, State};
 use libcontainer::error::LibcontainerError;
 use libcontainer::hooks::run_hooks;
 use libcontainer::syscall::syscall::SyscallType;
-use model::shim::{ExecRequest, IdMap, IdRange, ShimSpec};
+use model::shim::{ExecRequest, ShimSpec};
 use nix::sched::CloneFlags;
-use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType};
+use oci_spec::runtime::{Hook, LinuxNamespaceType};
 
 use super::descriptors::ShimDescriptors;
 use super::exec::ExecLauncher;
@@ -195,7 +195,7 @@ impl Runtime for Embedded {
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
         let init_pid = self.init_pid()?;
         let ExecPlan { isolation, process, .. } = self.template.plan(init_pid, request)?;
-        io.chown(host_uid(isolation, process.user().uid()))?;
+        io.chown(isolation.host_uid(process.user().uid()))?;
         let wants_terminal = matches!(io, ProcessIo::Terminal);
         let (error_pipe, write) = error_pipe::channel()?;
         let join = ExecLauncher {
@@ -237,18 +237,6 @@ fn run_hooks_best_effort(hooks: Vec<Hook>, state: &State) {
             tracing::warn!(hook = %path.display(), %error, "failed to run hook");
         }
     }
-}
-
-/// Maps the container UID `uid` to the host UID.
-fn host_uid(isolation: &Isolation, uid: u32) -> Option<u32> {
-    let ranges = isolation.uid_mappings.as_ref();
-    let range = |range: &LinuxIdMapping| IdRange {
-        container: range.container_id(),
-        host: range.host_id(),
-        count: range.size(),
-    };
-    let Some(ranges) = ranges.filter(|ranges| !ranges.is_empty()) else { return Some(uid) };
-    IdMap { uids: ranges.iter().map(range).collect(), gids: Vec::new() }.uid(uid)
 }
 
 fn namespace_flags(isolation: &Isolation) -> CloneFlags {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use model::shim::{ErrorClass, ExecRequest};
 use model::user::UserError;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::SigSet;
 
 use super::process::{ExecPlan, ExecTemplate};
 use super::{Launched, ProcessIo, Runtime};
@@ -69,6 +70,11 @@ impl External {
         command.current_dir(&self.config_dir).arg("--root").arg(self.state_dir.join("runtime"));
         command.arg("--log").arg(self.state_dir.join("runtime.log"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+
+        // runc would pass the shim's blocked signals on to the container.
+        let unblock = || SigSet::empty().thread_set_mask().map_err(std::io::Error::from);
+        // SAFETY: sigemptyset(3) and pthread_sigmask(3) are async-signal-safe.
+        unsafe { command.pre_exec(unblock) };
         command
     }
 
@@ -186,7 +192,9 @@ impl Runtime for External {
 
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
         let init = self.init_pid.ok_or(ShimError::WrongState { action: "exec", state: "stopped" })?;
-        let ExecPlan { root, mut process, .. } = self.template.plan(init, request)?;
+        let ExecPlan { isolation, root, mut process } = self.template.plan(init, request)?;
+        io.chown(isolation.host_uid(process.user().uid()))?;
+
         let gids = process.user().additional_gids().as_deref().unwrap_or_default();
         let cwd = check_process(&root, &process.cwd().to_string_lossy(), gids)?;
         process.set_cwd(cwd.into());

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
-use model::shim::ExecRequest;
+use model::shim::{ExecRequest, IdMap, IdRange};
 use model::user::ExecUser;
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, LinuxIdMapping, LinuxNamespace, Process};
 use serde::Deserialize;
@@ -40,6 +40,20 @@ pub struct ExecConfig {
 pub struct Isolation {
     pub namespaces: Option<Vec<LinuxNamespace>>,
     pub uid_mappings: Option<Vec<LinuxIdMapping>>,
+}
+
+impl Isolation {
+    /// Maps the container UID `uid` to the host UID.
+    pub fn host_uid(&self, uid: u32) -> Option<u32> {
+        let ranges = self.uid_mappings.as_ref();
+        let range = |range: &LinuxIdMapping| IdRange {
+            container: range.container_id(),
+            host: range.host_id(),
+            count: range.size(),
+        };
+        let Some(ranges) = ranges.filter(|ranges| !ranges.is_empty()) else { return Some(uid) };
+        IdMap { uids: ranges.iter().map(range).collect(), gids: Vec::new() }.uid(uid)
+    }
 }
 
 /// A process to start in a running container.
