@@ -77,6 +77,7 @@ mod remote_containers;
 mod route_certificates;
 mod route_cluster;
 mod routes;
+mod runc_comparison;
 mod runtimes;
 mod schedules;
 mod secrets;

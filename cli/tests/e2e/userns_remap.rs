@@ -3,6 +3,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use crate::runc_comparison::assert_starts_as_under_runc;
 use crate::support::{Node, orca_binary};
 
 /// The start of a range of IDs that are unused on this machine.
@@ -161,6 +162,8 @@ fn container_root_is_unprivileged_on_host() {
     node.ok(&["cp", file.to_str().unwrap(), "web:/while-stopped"]);
     node.ok(&["start", "web"]);
     assert_eq!(node.ok(&["exec", "web", "stat", "-c", "%u:%g", "/while-stopped"]), "0:0\n");
+
+    assert_starts_as_under_runc(&node, &[], &["--user=1000"]);
 
     // The host's devices keep their owners, even with runtimes that chown their standard input.
     node.ok(&["run", "--rm", "--runtime", "runc", "busybox", "true"]);
