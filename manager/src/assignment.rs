@@ -339,6 +339,13 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     let backend = |task: &Task| {
         let mut backend = Backend::from_task(task)?;
         backend.is_unready = routes::is_unready(state, task);
+
+        // A deployer's task can outlast a rollback to an admin's spec, whose names every stack resolves.
+        let is_confined = task.spec.container.labels.contains_key(model::confinement::CONFINED_LABEL);
+        if is_confined && metadata.confined_to().is_none() && backend.hostname != service.spec.container.hostname {
+            backend.hostname = None;
+        }
+
         if let Some(template) = backend.hostname.as_mut().filter(|hostname| hostname.contains("{{")) {
             let node = state.nodes.get(&backend.node);
             let hostname = node.map_or("", |node| &node.description.hostname);

@@ -470,6 +470,8 @@ impl NetworkController {
             is_balanced: record.is_balanced(),
             task: record.task.map(|owner| owner.task),
             service: record.task.map(|owner| owner.service),
+            stack: record.spec.labels.get(model::STACK_LABEL).cloned(),
+            confined_to: record.spec.labels.get(model::confinement::CONFINED_LABEL).cloned(),
             generation,
             netns: self.paths.netns(record.id, generation),
             ready: false,

@@ -31,7 +31,10 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
             let only_node = is_bridge.then_some(inputs.node);
             match endpoint.mode {
                 EndpointMode::Container => {}
-                EndpointMode::Vip | EndpointMode::Dnsrr => add_service(zone, endpoint, on, &held, only_node),
+                EndpointMode::Vip | EndpointMode::Dnsrr => {
+                    add_service(zone.section(endpoint.confined_to()), endpoint, on, &held, only_node);
+                    export_service(zone, endpoint);
+                }
             }
         }
     }
@@ -66,13 +69,27 @@ fn short_name(endpoint: &ServiceEndpoint) -> &String {
     endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key)
 }
 
+/// Returns the shortest name of a service that every container on its networks can resolve.
+pub(super) fn public_name(endpoint: &ServiceEndpoint) -> &String {
+    if endpoint.confined_to().is_some() { &endpoint.name } else { short_name(endpoint) }
+}
+
+/// Lets other stacks resolve those names of a confined service that the managers have checked.
+fn export_service(zone: &mut Zone, endpoint: &ServiceEndpoint) {
+    let Some(stack) = endpoint.confined_to() else { return };
+
+    zone.export(stack, &endpoint.name);
+    zone.export(stack, &format!("tasks.{}", endpoint.name));
+    endpoint.backends.iter().for_each(|backend| zone.export(stack, &backend.name));
+}
+
 /// Adds the records and the DNS configuration of this node's containers. They do not depend on task statuses, so a
 /// name resolves before its container's process starts.
 pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
     for (id, active) in inputs.sandboxes {
         for on in &active.attachments {
             let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
-            add_container(zone, (*id, active), on, inputs);
+            add_container(zone.section(active.confined_to.as_deref()), (*id, active), on, inputs);
         }
         if active.ready && active.has_embedded_dns {
             tables.clients.insert(*id, dns_client(inputs, active));
@@ -106,7 +123,11 @@ fn add_container(zone: &mut Zone, (id, active): (ContainerId, &Sandbox), on: &Sa
 fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
     let attachments = || active.attachments.iter();
     let links = attachments().filter(|on| on.network != inputs.bridge.id).flat_map(|on| &on.links);
+    let service = active.service.filter(|_| active.is_balanced).and_then(|id| inputs.assigned.endpoints.get(&id));
+    let member = service.and_then(|service| service.stack.as_ref());
+
     DnsClient {
+        stack: member.map(|member| &member.stack).or(active.stack.as_ref()).cloned(),
         netns: active.netns.clone(),
         networks: attachments().map(|on| on.network).collect(),
         has_egress: attachments().any(|on| !inputs.is_internal(on.network)),
@@ -134,6 +155,7 @@ fn add_service(
     let on_network = |backend| addresses_on(backend, on.network).map(move |address| (backend, address));
     let backends = endpoint.backends.iter().filter(|backend| only_node.is_none_or(|node| backend.node == node));
 
+    names.iter().for_each(|name| zone.reserve(name));
     for (backend, address) in backends.flat_map(on_network) {
         add_host(zone, &backend.name, address);
         if backend.is_canary {
@@ -153,7 +175,7 @@ fn add_service(
 
     for address in vips() {
         names.iter().for_each(|name| zone.add(name, *address));
-        zone.set_reverse(*address, &format!("{key}.{}", zone.network));
+        zone.set_reverse(*address, &format!("{}.{}", public_name(endpoint), zone.network));
     }
 }
 
@@ -164,9 +186,79 @@ fn add_task_hostnames(tables: &mut Tables, assigned: &model::Assignments) {
     let services = assigned.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
     for (endpoint, on) in services.flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on))) {
         let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
+        let stack = endpoint.confined_to();
+        let zone = zone.section(stack);
+
         for backend in endpoint.backends.iter().filter(|backend| !backend.is_canary) {
-            let Some(hostname) = backend.hostname.as_deref().filter(|name| is_free(name)) else { continue };
+            let Some(hostname) = backend.hostname.as_deref().filter(|name| is_free(name, stack)) else { continue };
             addresses_on(backend, on.network).for_each(|address| zone.add(hostname, address));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::confinement::CONFINED_LABEL;
+    use net::resolve::{LookupResult, QueryType, lookup};
+
+    use super::super::tests::{endpoint, sandbox, with_inputs};
+    use super::*;
+
+    fn confined() -> ServiceEndpoint {
+        let mut service = endpoint(EndpointMode::Vip, Vec::new());
+        service.name = "shop_web".into();
+        service.labels.insert(CONFINED_LABEL.into(), "shop".into());
+        service.networks[0].aliases = vec!["wiki_db".into(), "shop_x.example.com".into()];
+        service.backends[0].name = "shop_web.1.id".into();
+        service.backends[0].hostname = Some("mail".into());
+        service
+    }
+
+    fn resolve(service: &ServiceEndpoint, stack: Option<&str>, name: &str, kind: QueryType) -> LookupResult {
+        let client = Sandbox { stack: stack.map(String::from), ..sandbox("tool", &[(1, 70)]) };
+        let tables = with_inputs(service.clone(), client, dns_tables);
+        lookup(&tables, ContainerId::from_random([9; 32]), name, kind, 0)
+    }
+
+    #[test]
+    fn other_stacks_resolve_only_the_full_names_of_a_confined_service() {
+        let replaced_by_admin =
+            ServiceEndpoint { labels: Default::default(), serving_labels: Some((1, confined().labels)), ..confined() };
+
+        for service in [confined(), replaced_by_admin] {
+            let answers = |name: &str| {
+                let results =
+                    [Some("shop"), Some("wiki"), None].map(|stack| resolve(&service, stack, name, QueryType::A));
+                results.map(|result| matches!(result, LookupResult::Addresses(_)))
+            };
+
+            for name in ["web", "WEB.net1", "tasks.web", "wiki_db", "shop_x.example.com", "mail"] {
+                assert_eq!(answers(name), [true, false, false], "{name}");
+            }
+            for name in ["shop_web", "SHOP_web.net1", "tasks.shop_web", "shop_web.1.id"] {
+                assert_eq!(answers(name), [true; 3], "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn srv_and_ptr_records_of_a_confined_service_use_its_full_name() {
+        let query = |name, kind| resolve(&confined(), None, name, kind);
+
+        assert_eq!(query("2.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::Name("shop_web.net1".into()));
+        assert_eq!(query("_80._tcp.wiki_db", QueryType::Srv), LookupResult::Forward);
+        assert!(matches!(query("_80._tcp.shop_web", QueryType::Srv), LookupResult::SrvTargets(_)));
+    }
+
+    #[test]
+    fn confined_alias_does_not_suppress_the_names_of_other_stacks() {
+        with_inputs(confined(), sandbox("tool", &[]), |inputs| {
+            let is_free = unreserved_names(inputs.assigned);
+
+            assert!(is_free("wiki_db", None));
+            assert!(is_free("wiki_db", Some("wiki")));
+            assert!(!is_free("wiki_db", Some("shop")));
+            assert!(!is_free("shop_web", None));
+        });
     }
 }

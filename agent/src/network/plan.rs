@@ -36,6 +36,10 @@ pub struct Sandbox {
     pub task: Option<TaskId>,
     /// The container's service, or `None` for a standalone container.
     pub service: Option<model::ServiceId>,
+    /// The stack that the container's labels name.
+    pub stack: Option<String>,
+    /// The stack to which the container's names are confined, if a deployer wrote its spec.
+    pub confined_to: Option<String>,
     /// The generation of the container run that the namespace belongs to. It increases with each start.
     pub generation: u64,
     /// Path at which the namespace is bind-mounted.

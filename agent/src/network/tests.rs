@@ -57,6 +57,8 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
         is_balanced: false,
         task: None,
         service: None,
+        stack: None,
+        confined_to: None,
         generation: 1,
         netns: format!("/run/netns/{name}").into(),
         ready: true,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::confinement::CONFINED_LABEL;
 use model::{Assignments, Backend, NodeId, ServiceEndpoint, Task, TaskId, TaskStatus};
 
 /// Replaces the backends on `node` in a stored `endpoint` with the `stored` tasks that run now. The stored backends
@@ -19,6 +20,12 @@ pub fn refresh_own_backends(
         let current = Task { status: status.clone(), node: Some(node), ..Task::clone(task) };
         let Some(mut backend) = Backend::from_task(&current) else { continue };
         backend.is_serving &= status.is_serving();
+
+        // Only the managers know whether an admin has adopted the hostname that a deployer chose.
+        if task.spec.container.labels.contains_key(CONFINED_LABEL) && endpoint.confined_to().is_none() {
+            backend.hostname =
+                endpoint.backends.iter().find(|it| it.task == task.id).and_then(|it| it.hostname.clone());
+        }
 
         let listed = endpoint.backends.iter().find(|it| it.task == task.id && it.accepts_requests());
         if task.is_canary() {

@@ -132,6 +132,14 @@ impl ServiceEndpoint {
         }
     }
 
+    /// Returns the stack to which the service's names are confined. The endpoint has the aliases of both the candidate
+    /// and the serving revision, so it is confined if either of them is.
+    pub fn confined_to(&self) -> Option<&str> {
+        let serving = self.serving_labels.iter().map(|(_, labels)| labels);
+        let stack = serving.chain([&self.labels]).find_map(|labels| labels.get(crate::confinement::CONFINED_LABEL));
+        stack.map(String::as_str)
+    }
+
     /// Returns the TCP ports of the service's containers to which the HTTP proxies connect.
     pub fn route_targets(&self) -> BTreeSet<u16> {
         crate::route::targets(&self.routes)

@@ -240,7 +240,7 @@ fn prepare_probe(
         sent.insert((address, SMALL_PACKET_BYTES));
         sent.extend(network.mtu.filter(|_| backend.node != node).map(|mtu| (address, mtu)));
     }
-    let key = endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key);
+    let key = super::names::public_name(endpoint);
     let kind = if family == Family::V4 { QueryType::A } else { QueryType::Aaaa };
     let expected = match resolve::lookup(tables, *id, key, kind, 0) {
         LookupResult::Addresses(addresses) => addresses.into_iter().collect(),

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod tests;
 mod upstream;
+mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
@@ -39,12 +40,10 @@ impl Tables {
     /// Returns the entries that were added or changed since `before`, or `None` if any entry was removed.
     #[must_use]
     pub fn added_since(&self, before: &Self) -> Option<Self> {
-        let of = |(id, zone): (&NetworkId, &Zone)| {
-            Some((*id, before.zones.get(id).map_or_else(|| Some(zone.clone()), |known| zone.added_since(known))?))
-        };
-        let zones: BTreeMap<_, _> = self.zones.iter().map(of).collect::<Option<_>>()?;
-        let has_all = before.zones.keys().all(|id| zones.contains_key(id));
-        Some(Self { zones, clients: added_entries(&self.clients, &before.clients)? }).filter(|_| has_all)
+        Some(Self {
+            zones: added_records(&self.zones, &before.zones)?,
+            clients: added_entries(&self.clients, &before.clients)?,
+        })
     }
 
     /// Returns these tables with each name also resolving to the addresses that it has in `others`. Use this before
@@ -53,21 +52,36 @@ impl Tables {
     pub fn with_addresses_from(mut self, others: &Self) -> Self {
         for (id, zone) in &mut self.zones {
             let Some(known) = others.zones.get(id) else { continue };
-            zone.names.iter_mut().for_each(|(name, all)| all.extend(known.names.get(name).into_iter().flatten()));
-            zone.names6.iter_mut().for_each(|(name, all)| all.extend(known.names6.get(name).into_iter().flatten()));
+            zone.add_addresses_from(known);
         }
         self
     }
 
     /// Merges the added and changed entries in `more` into these tables.
     pub fn extend(&mut self, more: Self) {
-        for (id, zone) in more.zones {
-            match self.zones.get_mut(&id) {
-                Some(known) => known.extend(zone),
-                None => drop(self.zones.insert(id, zone)),
-            }
-        }
+        extend_zones(&mut self.zones, more.zones);
         self.clients.extend(more.clients);
+    }
+}
+
+/// Returns the records that were added or changed since `before`, or `None` if any zone or record was removed.
+fn added_records<K: Ord + Clone>(zones: &BTreeMap<K, Zone>, before: &BTreeMap<K, Zone>) -> Option<BTreeMap<K, Zone>> {
+    if !before.keys().all(|key| zones.contains_key(key)) {
+        return None;
+    }
+
+    let added = |(key, zone): (&K, &Zone)| {
+        Some((key.clone(), before.get(key).map_or_else(|| Some(zone.clone()), |known| zone.added_since(known))?))
+    };
+    zones.iter().map(added).collect()
+}
+
+fn extend_zones<K: Ord>(zones: &mut BTreeMap<K, Zone>, more: BTreeMap<K, Zone>) {
+    for (key, zone) in more {
+        match zones.get_mut(&key) {
+            Some(known) => known.extend(zone),
+            None => drop(zones.insert(key, zone)),
+        }
     }
 }
 
@@ -99,6 +113,12 @@ pub struct Zone {
     /// Named ports by SRV query name, such as `_http._tcp.web`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     ports: BTreeMap<String, u16>,
+    /// The records of confined services, by stack.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    confined: BTreeMap<String, Zone>,
+    /// The names in `confined` that other stacks can resolve, each with its stack.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    exported: BTreeMap<String, String>,
 }
 
 /// The DNS configuration of a container that may send queries.
@@ -124,6 +144,9 @@ pub struct DnsClient {
     /// The container's links (`--link`). Maps each lowercase alias to the DNS name that is looked up instead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<String, String>,
+    /// The container's stack. The container resolves all names of that stack's confined services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
 }
 
 /// The record type of a DNS query.
@@ -181,6 +204,8 @@ impl Zone {
             names6: BTreeMap::new(),
             reverse6: BTreeMap::new(),
             ports: BTreeMap::new(),
+            confined: BTreeMap::new(),
+            exported: BTreeMap::new(),
         }
     }
 
@@ -218,18 +243,32 @@ impl Zone {
             names6: added_entries(&self.names6, &before.names6)?,
             reverse6: added_entries(&self.reverse6, &before.reverse6)?,
             ports: added_entries(&self.ports, &before.ports)?,
+            confined: added_records(&self.confined, &before.confined)?,
+            exported: added_entries(&self.exported, &before.exported)?,
             network: self.network.clone(),
         })
         .filter(|_| self.network == before.network)
     }
 
     fn extend(&mut self, more: Self) {
-        let Self { network: _, names, reverse, names6, reverse6, ports } = more;
+        let Self { network: _, names, reverse, names6, reverse6, ports, confined, exported } = more;
         self.names.extend(names);
         self.reverse.extend(reverse);
         self.names6.extend(names6);
         self.reverse6.extend(reverse6);
         self.ports.extend(ports);
+        extend_zones(&mut self.confined, confined);
+        self.exported.extend(exported);
+    }
+
+    fn add_addresses_from(&mut self, known: &Self) {
+        self.names.iter_mut().for_each(|(name, all)| all.extend(known.names.get(name).into_iter().flatten()));
+        self.names6.iter_mut().for_each(|(name, all)| all.extend(known.names6.get(name).into_iter().flatten()));
+
+        for (stack, zone) in &mut self.confined {
+            let Some(known) = known.confined.get(stack) else { continue };
+            zone.add_addresses_from(known);
+        }
     }
 
     /// Returns the SRV targets for a name such as `_http._tcp.web` or `_80._tcp.tasks.web`.
@@ -264,10 +303,11 @@ impl Zone {
     }
 
     fn name_of(&self, address: IpAddr) -> Option<&String> {
-        match address {
+        let name = match address {
             IpAddr::V4(address) => self.reverse.get(&address),
             IpAddr::V6(address) => self.reverse6.get(&address),
-        }
+        };
+        name.or_else(|| self.confined.values().find_map(|zone| zone.name_of(address)))
     }
 
     /// Returns all addresses of `name`, which may be qualified with the network's name.
@@ -301,7 +341,8 @@ pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType,
     let found = match kind {
         QueryType::A | QueryType::Aaaa | QueryType::Mx | QueryType::Any => {
             let target = client.link_target(&name, zones());
-            let addresses = find_addresses(zones(), target.as_ref().unwrap_or(&name), kind);
+            let host = target.as_ref().unwrap_or(&name);
+            let addresses = find_addresses(client.zones_for(tables, host).into_iter(), host, kind);
             addresses.map(|addresses| LookupResult::Addresses(rotated(addresses, rotation)))
         }
         QueryType::Ptr => {
@@ -309,7 +350,8 @@ pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType,
             host.cloned().map(LookupResult::Name)
         }
         QueryType::Srv => {
-            let targets = zones().find_map(|zone| zone.srv_targets(&name));
+            let host = name.splitn(3, '.').nth(2).unwrap_or_default();
+            let targets = client.zones_for(tables, host).into_iter().find_map(|zone| zone.srv_targets(&name));
             targets.map(|targets| LookupResult::SrvTargets(rotated(targets, rotation)))
         }
         QueryType::Other => None,

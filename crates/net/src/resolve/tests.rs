@@ -193,6 +193,57 @@ fn dns_response_addresses_rotate_round_robin() {
     );
 }
 
+/// Adds a name of a confined service that all stacks can resolve.
+fn export(tables: &mut Tables, on: u8, stack: &str, name: &str, address: &str) {
+    let zone = tables.zones.get_mut(&network(on)).unwrap();
+    zone.section(Some(stack)).add(name, ip(address));
+    zone.export(stack, name);
+}
+
+#[test]
+fn exported_name_loses_to_own_and_unconfined_names_on_any_network() {
+    let mut tables = tables();
+    for name in ["db", "own", "idle", "free"] {
+        export(&mut tables, 1, "shop", name, "10.1.0.66");
+        export(&mut tables, 1, "shop", name, "fd00:1::66");
+    }
+
+    let back = tables.zones.get_mut(&network(2)).unwrap();
+    back.section(Some("wiki")).add("own", ip("10.2.0.7"));
+    back.reserve("idle");
+    tables.clients.get_mut(&id(1)).unwrap().stack = Some("wiki".into());
+
+    let resolve = |name, kind| lookup(&tables, id(1), name, kind, 0);
+    assert_eq!(resolve("free", QueryType::A), address("10.1.0.66"));
+    assert_eq!(resolve("own", QueryType::A), address("10.2.0.7"));
+    assert_eq!(resolve("db", QueryType::A), address("10.2.0.5"));
+    assert_eq!(resolve("db", QueryType::Aaaa), LookupResult::Addresses(vec![]));
+    assert_eq!(resolve("idle", QueryType::A), LookupResult::Forward);
+}
+
+#[test]
+fn name_that_two_stacks_export_belongs_to_the_longer_stack() {
+    for (longer, shorter) in [(1, 1), (1, 2), (2, 1)] {
+        let mut tables = tables();
+        export(&mut tables, longer, "shop_eu", "shop_eu_db", "10.1.0.9");
+        export(&mut tables, shorter, "shop", "shop_EU_db", "10.1.0.66");
+        assert_eq!(lookup(&tables, id(1), "shop_eu_db", QueryType::A, 0), address("10.1.0.9"));
+    }
+}
+
+#[test]
+fn confined_names_are_added_incrementally() {
+    let mut before = tables();
+    export(&mut before, 1, "shop", "shop_web", "10.1.0.66");
+    let mut after = before.clone();
+    export(&mut after, 1, "shop", "shop_db", "10.1.0.67");
+    assert_eq!(before.added_since(&after), None);
+
+    let more = after.added_since(&before).unwrap();
+    before.extend(more);
+    assert_eq!(before, after);
+}
+
 proptest! {
     #[test]
     fn arbitrary_names_do_not_panic(name: String, rotation: usize) {
