@@ -4,6 +4,7 @@
 //! a copy of the state and covers every object that changed, which includes rollbacks and effects on other services.
 
 mod container;
+mod identity;
 mod network;
 mod ownership;
 mod service;
@@ -165,6 +166,7 @@ impl<'a> Change<'a> {
         }
 
         service::check_references(self.before, self.after, &after.spec, stack)?;
+        identity::check(self.after, before, &after.spec, stack).map_err(|setting| after.spec.forbids(setting))?;
         after.previous_spec().map_or(Ok(()), |spec| service::check_rollback_target(self.before, spec, stack))
     }
 

@@ -104,7 +104,16 @@ pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<
         .chain(state.configs.values().map(|it| it.spec.owning_stack()));
     let granted = state.users.by_name.values().flat_map(|user| &user.stacks).map(String::as_str);
 
-    match owners.flatten().chain(granted).find(|other| other.len() > stack.len() && fits(other)) {
+    // DNS ignores letter case.
+    let has_prefix = |other: &str| {
+        name.split_at_checked(other.len())
+            .is_some_and(|(head, rest)| head.eq_ignore_ascii_case(other) && rest.starts_with('_'))
+    };
+    match owners
+        .flatten()
+        .chain(granted)
+        .find(|other| *other != stack && other.len() >= stack.len() && has_prefix(other))
+    {
         Some(other) => Err(Refusal::ReservedName { object, other: other.to_owned() }),
         None => Ok(()),
     }

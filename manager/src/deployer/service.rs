@@ -12,9 +12,9 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     #[rustfmt::skip]
     let ServiceSpec {
         // These are checked against the state.
-        name: _, stack: _, ports: _, routes: _, container_name: _,
+        name: _, stack: _, ports: _, routes: _, container_name: _, endpoint_mode: _,
         // These affect only the stack's own tasks. Only Compose projects use the container prefix.
-        mode: _, endpoint_mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
+        mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
         min_available: _,
         container_prefix: _, schedule: _, verbatim: _,
         labels, container, network, placement, kind,

@@ -194,6 +194,68 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
 }
 
 #[test]
+fn service_cannot_pose_as_another_by_name_or_address() {
+    let cases: &[Case<ServiceSpec>] = &[
+        ("a dot", |it| it.name = "shop_x.example.com".into()),
+        ("a dot", |it| it.container_name = Some("shop_db.1".into())),
+        ("reserved for stack shop_eu", |it| it.name = "shop_EU_db".into()),
+        ("outside stack shop", |it| it.container_name = Some("shop_Legacy".into())),
+        ("the key", |it| it.stack = Some(StackMember { stack: STACK.into(), key: "eu_db".into() })),
+        ("endpoint mode", |it| it.endpoint_mode = model::EndpointMode::Container),
+        ("MAC address", |it| {
+            let mac_address = Some(model::MacAddress::from_ip([10, 0, 0, 2].into()));
+            it.network = NetworkMode::Networks(vec![model::AttachmentSpec { mac_address, ..on("proxy") }]);
+        }),
+    ];
+
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].container_name = Some("shop_legacy".into());
+    world.up(other).unwrap();
+
+    for (expected, change) in cases {
+        assert_denied(deploy(&mut world, stack([web(change)])), expected);
+    }
+}
+
+#[test]
+fn task_on_a_bridge_cannot_answer_arp_for_its_neighbours() {
+    for (driver, networks, is_restricted) in
+        [("bridge", vec![on("proxy")], true), ("overlay", vec![on("proxy")], false), ("overlay", Vec::new(), true)]
+    {
+        let mut world = TestCluster::new(1);
+        let mut other = other_stack();
+        other.networks[1].driver = driver.into();
+        world.up(other).unwrap();
+
+        let mut spec = web(|it| it.network = NetworkMode::Networks(networks));
+        deploy(&mut world, stack([spec.clone()])).unwrap();
+        world.reconcile();
+        assert_eq!(world.task("web").spec.container.cap_drop == ["NET_RAW"], is_restricted, "{driver}");
+
+        spec.container.sysctls = pair("net.ipv4.conf.all.proxy_arp_pvlan", "1");
+        assert_eq!(deploy(&mut world, stack([spec])).is_err(), is_restricted, "{driver}");
+    }
+}
+
+#[test]
+fn hostname_of_a_deployers_task_is_public_only_while_the_admins_spec_has_it() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, stack([web(|it| it.container.hostname = Some("db".into()))])).unwrap();
+
+    for hostname in [Some("db".to_owned()), None] {
+        world.finish();
+        world.update("web", |spec| {
+            spec.labels.remove(CONFINED_LABEL);
+            spec.container.hostname.clone_from(&hostname);
+        });
+
+        let assigned = crate::assignment::assignments(&world.state, crate::test_fixture::node(1));
+        assert_eq!(assigned.endpoints[&world.service("web").id].backends[0].hostname, hostname);
+    }
+}
+
+#[test]
 fn later_stack_does_not_adopt_the_objects_of_a_deployer() {
     let cases: &[Case<Stack>] = &[
         ("shop_eu_net", |it| it.networks.push(network("shop_eu_net", &[]))),

@@ -293,6 +293,11 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     // The label is on the service, so that adding it does not replace running tasks.
     if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
         container.labels.insert(CONFINED_LABEL.into(), stack.clone());
+
+        // With raw sockets, a container could answer ARP requests for its neighbours.
+        if state.is_on_shared_link(&service.spec.network) {
+            container.cap_drop.push("NET_RAW".into());
+        }
     }
     spec
 }

@@ -306,6 +306,17 @@ impl State {
         self.network_named(&attachment.network).filter(|_| !attachment.local)
     }
 
+    /// Returns whether `mode` may put a container on one link with others, where nodes cannot tie it to its own
+    /// addresses (ADR 51).
+    pub fn is_on_shared_link(&self, mode: &model::NetworkMode) -> bool {
+        let is_shared = |on: &model::AttachmentSpec| {
+            on.network == BRIDGE || self.network_of(on).is_none_or(|it| it.spec.is_shared_link())
+        };
+
+        // An empty list means the default bridge.
+        matches!(mode, model::NetworkMode::Networks(all) if all.is_empty() || all.iter().any(is_shared))
+    }
+
     /// Looks up a secret by ID.
     pub fn secret(&self, id: SecretId) -> Option<&Secret> {
         self.secrets.get(&id).map(Arc::as_ref)
