@@ -5,7 +5,6 @@ mod in_flight;
 mod leader_channel;
 mod leader_contact;
 mod quorum;
-mod scope;
 mod users;
 
 use std::convert::Infallible;
@@ -18,6 +17,7 @@ use std::time::{Duration, Instant};
 use api::identity::peer;
 use api::listener::Caller as Connected;
 use api::remote::ClientConfig;
+use api::scope;
 use api::tls::CertificateDer;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, BodyStream, Full, LengthLimitError, Limited, StreamBody};

@@ -108,13 +108,15 @@ impl Service<Request<Body>> for RemoteApi {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
         if !tunnel::is_proxied(path) {
             let status = Status::permission_denied(format!("this node does not serve {path} to other nodes"));
             return Box::pin(async move { Ok(status.into_http()) });
         }
         tracing::debug!(path, "serving a request from a manager");
+
+        api::scope::accept_header(&mut request, true);
         let mut services = self.services.clone();
         Box::pin(async move { services.call(request).await })
     }

@@ -9,6 +9,7 @@
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
 //! - [`held_task`]: the tasks that a node reports when it connects
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
+//! - [`scope`]: the header with the stacks of a forwarded request
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
 //! - [`version`]: protocol version negotiation
 //! - [`identity`]: node identities and certificates
@@ -39,6 +40,7 @@ pub mod rejected_setting;
 pub mod remote;
 pub mod removal;
 mod route_status;
+pub mod scope;
 pub mod tables;
 pub mod tls;
 pub mod tunnel;

@@ -39,6 +39,10 @@ impl std::str::FromStr for Role {
     }
 }
 
+/// The stacks that a deployer may change. As a request extension, it marks a request that is not an admin's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Scope(pub BTreeSet<String>);
+
 /// An authenticated API client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {

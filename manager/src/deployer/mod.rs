@@ -12,17 +12,13 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
-
 use model::confinement::CONFINED_LABEL;
 use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 
-use self::ownership::{Object, check_name};
+use self::ownership::{Object, ScopeChecks, check_name};
 use crate::state::{ApplyError, Command, Entry, Event, State, next_state};
 
-/// The stacks that a deployer may change.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Scope(pub BTreeSet<String>);
+pub use model::access::Scope;
 
 /// The reason why a deployer's request fails. `object` is a kind and a name, such as `service shop_web`.
 #[derive(Debug, thiserror::Error)]

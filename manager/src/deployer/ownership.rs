@@ -69,18 +69,31 @@ impl_object!(NetworkSpec, "network", network_named);
 impl_object!(SecretSpec, "secret", secret_named);
 impl_object!(ConfigSpec, "config", config_named);
 
-impl Scope {
+/// The checks of objects against a [`Scope`].
+pub trait ScopeChecks {
     /// Returns the stack of `object`, if that stack is in scope.
-    pub(super) fn stack_of<'a>(&self, object: &'a impl Object) -> Result<&'a str, Refusal> {
+    fn stack_of<'a>(&self, object: &'a impl Object) -> Result<&'a str, Refusal>;
+
+    /// Checks that `object` is in scope. A missing object passes, so that the state machine reports it.
+    fn check(&self, object: Option<&impl Object>) -> Result<(), Refusal>;
+
+    /// Checks that `stack` is in scope.
+    fn check_stack(&self, stack: &str) -> Result<(), Refusal>;
+
+    /// Returns the refusal for an object that is not in scope.
+    fn excludes(&self, object: String) -> Refusal;
+}
+
+impl ScopeChecks for Scope {
+    fn stack_of<'a>(&self, object: &'a impl Object) -> Result<&'a str, Refusal> {
         object.stack().filter(|stack| self.0.contains(*stack)).ok_or_else(|| self.excludes(object.describe()))
     }
 
-    /// Checks that `object` is in scope. A missing object passes, so that the state machine reports it.
-    pub(super) fn check(&self, object: Option<&impl Object>) -> Result<(), Refusal> {
+    fn check(&self, object: Option<&impl Object>) -> Result<(), Refusal> {
         object.map_or(Ok(()), |object| self.stack_of(object).map(|_| ()))
     }
 
-    pub(super) fn check_stack(&self, stack: &str) -> Result<(), Refusal> {
+    fn check_stack(&self, stack: &str) -> Result<(), Refusal> {
         if self.0.contains(stack) { Ok(()) } else { Err(self.excludes(format!("stack {stack}"))) }
     }
 

@@ -148,6 +148,7 @@ impl NodeProxy {
     pub async fn call(self: &Arc<Self>, node: NodeId, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let name = self.name_of(node)?;
         request.headers_mut().remove(NODE_HEADER);
+        api::scope::add_header(&mut request)?;
         let key = TunnelKey { node, is_restricted: request.extensions().get::<Scope>().is_some() };
         let tunnel = self.get_or_create_tunnel(key, &name, request.uri().path() == LOG_RPC_PATH)?;
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));

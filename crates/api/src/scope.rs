@@ -1,14 +1,16 @@
-//! Carries a deployer's stacks from the manager that accepted a request to the leader.
+//! Carries a deployer's stacks from the manager that accepted a request to the leader, and on to another node.
 
 use http::{HeaderName, HeaderValue, Request};
+use model::access::Scope;
 use tonic::Status;
-
-use crate::deployer::Scope;
 
 /// The stacks, separated by commas. A request without this header is not restricted.
 const SCOPE_HEADER: HeaderName = HeaderName::from_static("orca-stacks");
 
 /// Copies the request's [`Scope`] extension to the header.
+///
+/// # Errors
+/// Fails if a stack's name is not valid in a header.
 pub fn add_header<B>(request: &mut Request<B>) -> Result<(), Status> {
     let Some(Scope(stacks)) = request.extensions().get() else { return Ok(()) };
     let value = HeaderValue::from_str(&Vec::from_iter(stacks.iter().cloned()).join(","));
