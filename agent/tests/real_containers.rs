@@ -123,6 +123,7 @@ impl Node {
             registries: registry::Settings {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),
+                for_deployers: Vec::new(),
                 certificates: Vec::new(),
                 timeout: std::time::Duration::from_secs(1),
                 proxies: Default::default(),

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use image::catalog::EvictionCandidate;
+use model::access::Scope;
 use model::event::EventType;
 use oci::manifest::Platform;
-use registry::RemoteRef;
+use registry::{RemoteRef, Requester};
 
 use super::measure_disk;
 use crate::node::Node;
@@ -65,7 +66,8 @@ async fn can_pull_again(node: &Node, candidate: &EvictionCandidate) -> bool {
     let platform = Platform::host();
     for name in &candidate.names {
         let remote = RemoteRef { reference: name.clone(), credentials: None };
-        let request = node.image_sources.registries().remote_image(&remote, &platform);
+        let registries = node.image_sources.registries().on_behalf_of(requester(candidate, name));
+        let request = registries.remote_image(&remote, &platform);
         let found = tokio::time::timeout(REGISTRY_TIMEOUT, request).await;
         if !matches!(found, Ok(Ok(image)) if image.manifest.descriptor.digest == candidate.manifest) {
             tracing::debug!(image = %name, "keeping an unused image that its registry does not serve");
@@ -73,6 +75,13 @@ async fn can_pull_again(node: &Node, candidate: &EvictionCandidate) -> bool {
         }
     }
     true
+}
+
+/// Returns who may have chosen the registry in `name`. A deployer can give an image any name with a digest, but no tag
+/// in a registry of its choice.
+fn requester(candidate: &EvictionCandidate, name: &oci::Reference) -> Requester {
+    let is_tagged = candidate.names.iter().any(|other| other.digest().is_none() && other.name() == name.name());
+    if is_tagged { Requester::Operator } else { Requester::Confined(Scope::default()) }
 }
 
 fn prune_cache(node: &Node, used_before: i64) -> Result<()> {

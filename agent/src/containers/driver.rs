@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::ContainerId;
 use model::event::EventType;
+use registry::Requester;
 use tracing::Instrument;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
@@ -196,7 +197,8 @@ impl ContainerManagerInner {
         let image = match record.task {
             Some(_) => {
                 let on_pulled = |name: &oci::Reference| self.event_log.record_image_transfer("pull", name);
-                self.executor.get_or_pull_image(reference, on_pulled).await?
+                let requester = Requester::of_container(&record.spec.labels);
+                self.executor.get_or_pull_image(reference, requester, on_pulled).await?
             }
             None => self.executor.image(reference).await?,
         };

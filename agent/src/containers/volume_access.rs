@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use model::{ContainerId, MoveId};
+use registry::Requester;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::state::Entry;
@@ -130,9 +131,9 @@ impl ContainerManager {
     }
 
     /// Fetches the image of a task that will run on this node.
-    pub(crate) async fn prefetch_image(&self, reference: &str) -> Result<()> {
+    pub(crate) async fn prefetch_image(&self, reference: &str, requester: Requester) -> Result<()> {
         let on_pulled = |name: &oci::Reference| self.shared.event_log.record_image_transfer("pull", name);
-        self.shared.executor.get_or_pull_image(reference, on_pulled).await.map(drop)
+        self.shared.executor.get_or_pull_image(reference, requester, on_pulled).await.map(drop)
     }
 
     /// Saves the record of a volume that was created from existing files.

@@ -35,6 +35,7 @@ use cgroup::Cgroup;
 use image::Unpacker;
 use image::store::Image;
 use model::{ContainerId, ContainerSpec, NetworkMode};
+use registry::Requester;
 
 use crate::bundle::HostInfo;
 use crate::health::{Check, Probe, truncate_output};
@@ -213,7 +214,12 @@ impl Executor {
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is
     /// invalid.
-    pub async fn get_or_pull_image(&self, reference: &str, on_pulled: impl FnOnce(&oci::Reference)) -> Result<Image> {
+    pub async fn get_or_pull_image(
+        &self,
+        reference: &str,
+        requester: Requester,
+        on_pulled: impl FnOnce(&oci::Reference),
+    ) -> Result<Image> {
         let missing = match self.image(reference).await {
             Err(Error::Image(error @ image::Error::NoSuchImage(_))) => error,
             other => return other,
@@ -231,7 +237,7 @@ impl Executor {
             return Ok(image);
         }
 
-        self.sources.fetch(&self.images, &self.unpacker, name.clone()).await?;
+        self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester).await?;
         on_pulled(&name);
         self.image(reference).await
     }

@@ -17,7 +17,7 @@ use registry::server::peer::CallerRole;
 use registry::server::route::{self, Route, TagOrDigest};
 use registry::server::{HttpResponse, response};
 use registry::{
-    DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Result, SINCE_PARAM,
+    DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Requester, Result, SINCE_PARAM,
     TransferResult,
 };
 
@@ -162,6 +162,7 @@ impl ImageSources {
         store: &Arc<Store>,
         unpacker: &Unpacker,
         request: PullRequest,
+        requester: Requester,
         reporter: &Reporter,
     ) -> Result<()> {
         let name = request.reference.clone().with_default_tag();
@@ -179,7 +180,8 @@ impl ImageSources {
         let own = format!("{}@{known}", name.name());
         if store.get(&own).is_err() {
             let request = PullRequest { reference: own.parse()?, ..request };
-            self.registries().fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
+            let registries = self.registries().on_behalf_of(requester);
+            registries.fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
         }
 
         if name.digest().is_none() {

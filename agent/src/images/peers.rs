@@ -15,7 +15,7 @@ use oci::Reference;
 use oci::manifest::Platform;
 use registry::server::peer::CallerRole;
 use registry::server::{HttpResponse, PeerServer, response};
-use registry::{Peer, PullRequest, Registries, Settings};
+use registry::{Peer, PullRequest, Registries, Requester, Settings};
 use tokio::sync::watch;
 
 use super::cluster_registry::TagReplicator;
@@ -131,10 +131,11 @@ pub struct ImageSources {
 impl ImageSources {
     /// Creates the image sources. Other nodes are tried before the registries.
     pub fn new(registries: Settings, peers: ImagePeers) -> Self {
-        Self { registries: Registries::new(registries), peers, pulls: ActivePulls::default() }
+        let registries = Registries::new(registries).with_network(peers.networks.clone());
+        Self { registries, peers, pulls: ActivePulls::default() }
     }
 
-    /// Returns the registry clients.
+    /// Returns the operator's registry client. For a name that a deployer chose, use [`Registries::on_behalf_of`].
     pub fn registries(&self) -> &Registries {
         &self.registries
     }
@@ -153,16 +154,22 @@ impl ImageSources {
     ///
     /// # Errors
     /// Fails if neither another node nor the registry can provide the image.
-    pub async fn fetch(&self, store: &Arc<Store>, unpacker: &Unpacker, reference: Reference) -> Result<()> {
+    pub async fn fetch(
+        &self,
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        reference: Reference,
+        requester: Requester,
+    ) -> Result<()> {
+        let registries = self.registries.on_behalf_of(requester);
         let name = &reference;
         let fetching = self.pulls.track(name, |reporter| async move {
             let was_discovering = self.peers.is_discovering();
-            let fetched =
-                self.registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await;
+            let fetched = registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await;
             if fetched.is_ok() || !was_discovering || !self.peers.wait_for_discovery().await {
                 return fetched;
             }
-            self.registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await
+            registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await
         });
         Ok(fetching.await?)
     }
@@ -182,8 +189,9 @@ impl ImageSources {
     ///
     /// # Errors
     /// Fails if neither another node nor the registry provides that information.
-    pub async fn missing_bytes(&self, store: &Arc<Store>, reference: Reference) -> Result<u64> {
-        Ok(self.registries.missing_bytes(store, &request(reference), &self.peers.all()).await?)
+    pub async fn missing_bytes(&self, store: &Arc<Store>, reference: Reference, requester: Requester) -> Result<u64> {
+        let registries = self.registries.on_behalf_of(requester);
+        Ok(registries.missing_bytes(store, &request(reference), &self.peers.all()).await?)
     }
 
     /// Resolves the tag of `name` on the other managers. Workers are never queried (ADR 18).

@@ -252,6 +252,7 @@ mod tests {
             target: NodeId::from_random(2),
             volumes: [("data".to_owned(), Some(VolumeId::from_random(9)))].into(),
             images: Default::default(),
+            confined_stacks: Default::default(),
             bind_sources: Default::default(),
             host_ports: Vec::new(),
             phase: MovePhase::Verifying,

@@ -12,6 +12,7 @@ pub mod claims;
 mod conflicts;
 mod doctor;
 mod drift;
+mod egress;
 mod gateway;
 mod host_ports;
 mod incremental;
@@ -478,6 +479,7 @@ impl NetworkController {
             attachments: self.sandbox_attachments(record),
             address_version: record.address_version,
             ports: record.ports.clone(),
+            is_confined: record.spec.labels.contains_key(model::confinement::CONFINED_LABEL),
             has_embedded_dns: self.needs_embedded_dns(record),
             has_ndots: etc_files::has_ndots(&dns),
             dns: dns.servers,

@@ -138,6 +138,14 @@ macro_rules! delegate {
             type ExportVolumeStream = ResponseStream<wire::VolumeChunk>;
             type EventsStream = ResponseStream<wire::Event>;
 
+            async fn missing_images(
+                &self,
+                request: Request<wire::MissingImagesRequest>,
+            ) -> RpcResult<wire::MissingImagesResponse> {
+                let requester = registry::Requester::of_call(request.extensions());
+                images::missing_images(self, &requester, request.into_inner()).await.map(Response::new)
+            }
+
             $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
                 $module::$name(self, request.into_inner()).await.map(Response::new)
             })+
@@ -182,7 +190,6 @@ delegate! {
     images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageResponse;
     images::list_images(wire::ListImagesRequest) -> wire::ListImagesResponse;
     images::inspect_image(wire::InspectImageRequest) -> wire::Image;
-    images::missing_images(wire::MissingImagesRequest) -> wire::MissingImagesResponse;
     images::remove_image(wire::RemoveImageRequest) -> wire::RemoveImageResponse;
     volumes::list_volumes(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
     volumes::create_volume(wire::CreateVolumeRequest) -> wire::Volume;

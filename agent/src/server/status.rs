@@ -61,7 +61,7 @@ fn registry_code(error: &registry::Error) -> Code {
     match error {
         E::Image(error) => image_code(error),
         E::ManifestUnknown { .. } | E::NoLocalImage(_) => Code::NotFound,
-        E::PullDenied { .. } | E::PushDenied { .. } => Code::PermissionDenied,
+        E::PullDenied { .. } | E::PushDenied { .. } | E::Forbidden { .. } => Code::PermissionDenied,
         E::Login { .. } => Code::Unauthenticated,
         E::Oci(_) | E::InvalidSetting { .. } => Code::InvalidArgument,
         // Avoid `Unavailable`, which would mean that the daemon itself is unavailable.

@@ -9,8 +9,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use image::fs_archive::exact::{Connection, Pass, Receiver};
+use model::access::Scope;
 use model::{MoveOutcome, MovePhase, MoveReport, VolumeMove};
 use parking_lot::Mutex;
+use registry::Requester;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::stream::BlockingStream;
@@ -43,6 +45,14 @@ fn obstacle(step: &VolumeMove) -> Option<String> {
     })
 }
 
+fn requester(step: &VolumeMove) -> Requester {
+    if step.confined_stacks.is_empty() {
+        Requester::Operator
+    } else {
+        Requester::Confined(Scope(step.confined_stacks.clone()))
+    }
+}
+
 impl VolumeMover {
     /// Takes a `Copying` or `Verifying` step.
     pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
@@ -53,7 +63,7 @@ impl VolumeMover {
             }
 
             for image in step.images.iter().filter(|_| step.phase == MovePhase::Copying) {
-                let fetched = self.node.containers.prefetch_image(image).await;
+                let fetched = self.node.containers.prefetch_image(image, requester(step)).await;
                 fetched.map_err(|error| match error {
                     Error::Image(image::Error::NoSuchImage(_)) => {
                         Setback::Permanent(format!("the target lacks the image {image}: pull or load it there"))

@@ -37,7 +37,7 @@ pub struct Reloaded {
     pub labels: BTreeMap<String, String>,
     /// Additional OCI runtimes, by name.
     pub runtimes: BTreeMap<String, PathBuf>,
-    /// The registry settings, of which the mirrors and the insecure registries are applied.
+    /// The registry settings, of which the mirrors and the lists of registries are applied.
     pub registries: registry::Settings,
     /// Warnings for the log and for `info`.
     pub warnings: Vec<String>,
@@ -64,7 +64,7 @@ pub(crate) fn spawn(source: Arc<dyn ConfigSource>, node: Arc<Node>, id: CurrentI
 
 fn apply(node: &Node, id: &CurrentId, reloaded: Reloaded) {
     let Reloaded { labels, runtimes, registries, warnings } = reloaded;
-    node.image_sources.registries().set_endpoints(registries.mirrors, registries.insecure);
+    node.image_sources.registries().set_endpoints(registries.mirrors, registries.insecure, registries.for_deployers);
     *node.host.runtimes.write() = runtimes;
     node.description.send_modify(|description| description.labels = labels);
 

@@ -143,6 +143,7 @@ mod tests {
             target,
             volumes: [("data".to_owned(), None)].into(),
             images: BTreeSet::new(),
+            confined_stacks: BTreeSet::new(),
             bind_sources: BTreeSet::new(),
             host_ports: Vec::new(),
             phase: MovePhase::Copying,

@@ -14,6 +14,8 @@ pub struct VolumeMove {
     pub volumes: VolumeClaims,
     /// The images that the target fetches before the tasks stop.
     pub images: BTreeSet<String>,
+    /// The stacks of the confined tasks. If there are any, the images are fetched on their behalf.
+    pub confined_stacks: BTreeSet<String>,
     /// The paths that must exist on the target, because the tasks mount them.
     pub bind_sources: BTreeSet<String>,
     /// The ports that must be free on the target, because the tasks publish them in host mode.

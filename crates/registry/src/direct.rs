@@ -17,6 +17,7 @@ pub fn direct_client(insecure: Vec<InsecureRegistry>) -> Registries {
     Registries::new(Settings {
         mirrors: Vec::new(),
         insecure,
+        for_deployers: Vec::new(),
         certificates: CERT_DIRS.iter().map(PathBuf::from).collect(),
         timeout: TIMEOUT,
         proxies: Proxies::from_environment(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::confinement::CONFINED_LABEL;
 use model::{
     Availability, MountSource, MoveId, MovePhase, Node, NodeId, NodeState, PortSpec, PublishMode, SlotVolume, Task,
     TemplateContext, VolumeClaims, VolumeMove, VolumeUser,
@@ -61,6 +62,10 @@ pub fn prepare(
                     target: node.id,
                     volumes,
                     images: moving.iter().map(|task| task.spec.container.image.clone()).collect(),
+                    confined_stacks: moving
+                        .iter()
+                        .filter_map(|task| task.spec.container.labels.get(CONFINED_LABEL).cloned())
+                        .collect(),
                     bind_sources: moving.iter().flat_map(|task| bind_sources(state, task, node)).collect(),
                     host_ports: moving.iter().flat_map(|task| host_ports(state, task)).collect(),
                     phase: MovePhase::Copying,

@@ -162,6 +162,7 @@ const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 pub async fn missing_images(
     service: &NodeService,
+    requester: &::registry::Requester,
     request: wire::MissingImagesRequest,
 ) -> Result<wire::MissingImagesResponse, Status> {
     let store = service.node().images.clone();
@@ -178,7 +179,9 @@ pub async fn missing_images(
     let check_missing = |image: String| async move {
         let store = &service.node().images;
         let found = match image.parse::<Reference>() {
-            Ok(name) => service.node().image_sources.missing_bytes(store, name.with_default_tag()).await,
+            Ok(name) => {
+                service.node().image_sources.missing_bytes(store, name.with_default_tag(), requester.clone()).await
+            }
             Err(error) => Err(error.into()),
         };
         match found {

@@ -49,7 +49,9 @@ pub async fn pull(
         }
         return Ok(stream_progress(on_success, |reporter| async move {
             let node = service.node();
-            node.image_sources.pull_from_cluster(&node.images, &node.unpacker, request, &reporter).await
+            node.image_sources
+                .pull_from_cluster(&node.images, &node.unpacker, request, service.requester(), &reporter)
+                .await
         }));
     }
 

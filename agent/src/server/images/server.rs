@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ::registry::Registries;
 use ::registry::server::LocalServer;
+use ::registry::{Registries, Requester};
 use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
@@ -21,13 +21,15 @@ pub type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 pub struct ImagesService {
     node: Arc<Node>,
     copies: Arc<LocalServer>,
+    /// The client of the call in progress. Each call has its own copy of the service.
+    requester: Requester,
 }
 
 impl ImagesService {
     /// Creates the service for the image store of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let copies = Arc::new(LocalServer::new(Arc::clone(&node.images)));
-        Self { node, copies }
+        Self { node, copies, requester: Requester::Operator }
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -44,8 +46,12 @@ impl ImagesService {
         &self.copies
     }
 
-    pub(super) fn registries(&self) -> &Registries {
-        self.node.image_sources.registries()
+    pub(super) fn requester(&self) -> Requester {
+        self.requester.clone()
+    }
+
+    pub(super) fn registries(&self) -> Registries {
+        self.node.image_sources.registries().on_behalf_of(self.requester())
     }
 }
 
@@ -60,7 +66,8 @@ macro_rules! delegate {
             type PushStream = ResponseStream<wire::Progress>;
 
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
-                $module::$name(self, request.into_inner()).await.map(Response::new)
+                let service = ImagesService { requester: Requester::of_call(request.extensions()), ..self.clone() };
+                $module::$name(&service, request.into_inner()).await.map(Response::new)
             })+
         }
     };

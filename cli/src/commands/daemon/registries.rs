@@ -21,6 +21,9 @@ pub struct RegistryArgs {
     /// Allow plain HTTP or unverified TLS for a registry: HOST[:PORT] or ADDRESS/PREFIX
     #[arg(long, value_name = "REGISTRY")]
     insecure_registry: Vec<String>,
+    /// Let deployers use a registry that is on this node or needs its client certificate: HOST[:PORT]
+    #[arg(long, value_name = "REGISTRY")]
+    deployer_registry: Vec<String>,
     /// Directory with registry CA and client certificates, laid out as HOST[:PORT]/ca.crt
     #[arg(long, value_name = "DIR", default_values = CERT_DIRS)]
     registry_certs: Vec<PathBuf>,
@@ -40,10 +43,15 @@ impl RegistryArgs {
             .insecure_registry
             .iter()
             .map(|text| InsecureRegistry::parse(text).map_err(invalid_flag("--insecure-registry", text)));
+        let for_deployers = self
+            .deployer_registry
+            .iter()
+            .map(|text| endpoint::parse_authority(text).map_err(invalid_flag("--deployer-registry", text)));
 
         Ok(Settings {
             mirrors: mirrors.collect::<Result<_>>()?,
             insecure: insecure.collect::<Result<_>>()?,
+            for_deployers: for_deployers.collect::<Result<_>>()?,
             certificates: self.registry_certs.clone(),
             timeout: Duration::from_secs(self.registry_timeout),
             proxies: Proxies::from_environment(),

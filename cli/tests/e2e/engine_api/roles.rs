@@ -115,6 +115,26 @@ fn deployer_changes_only_its_own_stack() {
 }
 
 #[test]
+fn deployer_cannot_use_or_replace_a_registry_on_the_node() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let orca = |line: &str| as_user(node.host_command(orca_binary()), &ci, &words(line));
+    let image = format!("127.0.0.1:5000/app@sha256:{}", "a".repeat(64));
+
+    assert_fails(curl(&node, &ci, "/distribution/127.0.0.1:5000/app:1/json", &[]), "--deployer-registry");
+    assert_fails(orca(&format!("pull {image}")), "--deployer-registry");
+
+    let flags = "--detach --no-resolve-image --name shop_app --label com.docker.stack.namespace=shop -p 5000:80";
+    run(orca(&format!("service create {flags} {image}"))).unwrap();
+    node.wait_for("the task's pull is refused", || {
+        node.ok(&words("service ps --no-trunc shop_app")).contains("--deployer-registry")
+    });
+
+    let admin = create(&node, &["ann", "--role=admin"]);
+    assert_fails(curl(&node, &admin, "/distribution/localhost:5000/app:1/json", &[]), "a deployer's service answers");
+}
+
+#[test]
 fn roles_apply_to_forwarded_requests() {
     let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..2).for_each(|_| cluster.add(&LISTEN));

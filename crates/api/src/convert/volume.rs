@@ -33,6 +33,7 @@ messages! {
         target: Text,
         volumes: Map<Same, Claim>,
         images: List<Same>,
+        confined_stacks: List<Same>,
         bind_sources: List<Same>,
         host_ports: List<Message>,
         phase: Enum,

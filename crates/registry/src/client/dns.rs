@@ -13,6 +13,8 @@ use hyper_util::client::legacy::connect::dns::Name;
 use tokio::sync::OnceCell;
 use tower_service::Service;
 
+use super::egress::destination;
+
 /// A DNS resolver that uses `/etc/hosts` and the servers in `/etc/resolv.conf`. Both files are read on the first
 /// lookup.
 #[derive(Clone, Default)]
@@ -24,7 +26,7 @@ pub struct DnsResolver {
 
 /// Returns whether an address belongs to this host or to a non-public network (RFC 6890).
 pub fn is_private(address: IpAddr) -> bool {
-    match address.to_canonical() {
+    match destination(address) {
         IpAddr::V4(ip) => {
             let is_shared = ip.octets()[0] == 100 && ip.octets()[1] & 0xc0 == 64;
             ip.is_loopback() || ip.is_private() || ip.is_link_local() || ip.octets()[0] == 0 || is_shared
@@ -85,6 +87,24 @@ impl Service<Name> for DnsResolver {
     }
 }
 
+/// A resolver that returns addresses which were already checked, so that a second lookup cannot replace them.
+#[derive(Clone)]
+pub struct FixedAddresses(pub Vec<SocketAddr>);
+
+impl Service<Name> for FixedAddresses {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = std::future::Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Name) -> Self::Future {
+        std::future::ready(Ok(self.0.clone().into_iter()))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,6 +122,7 @@ mod tests {
             "fd00::1",
             "fe80::1",
             "::ffff:10.0.0.1",
+            "64:ff9b::10.0.0.1",
         ] {
             assert!(is_private(private.parse().unwrap()), "{private}");
         }

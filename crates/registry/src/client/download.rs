@@ -30,7 +30,7 @@ pub struct WebFile {
 impl Registries {
     /// Returns the metadata of the file at `url` without downloading its content.
     pub async fn web_file(&self, url: &Url) -> Result<WebFile> {
-        let http = HttpClient::new(self.settings());
+        let http = HttpClient::new(self.settings(), self.egress.clone());
         with_retries(|| async { Ok(WebFile::from_headers(url, open(&http, url).await?.headers())) }).await
     }
 
@@ -49,7 +49,7 @@ impl Registries {
     /// # Errors
     /// Fails if the request fails, or with [`Error::Oci`] if the file exceeds the archive size limit.
     pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
-        let http = HttpClient::new(self.settings());
+        let http = HttpClient::new(self.settings(), self.egress.clone());
         with_retries(|| async {
             let response = open(&http, url).await?;
             let file = WebFile::from_headers(url, response.headers());

@@ -75,6 +75,16 @@ impl InsecureRegistry {
     }
 }
 
+/// Parses a value of `--deployer-registry`, and returns it in the form of [`authority`].
+///
+/// # Errors
+/// Returns [`Error::InvalidSetting`] unless `text` is `host[:port]`.
+pub fn parse_authority(text: &str) -> Result<String> {
+    let url = parse_http_url(&format!("https://{text}")).filter(|_| !text.contains(['/', '@', '?', '#', '*']));
+    let invalid = || Error::InvalidSetting { text: text.to_owned(), reason: "expected host[:port], without a scheme" };
+    url.as_ref().map(authority).ok_or_else(invalid)
+}
+
 /// Parses the URL of a mirror.
 ///
 /// # Errors
@@ -229,6 +239,7 @@ mod tests {
     fn invalid_mirrors_and_insecure_registries_are_rejected() {
         for bad in ["", "a b", "http://x", "x/y", "192.0.2.0/33", "user@host"] {
             assert!(InsecureRegistry::parse(bad).is_err(), "{bad}");
+            assert!(parse_authority(bad).is_err(), "{bad}");
         }
         for bad in ["", "m.example", "ftp://m.example", "https://u:p@m.example", "https://m.example/?a", "https://"] {
             assert!(parse_mirror(bad).is_err(), "{bad}");

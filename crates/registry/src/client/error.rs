@@ -6,6 +6,7 @@ use oci::Digest;
 use oci::reference::Reference;
 use url::Url;
 
+use super::egress::Refusal;
 use super::endpoint::authority;
 
 /// Shorthand for results of registry operations.
@@ -52,6 +53,8 @@ pub enum Error {
     Protocol { host: String, reason: String },
     #[error("the transfer from the node at {host} is too slow")]
     TooSlow { host: String },
+    #[error("a connection to {host} is not allowed: {reason}")]
+    Forbidden { host: String, reason: Refusal },
     #[error("redirect of {url} refused: {reason}")]
     Redirect { url: String, reason: &'static str },
     #[error(

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use url::Url;
 
 use super::dns::{DnsResolver, is_private};
+use super::egress::{Egress, Refusal, is_metadata};
 use super::endpoint::{authority, display_url, redirect};
 use super::peer_selection::MinimumRate;
 use super::proxy::{Connector, PooledClient, Proxies, TunnelDialer};
@@ -36,8 +37,9 @@ pub const PRIVATE_REDIRECT: &str = "a public server may not redirect to a privat
 /// The HTTP client for one pull, push or login. It reuses connections between requests.
 pub struct HttpClient {
     settings: Arc<Settings>,
+    egress: Egress,
     resolver: DnsResolver,
-    /// Clients keyed by host, whether the host may be insecure, and whether only public addresses are allowed.
+    /// Clients keyed by origin, whether the host may be insecure, and whether only public addresses are allowed.
     clients: Mutex<HashMap<(String, bool, bool), PooledClient>>,
     /// The transport to a cluster node, or `None` if this client talks to registries.
     node: Option<NodeTransport>,
@@ -107,18 +109,25 @@ impl HttpRequest {
 }
 
 impl HttpClient {
-    pub fn new(settings: Arc<Settings>) -> HttpClient {
-        HttpClient { settings, resolver: DnsResolver::default(), clients: Mutex::default(), node: None, meter: None }
+    pub fn new(settings: Arc<Settings>, egress: Egress) -> HttpClient {
+        HttpClient {
+            settings,
+            egress,
+            resolver: DnsResolver::default(),
+            clients: Mutex::default(),
+            node: None,
+            meter: None,
+        }
     }
 
     /// Creates a client for the cluster node that `config` authenticates. It does not use proxies.
     pub fn for_node(settings: Arc<Settings>, config: Arc<rustls::ClientConfig>) -> HttpClient {
-        HttpClient { node: Some(NodeTransport::Direct(config)), ..HttpClient::new(settings) }
+        HttpClient { node: Some(NodeTransport::Direct(config)), ..HttpClient::new(settings, Egress::default()) }
     }
 
     /// Creates a client for the node that `dialer` connects to.
     pub fn via_tunnel(settings: Arc<Settings>, dialer: TunnelDialer) -> HttpClient {
-        HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings) }
+        HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings, Egress::default()) }
     }
 
     /// Makes all requests fail with [`Error::TooSlow`] once the download rate has stayed below `minimum` for too long.
@@ -181,19 +190,24 @@ impl HttpClient {
     }
 
     /// Validates the URL `to`, which the server `from` supplied as a redirect, token realm or upload location. A public
-    /// server must not direct the client to a private address, because services there may trust this machine.
+    /// server must not direct the client to a private address, because services there may trust this machine. No server
+    /// may direct it to a cloud metadata address.
     ///
     /// Returns whether later requests are restricted to public addresses. Pass the previous result as `public`: once
     /// set, the restriction remains.
     ///
     /// # Errors
-    /// Returns [`Error::Redirect`] if `to` is a forbidden IP address. Host names are checked later, when they are
-    /// resolved.
+    /// Fails if `to` is a forbidden IP address. Host names are checked later, when they are resolved.
     pub async fn check_redirect(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
         let public = public || self.is_public(from).await;
-        match public && endpoint::address(to).is_some_and(is_private) {
-            true => Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT }),
-            false => Ok(public),
+        match endpoint::address(to) {
+            Some(address) if public && is_private(address) => {
+                Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT })
+            }
+            Some(address) if is_metadata(address) => {
+                Err(Error::Forbidden { host: authority(to), reason: Refusal::Metadata })
+            }
+            _ => Ok(public),
         }
     }
 
@@ -236,7 +250,7 @@ impl HttpClient {
     fn client(&self, call: &HttpRequest) -> Result<PooledClient> {
         let host = authority(&call.url);
         let insecure = call.insecure;
-        let key = (host.clone(), insecure, call.public_only);
+        let key = (call.url.origin().ascii_serialization(), insecure, call.public_only);
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
@@ -255,9 +269,14 @@ impl HttpClient {
             }
         };
 
+        let guard = self.node.is_none().then(|| self.egress.guard(&call.url, insecure));
+        if guard.as_ref().is_some_and(|guard| guard.is_confined) && config.client_auth_cert_resolver.has_certs() {
+            return Err(Error::Forbidden { host, reason: Refusal::ClientCertificate });
+        }
+
         let connector = Connector::new(self.resolver.with_public_only(public), proxies, timeout);
         let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
-        let client = Connector { dialer, ..connector }.into_client(config);
+        let client = Connector { guard, dialer, ..connector }.into_client(config);
         clients.insert(key, client.clone());
         Ok(client)
     }
@@ -324,11 +343,15 @@ pub fn timeout_message(timeout: Duration) -> String {
     format!("no data received for {} s", timeout.as_secs_f64())
 }
 
-/// Classifies a failed request as an untrusted certificate, missing TLS, a connection failure or an interrupted
-/// response.
+/// Classifies a failed request as a forbidden address, an untrusted certificate, missing TLS, a connection failure or
+/// an interrupted response.
 fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error {
     let host = authority(url);
-    match tls_error(error) {
+    if let Some(reason) = find_cause::<Refusal>(error) {
+        return Error::Forbidden { host, reason: *reason };
+    }
+
+    match find_cause::<rustls::Error>(error) {
         Some(rustls::Error::InvalidCertificate(reason)) => Error::Certificate { host, reason: format!("{reason}") },
         Some(rustls::Error::InvalidMessage(_)) => Error::PlainHttp { host },
         _ if error.is_connect() => Error::Connect { host, reason: error_chain(error) },
@@ -336,16 +359,16 @@ fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error
     }
 }
 
-/// Finds the TLS error in an error's chain of causes.
-fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
+/// Finds an error of type `E` in an error's chain of causes.
+fn find_cause<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) -> Option<&'a E> {
     let mut next = Some(error);
     while let Some(error) = next {
-        if let Some(found) = error.downcast_ref::<rustls::Error>() {
+        if let Some(found) = error.downcast_ref::<E>() {
             return Some(found);
         }
         // `io::Error::source` skips the wrapped error, so inspect it directly.
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        if let Some(found) = inner.and_then(|inner| tls_error(inner)) {
+        if let Some(found) = inner.and_then(|inner| find_cause::<E>(inner)) {
             return Some(found);
         }
         next = error.source();

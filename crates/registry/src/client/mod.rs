@@ -8,6 +8,7 @@
 //! | [`credentials`] | pure | Docker's `config.json` |
 //! | [`login`] | I/O | `config.json` on disk, and credential helpers |
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
+//! | `egress` | I/O | the addresses that the operator's and a deployer's requests may reach |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
 //! | `documents`, [`artifact`] | I/O | single manifests; OCI artifacts |
 //! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTP servers |
@@ -36,6 +37,7 @@ mod dns;
 mod documents;
 #[cfg(target_os = "linux")]
 mod download;
+mod egress;
 pub mod endpoint;
 mod error;
 mod error_body;
@@ -83,6 +85,7 @@ pub use credentials::Credentials;
 pub use dns::lookup;
 #[cfg(target_os = "linux")]
 pub use download::WebFile;
+pub use egress::{NodeNetwork, Refusal, Requester};
 pub use endpoint::InsecureRegistry;
 pub use error::{Error, Result};
 pub use inspect::{RemoteImage, SearchResult};
@@ -101,7 +104,7 @@ use oci::Digest;
 use oci::manifest::{Manifest, Platform, platforms};
 use oci::reference::Reference;
 
-/// Maximum number of concurrent layer downloads across all pulls (Docker's default).
+/// Maximum number of concurrent layer downloads across all pulls of one requester (Docker's default).
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;
 /// Maximum number of concurrent layer uploads across all pushes (Docker's default).
 const MAX_CONCURRENT_UPLOADS: usize = 5;
@@ -113,6 +116,8 @@ pub struct Settings {
     pub mirrors: Vec<Url>,
     /// Registries that may be used without TLS, in addition to loopback addresses.
     pub insecure: Vec<InsecureRegistry>,
+    /// The registries that deployers may use with the node's network access and client certificates, as `host[:port]`.
+    pub for_deployers: Vec<String>,
     /// Certificate directories such as `/etc/docker/certs.d`. The first directory with an entry for the host is used.
     pub certificates: Vec<PathBuf>,
     /// How long to wait for data from a registry.
@@ -121,14 +126,17 @@ pub struct Settings {
     pub proxies: Proxies,
 }
 
-/// A node's client for all registries.
+/// A node's client for all registries. It acts for the operator unless it comes from [`Registries::on_behalf_of`].
+/// Clones share their settings and transfers.
+#[derive(Clone)]
 pub struct Registries {
-    settings: RwLock<Arc<Settings>>,
+    settings: Arc<RwLock<Arc<Settings>>>,
+    egress: egress::Egress,
     /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
     #[cfg(target_os = "linux")]
-    transfers: transfer::Transfers,
-    uploads: Semaphore,
+    transfers: Arc<transfer::Transfers>,
+    uploads: Arc<Semaphore>,
 }
 
 /// An image reference with the credentials for its registry.
@@ -158,11 +166,12 @@ impl From<Digest> for Resolved {
 impl Registries {
     pub fn new(settings: Settings) -> Registries {
         Registries {
-            settings: RwLock::new(Arc::new(settings)),
+            settings: Arc::new(RwLock::new(Arc::new(settings))),
+            egress: egress::Egress::default(),
             cluster: None,
             #[cfg(target_os = "linux")]
-            transfers: transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS),
-            uploads: Semaphore::new(MAX_CONCURRENT_UPLOADS),
+            transfers: Arc::new(transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
+            uploads: Arc::new(Semaphore::new(MAX_CONCURRENT_UPLOADS)),
         }
     }
 
@@ -172,17 +181,34 @@ impl Registries {
         Registries { cluster: Some(dialer), ..self }
     }
 
+    /// Sets the network of the node that this client runs on. Without it, the only addresses that confined requests
+    /// cannot reach are loopback and cloud metadata.
+    #[must_use]
+    pub fn with_network(mut self, network: Arc<dyn NodeNetwork>) -> Registries {
+        self.egress.network = Some(network);
+        self
+    }
+
+    /// Returns a client that makes all its requests on behalf of `requester`.
+    #[must_use]
+    pub fn on_behalf_of(&self, requester: Requester) -> Registries {
+        let mut registries = self.clone();
+        registries.egress.requester = requester;
+        registries
+    }
+
     /// Returns the current settings.
     pub fn settings(&self) -> Arc<Settings> {
         self.settings.read().clone()
     }
 
-    /// Replaces the mirrors and the insecure registries. Transfers in progress keep the previous ones.
-    pub fn set_endpoints(&self, mirrors: Vec<Url>, insecure: Vec<InsecureRegistry>) {
+    /// Replaces the mirrors and the lists of registries. Transfers in progress keep the previous ones.
+    pub fn set_endpoints(&self, mirrors: Vec<Url>, insecure: Vec<InsecureRegistry>, for_deployers: Vec<String>) {
         let mut current = self.settings.write();
         let settings = Arc::make_mut(&mut *current);
         settings.mirrors = mirrors;
         settings.insecure = insecure;
+        settings.for_deployers = for_deployers;
     }
 
     /// Logs in to the registry `domain`. Returns an identity token to store instead of the password, if the registry
@@ -191,7 +217,7 @@ impl Registries {
     /// # Errors
     /// Returns [`Error::Login`] if the credentials are rejected, or the error of the request.
     pub async fn login(&self, domain: &str, credentials: Credentials) -> Result<Option<String>> {
-        let http = http::HttpClient::new(self.settings());
+        let http = http::HttpClient::new(self.settings(), self.egress.clone());
         let endpoint = endpoint::endpoints(domain, &[], &http.settings().insecure)?.pop();
         let endpoint =
             endpoint.ok_or(Error::InvalidSetting { text: domain.to_owned(), reason: "not a valid registry host" })?;
@@ -232,11 +258,13 @@ impl Registries {
         reference: &Reference,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<Arc<repository::Repository>>> {
-        let http = Arc::new(http::HttpClient::new(self.settings()));
-        let endpoints = endpoint::endpoints(reference.domain(), &http.settings().mirrors, &http.settings().insecure)?;
+        let settings = self.settings();
+        let endpoints = endpoint::endpoints(reference.domain(), &settings.mirrors, &settings.insecure)?;
         let repository = |endpoint: endpoint::Endpoint| {
+            let egress = self.egress.for_registry(&endpoint, &settings.for_deployers);
+            let http = Arc::new(http::HttpClient::new(Arc::clone(&settings), egress));
             let credentials = credentials.filter(|_| !endpoint.mirror).cloned();
-            Arc::new(repository::Repository::new(Arc::clone(&http), endpoint, reference.clone(), credentials))
+            Arc::new(repository::Repository::new(http, endpoint, reference.clone(), credentials))
         };
         Ok(endpoints.into_iter().map(repository).collect())
     }

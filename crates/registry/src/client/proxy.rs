@@ -8,7 +8,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::future::Future;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -27,8 +27,12 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tower_service::Service;
 use url::Url;
 
-use super::dns::DnsResolver;
+use super::dns::{DnsResolver, FixedAddresses};
+use super::egress::{Guard, MAX_ADDRESSES, Refusal};
 use crate::body::Body;
+
+/// Timeout for looking up a name that a proxy resolves too. A host behind a proxy may have no working DNS.
+const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The rules that select a proxy for a URL.
 #[derive(Clone, Default)]
@@ -91,7 +95,10 @@ pub type TunnelDialer = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStre
 #[derive(Clone)]
 pub struct Connector {
     pub proxies: Proxies,
-    pub tcp: HttpConnector<DnsResolver>,
+    pub resolver: DnsResolver,
+    pub timeout: Duration,
+    /// The rules for the server's addresses, or `None` if only admins and managers can choose the server.
+    pub guard: Option<Guard>,
     /// If set, all connections use this dialer instead of TCP.
     pub dialer: Option<TunnelDialer>,
 }
@@ -102,11 +109,56 @@ pub type PooledClient = Client<HttpsConnector<Connector>, Body>;
 impl Connector {
     /// Creates a connector whose TCP connection attempts fail after `timeout`.
     pub fn new(resolver: DnsResolver, proxies: Proxies, timeout: Duration) -> Connector {
+        Connector { proxies, resolver, timeout, guard: None, dialer: None }
+    }
+
+    fn tcp<R>(&self, resolver: R) -> HttpConnector<R> {
         let mut tcp = HttpConnector::new_with_resolver(resolver);
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(timeout));
-        Connector { proxies, tcp, dialer: None }
+        tcp.set_connect_timeout(Some(self.timeout));
+        tcp
+    }
+
+    async fn addresses(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
+        let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
+        let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+        let port = uri.port_u16().unwrap_or(default_port);
+        if let Ok(address) = host.parse::<IpAddr>() {
+            return Ok(vec![SocketAddr::new(address, port)]);
+        }
+
+        let found = self.resolver.clone().resolve(host.to_owned()).await?;
+        Ok(found.map(|address| SocketAddr::new(address.ip(), port)).collect())
+    }
+
+    async fn connect_directly(self, uri: Uri) -> Result<Stream, BoxError> {
+        let mut addresses = self.addresses(&uri).await?;
+        if let Some(guard) = &self.guard {
+            addresses = guard.admit(addresses).await?;
+        }
+
+        let connecting = self.tcp(FixedAddresses(addresses)).call(uri);
+        Ok(Stream::new(connecting.await?.into_inner(), false))
+    }
+
+    /// Checks a server that a proxy connects to. The proxy may resolve the name to other addresses than this host does,
+    /// and then only the server's certificate keeps the request from an internal service.
+    async fn check_proxied(&self, uri: &Uri) -> io::Result<()> {
+        let Some(guard) = &self.guard else { return Ok(()) };
+        match (guard.is_confined, guard.is_unverified) {
+            (true, true) => return Err(io::Error::other(Refusal::PlainProxy)),
+            (false, false) => return Ok(()),
+            _ => {}
+        }
+
+        let found = tokio::time::timeout(PROXIED_LOOKUP_TIMEOUT, self.addresses(uri)).await;
+        let Ok(Ok(addresses)) = found else { return Ok(()) };
+        // The proxy may choose any of the addresses.
+        for address in addresses.into_iter().take(MAX_ADDRESSES) {
+            guard.admit(vec![address]).await?;
+        }
+        Ok(())
     }
 
     /// Builds a client for `http` and `https` URLs. Ignores the ALPN protocols of `tls`.
@@ -142,8 +194,8 @@ impl Service<Uri> for Connector {
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Stream, BoxError>> + Send>>;
 
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        self.tcp.poll_ready(cx).map_err(Into::into)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
@@ -152,13 +204,15 @@ impl Service<Uri> for Connector {
             return Box::pin(async { Ok(Stream::new(opening.await?, false)) });
         }
 
-        let mut tcp = self.tcp.clone();
+        let connector = self.clone();
         let Some(proxy) = self.proxies.proxy_for(&uri) else {
-            let connecting = tcp.call(uri);
-            return Box::pin(async { Ok(Stream::new(connecting.await?.into_inner(), false)) });
+            return Box::pin(connector.connect_directly(uri));
         };
 
+        let mut tcp = self.tcp(self.resolver.clone());
         Box::pin(async move {
+            connector.check_proxied(&uri).await?;
+
             let address = proxy.uri().clone();
             let proxy_name =
                 format!("the proxy {}:{}", address.host().unwrap_or_default(), address.port_u16().unwrap_or(80));
@@ -213,6 +267,7 @@ impl Write for Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::egress::{Egress, Requester};
 
     #[test]
     fn proxy_credentials_are_masked() {
@@ -224,6 +279,22 @@ mod tests {
     fn proxies(no: &str) -> Proxies {
         let matcher = Matcher::builder().http("plain:3128").https("http://user:secret@tls:8080").no(no).build();
         Proxies(Some(Arc::new(matcher)))
+    }
+
+    #[tokio::test]
+    async fn proxy_gives_a_deployer_no_other_addresses() {
+        let egress = Egress { requester: Requester::Confined(Default::default()), ..Egress::default() };
+        for (url, expected) in [
+            ("http://r.test/", Refusal::PlainProxy),
+            ("https://169.254.169.254/", Refusal::Metadata),
+            ("https://0.0.0.0/", Refusal::Internal),
+        ] {
+            let mut connector = Connector::new(DnsResolver::default(), proxies(""), Duration::from_secs(1));
+            connector.guard = Some(egress.guard(&Url::parse(url).unwrap(), false));
+
+            let error = connector.call(url.parse::<Uri>().unwrap()).await.err().unwrap();
+            assert_eq!(error.to_string(), expected.to_string());
+        }
     }
 
     #[test]

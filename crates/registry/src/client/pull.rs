@@ -228,7 +228,8 @@ impl Pull<'_> {
         // Start each layer at a different source to spread the load.
         let mut sources = LayerSources { complete: self.sources.to_vec(), partial: self.upstream_peers.to_vec() };
         sources.complete.rotate_left(index % self.sources.len().max(1));
-        self.registries.transfers.fetch(&sources, self.store, layer, self.reporter).await?;
+        let requester = &self.registries.egress.requester;
+        self.registries.transfers.fetch(requester, &sources, self.store, layer, self.reporter).await?;
         self.reporter.layer(layer.digest, LayerState::Downloaded, layer.size).await;
         Ok(true)
     }

@@ -516,6 +516,7 @@ async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
     let set = plain.set_scheme("http");
     match http.get(&call(&plain)?).await {
         Ok(_) if set.is_ok() => Ok(plain),
+        Err(forbidden @ Error::Forbidden { .. }) => Err(forbidden),
         _ => Err(error),
     }
 }
@@ -586,12 +587,13 @@ mod tests {
         let settings = Settings {
             mirrors: Vec::new(),
             insecure: Vec::new(),
+            for_deployers: Vec::new(),
             certificates: Vec::new(),
             timeout: Duration::from_secs(1),
             proxies: Proxies::default(),
         };
 
-        let client = Arc::new(HttpClient::new(Arc::new(settings)));
+        let client = Arc::new(HttpClient::new(Arc::new(settings), Default::default()));
         let base = Url::parse("https://192.0.2.1/").unwrap();
         let endpoint = Endpoint { base: base.clone(), insecure: false, mirror: false };
         let repository = Repository::new(Arc::clone(&client), endpoint, "192.0.2.1/a:1".parse().unwrap(), None);

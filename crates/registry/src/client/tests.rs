@@ -3,6 +3,7 @@
 
 mod credential_leaks;
 mod hostile_nodes;
+mod network_position;
 mod scripted;
 
 use std::collections::BTreeSet;
@@ -125,6 +126,7 @@ fn settings() -> Settings {
     Settings {
         mirrors: Vec::new(),
         insecure: Vec::new(),
+        for_deployers: Vec::new(),
         certificates: Vec::new(),
         timeout: Duration::from_secs(20),
         proxies: Proxies::default(),
@@ -149,7 +151,12 @@ async fn pull_falls_back_to_next_node() {
         let base = Url::parse(&format!("http://{}/", faulty_server(&image, faults))).unwrap();
         let endpoint = Endpoint { base, insecure: true, mirror: true };
         let settings = if faults.contains(&Fault::Stall) { impatient_settings() } else { settings() };
-        Arc::new(Repository::new(Arc::new(HttpClient::new(Arc::new(settings))), endpoint, reference.clone(), None))
+        Arc::new(Repository::new(
+            Arc::new(HttpClient::new(Arc::new(settings), Default::default())),
+            endpoint,
+            reference.clone(),
+            None,
+        ))
     };
 
     let request = PullRequest {
@@ -516,7 +523,7 @@ async fn blob_upload_refreshes_expired_token() {
     let base = Url::parse(&format!("http://{address}/")).unwrap();
     let place = base.join("v2/app/blobs/uploads/7").unwrap();
     let endpoint = Endpoint { base, insecure: true, mirror: false };
-    let http = Arc::new(HttpClient::new(Arc::new(settings())));
+    let http = Arc::new(HttpClient::new(Arc::new(settings()), Default::default()));
     let repository = Repository::new(http, endpoint, "r.example/app:1".parse().unwrap(), None);
     let blob = Descriptor::new("", Digest::sha256(b""), 0);
     repository.start_upload(&blob.digest, None).await.unwrap();
@@ -612,6 +619,6 @@ async fn public_server_cannot_redirect_to_private_address() {
     let mut call = HttpRequest::new(Method::GET, Url::parse(&format!("http://{address}/v2/")).unwrap(), true);
     // Simulate a request that was redirected here by a public server.
     call.public_only = true;
-    let refused = HttpClient::new(Arc::new(settings())).get(&call).await.unwrap_err();
+    let refused = HttpClient::new(Arc::new(settings()), Default::default()).get(&call).await.unwrap_err();
     assert!(matches!(refused, Error::Redirect { reason: PRIVATE_REDIRECT, .. }), "{refused}");
 }

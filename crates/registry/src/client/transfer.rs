@@ -18,7 +18,7 @@ use super::multi_source::{LayerSources, download_ranges};
 use super::progress::{Event, LayerState, Reporter};
 use super::repository::Repository;
 use super::resume::ResumedBody;
-use super::{Error, Result, retry};
+use super::{Error, Requester, Result, retry};
 
 /// Maximum number of chunks buffered between the network and the disk.
 const BUFFERED_CHUNKS: usize = 32;
@@ -30,15 +30,22 @@ const FAILURES_MAX: u32 = 60;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The layer downloads that are in progress.
+///
+/// Requesters share neither downloads nor slots. Otherwise a deployer's slow registry could stall everyone's pulls.
 pub struct Transfers {
-    running: Mutex<HashMap<Digest, Weak<Transfer>>>,
-    slots: Arc<Semaphore>,
+    running: Mutex<HashMap<Key, Weak<Transfer>>>,
+    /// The number of concurrent downloads of each requester.
+    slots: usize,
 }
+
+type Key = (Requester, Digest);
 
 /// One layer download. It is aborted when the last pull that waits for it is dropped.
 struct Transfer {
     state: watch::Receiver<TransferState>,
     task: AbortHandle,
+    /// The slots of the requester.
+    slots: Arc<Semaphore>,
 }
 
 impl Drop for Transfer {
@@ -59,47 +66,51 @@ pub enum TransferState {
 
 impl Transfers {
     pub fn new(slots: usize) -> Transfers {
-        Transfers { running: Mutex::default(), slots: Arc::new(Semaphore::new(slots)) }
+        Transfers { running: Mutex::default(), slots }
     }
 
     /// Downloads `layer` into `store`, or joins a download of the same layer that is already in progress.
     pub async fn fetch(
         &self,
+        requester: &Requester,
         sources: &LayerSources,
         store: &Arc<Store>,
         layer: &Descriptor,
         reporter: &Reporter,
     ) -> Result<()> {
+        let key = (requester.clone(), layer.digest);
         loop {
-            let (transfer, is_owner) = self.join(sources, store, layer);
+            let (transfer, is_owner) = self.join(&key, sources, store, layer);
             match report_progress(&transfer, is_owner, layer, reporter).await {
                 // A download started by another pull may have failed because of that pull's registry or credentials, so
                 // try again.
-                Err(_) if !is_owner => self.remove(&layer.digest, &transfer),
+                Err(_) if !is_owner => self.remove(&key, &transfer),
                 result => {
-                    self.remove(&layer.digest, &transfer);
+                    self.remove(&key, &transfer);
                     return result;
                 }
             }
         }
     }
 
-    fn join(&self, sources: &LayerSources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
+    fn join(&self, key: &Key, sources: &LayerSources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
         let mut running = self.running.lock();
-        if let Some(transfer) = running.get(&layer.digest).and_then(Weak::upgrade) {
+        if let Some(transfer) = running.get(key).and_then(Weak::upgrade) {
             return (transfer, false);
         }
 
         running.retain(|_, transfer| transfer.strong_count() > 0);
+        let sibling = running.iter().filter(|(other, _)| other.0 == key.0).find_map(|(_, transfer)| transfer.upgrade());
+        let slots = sibling.map_or_else(|| Arc::new(Semaphore::new(self.slots)), |other| Arc::clone(&other.slots));
+
         let (sender, state) = watch::channel(TransferState::Waiting);
         let sources = sources.clone();
         let store = Arc::clone(store);
-        let slots = Arc::clone(&self.slots);
+        let slot = Arc::clone(&slots).acquire_owned();
         let layer = layer.clone();
-        let digest = layer.digest;
         let task = tokio::spawn(async move {
             // The semaphore is never closed.
-            let _slot = slots.acquire_owned().await;
+            let _slot = slot.await;
             let end = match download(&sources, store, &layer, &sender).await {
                 Ok(()) => TransferState::Done,
                 Err(error) => TransferState::Failed(Arc::new(Mutex::new(Some(error)))),
@@ -107,16 +118,16 @@ impl Transfers {
             sender.send_replace(end);
         });
 
-        let transfer = Arc::new(Transfer { state, task: task.abort_handle() });
-        running.insert(digest, Arc::downgrade(&transfer));
+        let transfer = Arc::new(Transfer { state, task: task.abort_handle(), slots });
+        running.insert(key.clone(), Arc::downgrade(&transfer));
         (transfer, true)
     }
 
     /// Unregisters a download, so that the next pull of the layer starts a new one.
-    fn remove(&self, digest: &Digest, transfer: &Arc<Transfer>) {
+    fn remove(&self, key: &Key, transfer: &Arc<Transfer>) {
         let mut running = self.running.lock();
-        if running.get(digest).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
-            running.remove(digest);
+        if running.get(key).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
+            running.remove(key);
         }
     }
 }

@@ -47,6 +47,7 @@ pub const KEYS: &[Key] = &[
     key("default-gateway-v6", "default-gateway-v6", Shape::Text),
     key("default-network-opts", "default-network-opt", Shape::DriverOptions),
     key("default-ulimits", "default-ulimit", Shape::Ulimits),
+    key("deployer-registries", "deployer-registry", Shape::Texts),
     key("dns", "dns", Shape::Texts),
     key("dns-opts", "dns-opt", Shape::Texts),
     key("dns-search", "dns-search", Shape::Texts),
@@ -87,7 +88,8 @@ pub const KEYS: &[Key] = &[
 ];
 
 /// The flags whose keys take effect on SIGHUP.
-pub const RELOADED_FLAGS: &[&str] = &["add-runtime", "debug", "insecure-registry", "label", "log", "registry-mirror"];
+pub const RELOADED_FLAGS: &[&str] =
+    &["add-runtime", "debug", "deployer-registry", "insecure-registry", "label", "log", "registry-mirror"];
 
 /// Docker's keys that have no effect in Orca, and that are safe to ignore.
 pub const IGNORED: &[&str] = &[

@@ -397,6 +397,7 @@ prop_compose! {
         let (model::MoveReport { id, step, error, .. }, phase) = (report, model::MovePhase::Releasing);
         model::VolumeMove {
             id, source, target, volumes, phase, step, error,
+            confined_stacks: ["shop".to_owned()].into(),
             images: [image].into(), bind_sources: [path].into(), host_ports: vec![port],
         }
     }

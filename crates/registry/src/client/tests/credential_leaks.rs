@@ -26,15 +26,15 @@ fn place(registry: &Server, credentials: Credentials) -> RemoteRef {
     RemoteRef { reference: format!("{}/app:1", registry.address).parse().unwrap(), credentials: Some(credentials) }
 }
 
-fn challenge(realm: SocketAddr) -> Vec<u8> {
+pub fn challenge(realm: SocketAddr) -> Vec<u8> {
     response(401, &format!("WWW-Authenticate: Bearer realm=\"http://{realm}/token\""), b"")
 }
 
-fn redirect(to: SocketAddr, request: &Request) -> Vec<u8> {
+pub fn redirect(to: SocketAddr, request: &Request) -> Vec<u8> {
     response(307, &format!("Location: http://{to}{}", request.target), b"")
 }
 
-fn token_service() -> Server {
+pub fn token_service() -> Server {
     Server::start(|_| json(200, r#"{"token":"TOKEN"}"#))
 }
 
@@ -143,7 +143,7 @@ async fn https_registry_cannot_use_plain_http_token_service() {
     let tokens = token_service();
     let answer = async |registry: &str, realm: String| {
         let insecure = vec![InsecureRegistry::parse("10.0.0.1").unwrap()];
-        let http = HttpClient::new(Arc::new(Settings { insecure, ..settings() }));
+        let http = HttpClient::new(Arc::new(Settings { insecure, ..settings() }), Default::default());
         let value = format!("Bearer realm=\"http://{realm}/token\"").parse().unwrap();
         let headers = HeaderMap::from_iter([(WWW_AUTHENTICATE, value)]);
         let url = Url::parse(registry).unwrap();

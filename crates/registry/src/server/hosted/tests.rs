@@ -31,6 +31,7 @@ fn registries() -> Registries {
     Registries::new(Settings {
         mirrors: Vec::new(),
         insecure: Vec::new(),
+        for_deployers: Vec::new(),
         certificates: Vec::new(),
         timeout: Duration::from_secs(5),
         proxies: Proxies::default(),
