@@ -17,10 +17,15 @@ impl From<Denial> for Status {
 
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Invalid(error) => to_status(&Error::Rejected(*error)),
-            refusal => Self::permission_denied(format!("permission denied: {refusal}")),
+        if let Refusal::Invalid(error) = refusal {
+            return to_status(&Error::Rejected(*error));
         }
+
+        let mut status = Self::permission_denied(format!("permission denied: {refusal}"));
+        if let Some(location) = refusal.location() {
+            location.attach(&mut status);
+        }
+        status
     }
 }
 
@@ -46,12 +51,12 @@ impl From<Rejection> for Status {
 /// Converts `error` to a gRPC status with the same message.
 pub fn to_status(error: &Error) -> Status {
     let mut status = Status::new(code(error), error.to_string());
-    let (service, attribute, value) = match error {
+    let (service, attributes, value) = match error {
         Error::Rejected(ApplyError::Route { service, route, .. }) => (service, model::ROUTES_ATTRIBUTE, route.clone()),
         Error::Rejected(ApplyError::ProxyPort { service, port, .. }) => (service, "ports", port.to_string()),
         _ => return status,
     };
-    RejectedSetting { service, attribute, value: &value }.attach(&mut status);
+    RejectedSetting { kind: "service", name: service, attributes, value: &value }.attach(&mut status);
     status
 }
 

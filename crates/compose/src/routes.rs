@@ -5,7 +5,7 @@ use api::control::{ApplyStackRequest, ListRoutesRequest, PlanRequest};
 use api::node::PreflightRequest;
 use api::rejected_setting::RejectedSetting;
 use client::routes::RouteTable;
-use compose_spec::Project;
+use compose_spec::{Position, Project, ResourceKind};
 use model::{ROUTES_ATTRIBUTE, ServiceSpec, Setting};
 
 use crate::error::{Error, Result};
@@ -75,15 +75,31 @@ pub async fn report_urls(session: &Session, services: Vec<String>) {
     table.problems().iter().for_each(|problem| session.reporter().warn(&format!("the {problem}")));
 }
 
-/// Adds the file and line to an error with which the managers rejected a route or port of `project`.
+/// Adds the file and line to an error with which the managers rejected a part of `project`.
 pub fn locate_rejection(project: &Project, error: Error) -> Error {
     let Error::Request(status) = &error else { return error };
-    let Some(RejectedSetting { service, attribute, value }) = RejectedSetting::from_status(status) else {
-        return error;
-    };
-    let key = service.strip_prefix(&project.name).and_then(|rest| rest.strip_prefix(['-', '_']));
-    match key.filter(|key| project.service(key).is_some()) {
-        Some(key) => Error::Preflight(vec![at_attribute(project, key, attribute, value, status.message())]),
+    match RejectedSetting::from_status(status).and_then(|setting| locate(project, setting)) {
+        Some((at, path)) => Error::Preflight(vec![format!("{at}{path}: {}", status.message())]),
         None => error,
+    }
+}
+
+fn locate(project: &Project, setting: RejectedSetting<'_>) -> Option<(Position, String)> {
+    let RejectedSetting { kind, name, attributes, value } = setting;
+    match kind {
+        "service" => {
+            let key = name.strip_prefix(&project.name)?.strip_prefix(['-', '_'])?;
+            let attributes = Vec::from_iter(attributes.split_terminator(','));
+            Some(project.locate(project.service(key)?.name, &attributes, value))
+        }
+        "container" => {
+            let service = project.services().find(|service| service.text("container_name") == Some(name))?;
+            Some(project.locate(service.name, &["container_name"], name))
+        }
+        "network" => project.locate_resource(ResourceKind::Network, name),
+        "volume" => project.locate_resource(ResourceKind::Volume, name),
+        "secret" => project.locate_resource(ResourceKind::Secret, name),
+        "config" => project.locate_resource(ResourceKind::Config, name),
+        _ => None,
     }
 }

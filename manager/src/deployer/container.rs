@@ -8,7 +8,7 @@ use model::{
 };
 
 use super::ownership::check_labels;
-use super::{Verdict, forbid};
+use super::{Forbidden, Verdict, forbid};
 
 /// The default capabilities that a hardened service may add back after it has dropped all capabilities.
 const RESTORABLE_CAPABILITIES: [&str; 8] =
@@ -30,27 +30,36 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
     let mut files = secrets.iter().map(|it| &it.file).chain(configs.iter().map(|it| &it.file));
     let is_priority = |name: &String| ["rtprio", "nice"].iter().any(|it| name.to_ascii_lowercase().ends_with(it));
     forbid([
-        (*privileged, "privileged mode"),
-        (adds_capabilities(cap_add, cap_drop), "added capabilities (cap_add)"),
-        (!devices.is_empty() || !device_requests.is_empty() || !device_cgroup_rules.is_empty(), "devices"),
-        (*pid != PidMode::Private, "the PID namespace of the host or another container"),
+        (*privileged, "privileged", "privileged mode"),
+        (adds_capabilities(cap_add, cap_drop), "cap_add", "added capabilities (cap_add)"),
+        (
+            !devices.is_empty() || !device_requests.is_empty() || !device_cgroup_rules.is_empty(),
+            "devices,gpus,device_cgroup_rules,deploy.resources.reservations.devices",
+            "devices",
+        ),
+        (*pid != PidMode::Private, "pid", "the PID namespace of the host or another container"),
         (
             !matches!(ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable),
+            "ipc",
             "the IPC namespace of the host or another container",
         ),
-        (*uts != NamespaceMode::Private, "the host's UTS namespace"),
-        (*userns != NamespaceMode::Private, "the host's user namespace"),
-        (*cgroupns == CgroupnsMode::Host, "the host's cgroup namespace"),
-        (cgroup_parent.is_some(), "cgroup_parent"),
-        (runtime.is_some(), "another runtime"),
+        (*uts != NamespaceMode::Private, "uts", "the host's UTS namespace"),
+        (*userns != NamespaceMode::Private, "userns_mode", "the host's user namespace"),
+        (*cgroupns == CgroupnsMode::Host, "cgroup", "the host's cgroup namespace"),
+        (cgroup_parent.is_some(), "cgroup_parent", "cgroup_parent"),
+        (runtime.is_some(), "runtime", "another runtime"),
         // Some runtimes take hooks and systemd properties from annotations.
-        (!annotations.is_empty(), "annotations"),
-        (oom_score_adj.is_some_and(|score| score < 0), "a negative oom_score_adj"),
-        (ulimits.keys().any(is_priority), "the ulimits rtprio and nice"),
-        (!sysctls.keys().all(|name| is_namespaced_sysctl(name)), "sysctls outside the network and IPC namespaces"),
-        (extra_hosts.iter().any(opens_host), "host-gateway or a cloud metadata address in extra_hosts"),
-        (post_start.iter().chain(pre_stop).any(is_privileged), "privileged hooks"),
-        (files.any(|file| file.mode > 0o777), "a secret or config with a mode above 0777"),
+        (!annotations.is_empty(), "annotations", "annotations"),
+        (oom_score_adj.is_some_and(|score| score < 0), "oom_score_adj", "a negative oom_score_adj"),
+        (ulimits.keys().any(is_priority), "ulimits", "the ulimits rtprio and nice"),
+        (
+            !sysctls.keys().all(|name| is_namespaced_sysctl(name)),
+            "sysctls",
+            "sysctls outside the network and IPC namespaces",
+        ),
+        (extra_hosts.iter().any(opens_host), "extra_hosts", "host-gateway or a cloud metadata address in extra_hosts"),
+        (post_start.iter().chain(pre_stop).any(is_privileged), "post_start,pre_stop", "privileged hooks"),
+        (files.any(|file| file.mode > 0o777), "secrets,configs", "a secret or config with a mode above 0777"),
     ])?;
 
     check_labels(labels, stack)?;
@@ -89,11 +98,11 @@ fn check_security(options: &SecurityOptions) -> Verdict {
     let SecurityOptions { seccomp, apparmor, labels, systempaths_unconfined, writable_cgroups, no_new_privileges: _ } =
         options;
     forbid([
-        (*seccomp != SeccompProfile::Default, "the security option seccomp"),
-        (apparmor.is_some(), "the security option apparmor"),
-        (!labels.is_empty(), "the security option label"),
-        (*systempaths_unconfined, "the security option systempaths"),
-        (*writable_cgroups, "the security option writable-cgroups"),
+        (*seccomp != SeccompProfile::Default, "security_opt", "the security option seccomp"),
+        (apparmor.is_some(), "security_opt", "the security option apparmor"),
+        (!labels.is_empty(), "security_opt", "the security option label"),
+        (*systempaths_unconfined, "security_opt", "the security option systempaths"),
+        (*writable_cgroups, "security_opt", "the security option writable-cgroups"),
     ])
 }
 
@@ -104,8 +113,8 @@ fn check_resources(Resources { limits, reservations: _ }: &Resources) -> Verdict
         cpuset_mems: _, memory_swappiness: _, block_io: _, cpu_rt_period, cpu_rt_runtime, oom_kill_disable,
     } = limits;
     forbid([
-        (cpu_rt_period.is_some() || cpu_rt_runtime.is_some(), "real-time scheduling"),
-        (*oom_kill_disable, "oom_kill_disable"),
+        (cpu_rt_period.is_some() || cpu_rt_runtime.is_some(), "cpu_rt_runtime,cpu_rt_period", "real-time scheduling"),
+        (*oom_kill_disable, "oom_kill_disable", "oom_kill_disable"),
     ])
 }
 
@@ -125,25 +134,26 @@ fn check_logging(LogConfig { driver, options }: &LogConfig) -> Verdict {
         "env-regex",
     ];
     if !matches!(driver, LogDriver::Default | LogDriver::JsonFile | LogDriver::Local | LogDriver::None) {
-        return Err(format!("the logging driver {}", driver.name()));
+        return Err(Forbidden::new("logging.driver", format!("the logging driver {}", driver.name())));
     }
 
     // The daemon compiles these, and a few bytes of a pattern can take milliseconds.
     let is_long_pattern = |(option, value): (&String, &String)| option.ends_with("-regex") && value.len() > 255;
-    forbid([(options.iter().any(is_long_pattern), "a logging pattern of more than 255 bytes")])?;
+    forbid([(options.iter().any(is_long_pattern), "logging.options", "a logging pattern of more than 255 bytes")])?;
     let other = options.keys().find(|option| !OPTIONS.contains(&option.as_str()));
-    other.map_or(Ok(()), |option| Err(format!("the logging option {option}")))
+    other.map_or(Ok(()), |option| Err(Forbidden::entry("logging.options", "the logging option", option)))
 }
 
 fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -> Verdict {
     match source {
         // This includes the API sockets.
-        MountSource::Bind { path, .. } => Err(format!("a bind mount of the host path {path}")),
-        MountSource::VolumesOf { .. } => Err("volumes_from".into()),
+        MountSource::Bind { path, .. } => Err(Forbidden::entry("volumes", "a bind mount of the host path", path)),
+        MountSource::VolumesOf { .. } => Err(Forbidden::new("volumes_from", "volumes_from")),
         MountSource::Image { image: _, id: _, subpath: _ } => Ok(()),
         MountSource::Tmpfs { options, size: _, mode: _, long_syntax: _ } => {
             let is_unsafe = |it: &&String| !model::is_tmpfs_option(it) || *it == "dev" || it.ends_with("shared");
-            options.iter().find(is_unsafe).map_or(Ok(()), |option| Err(format!("the tmpfs option {option}")))
+            let found = options.iter().find(is_unsafe);
+            found.map_or(Ok(()), |option| Err(Forbidden::entry("tmpfs,volumes", "the tmpfs option", option)))
         }
         MountSource::Volume {
             name: _,
@@ -151,8 +161,12 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
             no_copy: _,
             subpath: _,
         } => {
-            forbid([(!driver_opts.is_empty(), "volume driver options (driver_opts), which can mount host paths")])?;
-            check_labels(labels, stack)
+            forbid([(
+                !driver_opts.is_empty(),
+                "volumes",
+                "volume driver options (driver_opts), which can mount host paths",
+            )])?;
+            check_labels(labels, stack).map_err(|label| Forbidden { attributes: "volumes", ..label })
         }
     }
 }

@@ -4,7 +4,7 @@
 use model::confinement::CONFINED_LABEL;
 use model::{AttachmentSpec, EndpointMode, ServiceSpec};
 
-use super::{Verdict, forbid};
+use super::{Forbidden, Verdict, forbid};
 use crate::state::State;
 
 /// Checks that `spec`, a service of `stack`, cannot pose as anything else. It may keep the names and addresses that it
@@ -16,11 +16,11 @@ pub fn check(state: &State, before: Option<&ServiceSpec>, spec: &ServiceSpec, st
     // `exec`, `cp` and `logs` find a task as `STACK_KEY.SLOT`.
     let key = spec.key();
     if before.is_none_or(|old| old.key() != key) && spec.name != format!("{stack}_{key}") {
-        return Err(format!("the key {key:?}, which is not the service's name without {stack}_"));
+        return Err(Forbidden::new("", format!("the key {key:?}, which is not the service's name without {stack}_")));
     }
 
     // Nodes would announce the names of such containers to each other without their stack.
-    forbid([(spec.endpoint_mode == EndpointMode::Container, "the endpoint mode of Compose projects")])?;
+    forbid([(spec.endpoint_mode == EndpointMode::Container, "", "the endpoint mode of Compose projects")])?;
 
     for on in spec.network.attachments() {
         let old = before.and_then(|old| old.network.attachments().iter().find(|old| old.network == on.network));
@@ -31,6 +31,7 @@ pub fn check(state: &State, before: Option<&ServiceSpec>, spec: &ServiceSpec, st
     let has_proxy_arp = spec.container.sysctls.keys().chain(of_interfaces).any(|name| name.contains("proxy_arp"));
     forbid([(
         has_proxy_arp && state.is_on_shared_link(&spec.network),
+        "sysctls,networks",
         "the proxy_arp sysctls outside overlay networks",
     )])
 }
@@ -42,14 +43,17 @@ fn exported_names(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
 fn check_exported(state: &State, name: &str, stack: &str) -> Verdict {
     // It could be a public name, a task's name or `NAME.NETWORK`.
     if name.contains('.') {
-        return Err(format!("a dot in the name {name}"));
+        return Err(Forbidden::entry("container_name", "a dot in the name", name));
     }
 
     // Confined services do not count, or one deployer could block the names of another.
     let is_foreign =
         |other: &&ServiceSpec| other.owning_stack() != Some(stack) && !other.labels.contains_key(CONFINED_LABEL);
     if state.service_specs().filter(is_foreign).any(|other| answers_to(other, name)) {
-        return Err(format!("the name {name}, which a service outside stack {stack} has"));
+        return Err(Forbidden::new(
+            "container_name",
+            format!("the name {name}, which a service outside stack {stack} has"),
+        ));
     }
     Ok(())
 }
@@ -69,5 +73,5 @@ fn check_addresses(state: &State, old: Option<&AttachmentSpec>, on: &AttachmentS
     if is_own || wanted == (None, None, None) || old.map(addresses) == Some(wanted) {
         return Ok(());
     }
-    Err(format!("a static IP or MAC address on the shared network {}", on.network))
+    Err(Forbidden::entry("networks", "a static IP or MAC address on the shared network", &on.network))
 }

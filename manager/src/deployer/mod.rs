@@ -12,6 +12,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
+use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
 use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 
@@ -28,9 +29,9 @@ pub enum Refusal {
     #[error("{object} is outside the stacks that you may change ({stacks})")]
     OutOfScope { object: String, stacks: String },
     #[error("{object}: a deployer cannot use {setting}; remove the setting, or ask an admin to deploy it")]
-    Setting { object: String, setting: String },
+    Setting { object: String, setting: Forbidden },
     #[error("{object} uses or can roll back to {setting}, so only an admin can change it; you can remove it")]
-    AdminService { object: String, setting: String },
+    AdminService { object: String, setting: Forbidden },
     #[error("{object}: a deployer must use a name that starts with {stack}_")]
     Unprefixed { object: String, stack: String },
     #[error("{object}: names that start with {other}_ are reserved for stack {other}; choose another name")]
@@ -47,6 +48,29 @@ pub enum Refusal {
     /// The request would also fail for an admin.
     #[error(transparent)]
     Invalid(Box<ApplyError>),
+}
+
+impl Refusal {
+    /// Returns the part of the request that was refused, unless the request as a whole is the reason.
+    pub fn location(&self) -> Option<RejectedSetting<'_>> {
+        let (object, attributes, value) = match self {
+            Self::Setting { object, setting } | Self::AdminService { object, setting } => {
+                (object, setting.attributes, setting.value.as_str())
+            }
+            Self::OutOfScope { object, .. }
+            | Self::Unprefixed { object, .. }
+            | Self::ReservedName { object, .. }
+            | Self::NotShared { object, .. }
+            | Self::Unconfined { object } => (object, "", ""),
+            Self::ForeignVolume { name, .. } => {
+                return Some(RejectedSetting { kind: "volume", name, attributes: "", value: "" });
+            }
+            Self::AdminOnly | Self::Invalid(_) => return None,
+        };
+
+        let (kind, name) = object.split_once(' ')?;
+        Some(RejectedSetting { kind, name, attributes, value })
+    }
 }
 
 /// Checks that a deployer may apply `commands` to `state`, and marks the services that they declare as confined.
@@ -177,10 +201,33 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The result of checking settings. The error names the first forbidden setting.
-type Verdict = Result<(), String>;
+/// A setting that a deployer may not use, and its place in a Compose file.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Forbidden {
+    /// See [`RejectedSetting::attributes`].
+    attributes: &'static str,
+    /// See [`RejectedSetting::value`].
+    value: String,
+    text: String,
+}
 
-/// Fails with the name of the first rule whose condition is true.
-fn forbid<const N: usize>(rules: [(bool, &str); N]) -> Verdict {
-    rules.into_iter().find(|(is_used, _)| *is_used).map_or(Ok(()), |(_, setting)| Err(setting.to_owned()))
+impl Forbidden {
+    fn new(attributes: &'static str, text: impl Into<String>) -> Self {
+        Self { attributes, value: String::new(), text: text.into() }
+    }
+
+    /// Describes one entry of an attribute as `what`, followed by its `value`.
+    fn entry(attributes: &'static str, what: &str, value: impl std::fmt::Display) -> Self {
+        Self { attributes, value: value.to_string(), text: format!("{what} {value}") }
+    }
+}
+
+/// The result of checking settings. The error is the first forbidden setting.
+type Verdict = Result<(), Forbidden>;
+
+/// Fails with the attributes and the name of the first rule whose condition is true.
+fn forbid<const N: usize>(rules: [(bool, &'static str, &str); N]) -> Verdict {
+    let broken = rules.into_iter().find(|(is_used, ..)| *is_used);
+    broken.map_or(Ok(()), |(_, attributes, text)| Err(Forbidden::new(attributes, text)))
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use model::{AttachmentSpec, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortSpec};
 
-use super::{Verdict, forbid};
+use super::{Forbidden, Verdict, forbid};
 use crate::state::{BRIDGE, State};
 
 /// The driver options that affect only the network's own containers.
@@ -16,7 +16,7 @@ pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
     let Ipam { gateways, ranges, auxiliary, no_ipv4: _, ipv6: _, options: _ } = ipam;
     check_driver(spec)?;
     if let Some(option) = options.keys().find(|option| !OPTIONS.contains(&option.as_str())) {
-        return Err(format!("the driver option {option}"));
+        return Err(Forbidden::entry("driver_opts", "the driver option", option));
     }
 
     // Nodes route a subnet to its containers, so a free choice would capture the traffic to any address.
@@ -24,13 +24,16 @@ pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
     let current = state.network_named(name).into_iter().flat_map(|network| network.spec.subnets.iter().copied());
     let allowed: Vec<IpSubnet> = pools.chain(current).collect();
     if let Some(subnet) = subnets.iter().find(|subnet| !is_within(subnet, &allowed)) {
-        return Err(format!("the subnet {subnet}, which is outside the cluster's address pools"));
+        return Err(Forbidden::new(
+            "ipam",
+            format!("the subnet {subnet}, which is outside the cluster's address pools"),
+        ));
     }
 
     let mut addresses = gateways.iter().chain(auxiliary.values());
     let are_inside = addresses.all(|address| subnets.iter().any(|subnet| subnet.contains(*address)))
         && ranges.iter().all(|range| is_within(range, subnets));
-    forbid([(!are_inside, "addresses outside the network's subnets")])
+    forbid([(!are_inside, "ipam", "addresses outside the network's subnets")])
 }
 
 fn is_within(inner: &IpSubnet, outer: &[IpSubnet]) -> bool {
@@ -41,7 +44,7 @@ fn is_within(inner: &IpSubnet, outer: &[IpSubnet]) -> bool {
 pub fn check_driver(spec: &NetworkSpec) -> Verdict {
     match spec.driver.as_str() {
         "" | "overlay" => Ok(()),
-        driver => Err(format!("the network driver {driver}")),
+        driver => Err(Forbidden::entry("networks", "the network driver", driver)),
     }
 }
 
@@ -49,8 +52,10 @@ pub fn check_driver(spec: &NetworkSpec) -> Verdict {
 pub fn check_mode(mode: &NetworkMode) -> Verdict {
     match mode {
         NetworkMode::None => Ok(()),
-        NetworkMode::Host => Err("the host network".into()),
-        NetworkMode::Container(_) | NetworkMode::Service(_) => Err("the network namespace of another container".into()),
+        NetworkMode::Host => Err(Forbidden::new("network_mode,networks", "the host network")),
+        NetworkMode::Container(_) | NetworkMode::Service(_) => {
+            Err(Forbidden::new("network_mode", "the network namespace of another container"))
+        }
         NetworkMode::Networks(attachments) => attachments.iter().try_for_each(check_attachment),
     }
 }
@@ -65,12 +70,20 @@ fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
 
     let plain = AttachmentSpec { network: network.clone(), ..AttachmentSpec::default() };
     forbid([
-        (*local, "a node-local network"),
+        (*local, "networks", "a node-local network"),
         // A link on the default bridge copies the other container's environment.
-        (network == BRIDGE && *attachment != plain, "links, aliases or addresses on the default bridge"),
-        (!link_local.is_empty(), "link_local_ips"),
-        (interface_name.as_ref().is_some_and(|it| !model::is_valid_interface_name(it)), "an invalid interface name"),
-        (sysctls.iter().any(|(key, value)| model::check_endpoint_sysctl(key, value).is_err()), "an invalid sysctl"),
+        (network == BRIDGE && *attachment != plain, "networks", "links, aliases or addresses on the default bridge"),
+        (!link_local.is_empty(), "networks", "link_local_ips"),
+        (
+            interface_name.as_ref().is_some_and(|it| !model::is_valid_interface_name(it)),
+            "networks",
+            "an invalid interface name",
+        ),
+        (
+            sysctls.iter().any(|(key, value)| model::check_endpoint_sysctl(key, value).is_err()),
+            "networks",
+            "an invalid sysctl",
+        ),
     ])
 }
 
@@ -84,10 +97,10 @@ pub fn check_ports(state: &State, ports: &[PortSpec]) -> Verdict {
         let may_take =
             |port: u16| *published == Some(port) || choose_from.is_some_and(|it| (it.first..=it.last).contains(&port));
         if let Some(port) = reserved.iter().find(|port| may_take(**port)) {
-            return Err(format!("port {port}, which is reserved for the cluster"));
+            return Err(Forbidden::entry("ports", "the cluster's own port", port));
         }
         if let Some(address) = host_ip.filter(|address| !address.is_unspecified() && !address.is_loopback()) {
-            return Err(format!("a port on the host address {address}"));
+            return Err(Forbidden::entry("ports", "a port on the host address", address));
         }
     }
     Ok(())

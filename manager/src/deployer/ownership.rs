@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
 use model::{CACHE_VOLUME_LABEL, ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, compose_label};
 
-use super::{Refusal, Scope, Verdict};
+use super::{Forbidden, Refusal, Scope, Verdict};
 use crate::state::State;
 
 /// The spec of an object that can belong to a stack.
@@ -23,7 +23,7 @@ pub trait Object: PartialEq {
     }
 
     /// Returns the error for a forbidden setting of this object.
-    fn forbids(&self, setting: String) -> Refusal {
+    fn forbids(&self, setting: Forbidden) -> Refusal {
         Refusal::Setting { object: self.describe(), setting }
     }
 
@@ -139,5 +139,6 @@ pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
         CACHE_VOLUME_LABEL | SHARED_WITH_LABEL => false,
         key => key.starts_with("io.orca.") || key.starts_with("com.docker.swarm."),
     };
-    labels.iter().find(is_forged).map_or(Ok(()), |(key, value)| Err(format!("the label {key}={value}")))
+    let Some((key, value)) = labels.iter().find(is_forged) else { return Ok(()) };
+    Err(Forbidden { attributes: "labels,deploy.labels", value: key.clone(), text: format!("the label {key}={value}") })
 }

@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
-use super::{Refusal, Verdict, container, forbid, network, template};
+use super::{Forbidden, Refusal, Verdict, container, forbid, network, template};
 use crate::state::{BRIDGE, State};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
@@ -27,11 +27,12 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     // Browsers that trust the local CA would accept its certificate for any public site.
     let is_forged =
         |route: &model::RouteSpec| route.tls == model::RouteTls::Local && !model::is_local_name(&route.host);
-    forbid([(spec.routes.iter().any(is_forged), "`tls: local` for a public host name")])?;
+    forbid([(spec.routes.iter().any(is_forged), model::ROUTES_ATTRIBUTE, "`tls: local` for a public host name")])?;
     check_labels(labels, stack)?;
 
     forbid([(
         *kind == ServiceKind::Project || placement.node.is_some(),
+        "",
         "a Compose project (`orca up`) in place of a stack",
     )])
 }
@@ -58,7 +59,8 @@ pub fn check_rollback_target(before: &State, spec: &ServiceSpec, stack: &str) ->
         (_, Some((name, _))) => format!("volume {name}"),
         (result, None) => return result,
     };
-    Err(Refusal::AdminService { object: spec.describe(), setting: format!("{setting} from outside stack {stack}") })
+    let setting = Forbidden::new("", format!("{setting} from outside stack {stack}"));
+    Err(Refusal::AdminService { object: spec.describe(), setting })
 }
 
 /// Checks that `stack` may use the secrets, configs and networks of `spec`.

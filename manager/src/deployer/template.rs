@@ -29,18 +29,34 @@ pub fn check(spec: &ServiceSpec) -> Verdict {
     texts.retain(|text| text.contains("{{"));
     let starts: Vec<&str> = texts.iter().flat_map(|text| after_each_opening(text)).take(ACTIONS_MAX + 1).collect();
     forbid([
-        (names.iter().any(|name| name.len() > NAME_MAX), "a hostname or volume name of more than 255 bytes"),
-        (names.iter().any(|name| name.contains(LABELS)), "service labels in a hostname or volume name"),
-        (starts.len() > ACTIONS_MAX, "more than 1,000 templates"),
-        (texts.iter().map(|text| text.len()).sum::<usize>() > BYTES_MAX, "more than 256 KiB of templates"),
+        (
+            names.iter().any(|name| name.len() > NAME_MAX),
+            "hostname,volumes",
+            "a hostname or volume name of more than 255 bytes",
+        ),
+        (
+            names.iter().any(|name| name.contains(LABELS)),
+            "hostname,volumes",
+            "service labels in a hostname or volume name",
+        ),
+        (starts.len() > ACTIONS_MAX, "environment", "more than 1,000 templates"),
+        (
+            texts.iter().map(|text| text.len()).sum::<usize>() > BYTES_MAX,
+            "environment",
+            "more than 256 KiB of templates",
+        ),
     ])?;
 
     let actions = starts.into_iter().filter_map(|rest| Some(rest.split_once("}}")?.0));
     let lookups: Vec<&str> = actions.filter(|action| action.contains(LABELS)).collect();
     let label_bytes: usize = spec.labels.iter().map(|(key, value)| key.len() + value.len()).sum();
     forbid([
-        (!lookups.iter().all(|action| is_lookup(action)), "template functions other than index"),
-        (lookups.len() * label_bytes > BYTES_MAX, "templates that may insert more than 256 KiB of labels"),
+        (!lookups.iter().all(|action| is_lookup(action)), "environment", "template functions other than index"),
+        (
+            lookups.len() * label_bytes > BYTES_MAX,
+            "environment",
+            "templates that may insert more than 256 KiB of labels",
+        ),
     ])
 }
 
