@@ -108,7 +108,7 @@ impl DirtySet {
     /// Marks everything that the change from `before` to `after` may affect. The states share structure, so the cost is
     /// proportional to their difference.
     pub fn mark_changes(&mut self, before: &State, after: &State) {
-        if self.everything || before.cluster != after.cluster {
+        if self.everything || before.cluster != after.cluster || before.grants != after.grants {
             *self = Self::everything();
             return;
         }

@@ -14,6 +14,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         match change {
             DiffItem::Add(_, new) => {
                 warnings.extend(overlap(&new.spec));
+                warnings.extend(no_granted_node(after, new));
                 warnings.extend(foreign_writer(after, &new.spec));
             }
             DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
@@ -23,6 +24,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(no_granted_node(after, new));
                 warnings
                     .extend(foreign_writer(after, &new.spec).filter(|_| foreign_writer(before, &old.spec).is_none()));
             }
@@ -33,6 +35,13 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
+}
+
+/// Warns if the node grant of the service's stack leaves it no node.
+fn no_granted_node(state: &State, service: &Service) -> Option<String> {
+    let grant = service.describe_node_grant()?;
+    let has_node = state.nodes.values().any(|node| service.may_run_on(node));
+    (!has_node).then(|| format!("no node can run service {}: {grant}", service.spec.name))
 }
 
 /// Warns if a service has just been pruned, and keeps resources that the release may need.

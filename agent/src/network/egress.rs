@@ -55,7 +55,7 @@ fn has_confined_port(inputs: &Inputs<'_>, withheld: &FailedPorts, address: Socke
     };
 
     match inputs.sandboxes.values().find(|sandbox| sandbox.ready && sandbox.ports.iter().any(receives)) {
-        Some(sandbox) => sandbox.is_confined,
+        Some(sandbox) => sandbox.confined_to.is_some(),
         None => service_ports(inputs.assigned, inputs.sandboxes, inputs.node)
             .any(|(service, port)| receives(port) && is_confined(service)),
     }
@@ -95,7 +95,11 @@ mod tests {
         deployers.labels.insert(CONFINED_LABEL.into(), "shop".into());
 
         let other = || sandbox("tool", &[(1, 70)]);
-        let holder = |is_confined| Sandbox { ports: ports.clone(), is_confined, ..other() };
+        let holder = |is_confined: bool| Sandbox {
+            ports: ports.clone(),
+            confined_to: is_confined.then(|| "shop".into()),
+            ..other()
+        };
         let free = FailedPorts::new();
         let reservation = Reservation { protocol: Protocol::Tcp, port: 5000, host_ip: None };
         let in_use = FailedPorts::from([(reservation, "in use".to_owned())]);

@@ -479,7 +479,6 @@ impl NetworkController {
             attachments: self.sandbox_attachments(record),
             address_version: record.address_version,
             ports: record.ports.clone(),
-            is_confined: record.spec.labels.contains_key(model::confinement::CONFINED_LABEL),
             has_embedded_dns: self.needs_embedded_dns(record),
             has_ndots: etc_files::has_ndots(&dns),
             dns: dns.servers,

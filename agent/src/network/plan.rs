@@ -52,8 +52,6 @@ pub struct Sandbox {
     pub address_version: u64,
     /// The ports that the container itself publishes, each with its host port set.
     pub ports: Vec<PortSpec>,
-    /// Whether a deployer wrote the container's spec.
-    pub is_confined: bool,
     /// Whether the container has the embedded DNS server. Once it has, it keeps the server for the rest of the run,
     /// because its processes may have cached `resolv.conf`.
     pub has_embedded_dns: bool,

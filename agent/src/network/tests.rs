@@ -64,7 +64,6 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
         ready: true,
         attachments: networks.iter().zip(devices).map(attach).collect(),
         ports: Vec::new(),
-        is_confined: false,
         has_embedded_dns: true,
         dns: Vec::new(),
         has_ndots: false,

@@ -11,6 +11,7 @@ pub mod clock;
 mod conflict;
 pub mod containers;
 mod error;
+pub mod grants;
 pub mod http_error;
 pub mod images;
 pub mod layers;

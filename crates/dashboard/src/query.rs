@@ -8,8 +8,8 @@ use serde::Deserialize;
 use crate::app::App;
 use crate::feed::{self, Feed};
 use crate::views::{
-    audit, containers, images, log_sources, networks, nodes, overview, per_node, releases, routes, secrets, services,
-    stacks, tasks, topology, volumes, why,
+    audit, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases, routes, secrets,
+    services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, metrics};
 
@@ -30,6 +30,7 @@ pub enum Query {
     // Stacks, services and tasks.
     Stacks,
     Stack { name: String },
+    Grants { stack: String },
     Releases { stack: String },
     ReleaseDiff(releases::Comparison),
     Services,
@@ -75,6 +76,7 @@ impl Query {
             // Stacks, services and tasks.
             Self::Stacks => feed::derived(app, stacks::list),
             Self::Stack { name } => feed::derived(app, move |snapshot| stacks::detail(snapshot, &name)),
+            Self::Grants { stack } => feed::polled(app, INVENTORY, move |app| grants::list(app, stack.clone())),
             Self::Releases { stack } => {
                 feed::polled(app, releases::LIST_INTERVAL, move |app| releases::list(app, stack.clone()))
             }

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use ts_rs::{Config, TS, TypeVisitor};
 
 use crate::views::{
-    audit, containers, images, log_sources, networks, nodes, overview, per_node, releases, routes, rows, secrets,
-    services, stacks, tasks, topology, volumes, why,
+    audit, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases, routes, rows,
+    secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, cluster, logs, metrics, query, shell, spec};
 
@@ -27,6 +27,7 @@ struct Views {
     why: why::Why,
     stacks: Vec<stacks::StackRow>,
     stack: stacks::StackDetail,
+    grants: Vec<grants::GrantRow>,
     releases: Vec<releases::ReleaseRow>,
     release_diff: Vec<spec::ObjectDiff>,
     services: Vec<services::ServiceRow>,

@@ -89,6 +89,11 @@ impl IpSubnet {
         self.offset_of(address).is_some_and(|offset| self.size() <= 2 || (1..self.size() - 1).contains(&offset))
     }
 
+    /// Returns whether every address of `inner` is in the subnet.
+    pub fn covers(&self, inner: &Self) -> bool {
+        self.contains(inner.address) && self.prefix <= inner.prefix
+    }
+
     /// Returns whether the two subnets have an address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.contains(other.address) || other.contains(self.address)

@@ -6,6 +6,7 @@
 //! - [`api_socket`]: the mounts that give a container access to the API
 //! - [`cgroup`]: the cgroup hierarchies of a host
 //! - [`event`]: events and their filters
+//! - [`grants`]: what the deployers of a stack may use
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`proxy`]: the protocol between the agent and the HTTP proxy
 //! - [`shim`]: the protocol between the agent and a shim
@@ -47,6 +48,7 @@ pub mod event;
 pub mod filter;
 mod firewall;
 pub mod glob;
+pub mod grants;
 mod handover;
 mod health;
 mod htpasswd;

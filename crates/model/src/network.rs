@@ -290,6 +290,21 @@ pub struct PortRange {
 impl PortRange {
     /// The range for containers that publish to a random port. It matches the Linux default for `ip_local_port_range`.
     pub const EPHEMERAL: Self = Self { first: 32_768, last: 60_999 };
+
+    /// Returns the range that has only `port`.
+    pub const fn single(port: u16) -> Self {
+        Self { first: port, last: port }
+    }
+
+    /// Returns whether every port of `inner` is in the range.
+    pub const fn covers(self, inner: Self) -> bool {
+        self.first <= inner.first && inner.last <= self.last
+    }
+
+    /// Returns whether the two ranges have a port in common.
+    pub const fn overlaps(self, other: Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
 }
 
 impl std::fmt::Display for PortRange {

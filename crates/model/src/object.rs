@@ -94,6 +94,8 @@ pub struct Service {
     /// Whether the service is being rebalanced. Its tasks move one at a time to less loaded nodes until no move
     /// improves the balance.
     pub rebalances: bool,
+    /// For a confined service, a copy of its stack's [node grant](crate::grants::Grants::nodes).
+    pub granted_nodes: Vec<crate::Constraint>,
     pub slots: crate::SlotHistory,
 }
 
@@ -127,6 +129,7 @@ impl Service {
             revised_at: meta.created_at,
             update,
             rebalances,
+            granted_nodes: Vec::new(),
             slots: crate::SlotHistory::default(),
         }
     }

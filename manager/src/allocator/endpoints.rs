@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{Endpoint, EndpointMode, IpSubnet, Network, NetworkId, PortSpec, Protocol, Service, Task, TaskState, Vip};
+use model::{
+    Endpoint, EndpointMode, IpSubnet, Network, NetworkId, PortRange, PortSpec, Protocol, Service, Task, TaskState, Vip,
+};
 
 use super::node_blocks::vip_block;
 use crate::dirty_set::DirtySet;
@@ -185,8 +187,11 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
         }
 
         let is_free = |number: &(Protocol, u16)| !taken.ports.contains(number) && !taken.fixed_ports.contains(number);
-        let mut range = port.choose_from.map_or(DYNAMIC_PORTS, |range| range.first..=range.last);
-        let given = range.find(|number| is_free(&(port.protocol, *number))).map(|number| (port.protocol, number));
+        // A deployer's own range was checked against the grants when it was declared.
+        let stack = service.confined_to().filter(|_| port.choose_from.is_none());
+        let is_closed = |number| stack.is_some_and(|it| state.is_port_granted_elsewhere(it, PortRange::single(number)));
+        let range = port.choose_from.map_or(DYNAMIC_PORTS, |range| range.first..=range.last);
+        let given = range.map(|number| (port.protocol, number)).find(|key| is_free(key) && !is_closed(key.1));
         taken.ports.extend(given);
         PortSpec { published: given.map(|(_, number)| number), ..port.clone() }
     };

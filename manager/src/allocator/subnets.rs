@@ -52,11 +52,13 @@ pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     }
 }
 
-/// Returns the subnets that a new one should not overlap: those of other networks, and the local subnets that nodes
-/// report.
+/// Returns the subnets that a new one should not overlap: those of other networks, those granted to stacks, and the
+/// local subnets that nodes report.
 fn used_subnets(state: &State) -> BTreeSet<IpSubnet> {
     let of_networks = state.networks.values().flat_map(|network| &network.subnets);
-    of_networks.chain(state.nodes.values().flat_map(|node| node.description.subnets.keys())).copied().collect()
+    let of_nodes = state.nodes.values().flat_map(|node| node.description.subnets.keys());
+    let granted = state.grants.values().flat_map(|grants| &grants.subnets);
+    of_networks.chain(of_nodes).chain(granted).copied().collect()
 }
 
 /// Returns the used subnets like [`used_subnets`], but ignores those that workers report, so that one worker cannot

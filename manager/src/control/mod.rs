@@ -8,6 +8,7 @@ mod blocking;
 mod certificates;
 mod cluster_diff;
 mod cluster_watch;
+mod grants;
 mod jobs;
 mod lists;
 mod locate;
@@ -59,6 +60,7 @@ use api::control::{
     GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
     RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
 };
+use api::control::{ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
@@ -285,6 +287,16 @@ impl Control for ControlApi {
         request: Request<CancelVolumeMoveRequest>,
     ) -> Result<Response<CancelVolumeMoveResponse>, Status> {
         volumes::cancel_move(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn change_grants(&self, request: Request<api::types::GrantChange>) -> Result<Response<StackGrants>, Status> {
+        let api = self.for_request(&request);
+        let change = model::grants::GrantChange::try_from(request.into_inner())?;
+        grants::change(&api, change).await
+    }
+
+    async fn list_grants(&self, request: Request<ListGrantsRequest>) -> Result<Response<ListGrantsResponse>, Status> {
+        self.read(move |state| Ok(grants::list(state, request.get_ref().stack.as_ref()))).await
     }
 
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {

@@ -24,7 +24,7 @@ pub fn check(state: &State, before: Option<&ServiceSpec>, spec: &ServiceSpec, st
 
     for on in spec.network.attachments() {
         let old = before.and_then(|old| old.network.attachments().iter().find(|old| old.network == on.network));
-        check_addresses(state, old, on, stack)?;
+        check_mac_address(state, old, on, stack)?;
     }
 
     let of_interfaces = spec.network.attachments().iter().flat_map(|on| on.sysctls.keys());
@@ -64,14 +64,12 @@ fn answers_to(spec: &ServiceSpec, name: &str) -> bool {
     spec.key().eq_ignore_ascii_case(name) || names.any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// Rejects new static addresses on a network that is not the stack's own, where a neighbour may already use them.
-fn check_addresses(state: &State, old: Option<&AttachmentSpec>, on: &AttachmentSpec, stack: &str) -> Verdict {
-    let addresses = |on: &AttachmentSpec| (on.ipv4_address, on.ipv6_address, on.mac_address);
+/// Rejects a new MAC address on a network that is not the stack's own, where a neighbour may already use it.
+fn check_mac_address(state: &State, old: Option<&AttachmentSpec>, on: &AttachmentSpec, stack: &str) -> Verdict {
     let is_own = state.network_of(on).is_some_and(|network| network.spec.owning_stack() == Some(stack));
-    let wanted = addresses(on);
 
-    if is_own || wanted == (None, None, None) || old.map(addresses) == Some(wanted) {
+    if is_own || on.mac_address.is_none() || old.is_some_and(|old| old.mac_address == on.mac_address) {
         return Ok(());
     }
-    Err(Forbidden::entry("networks", "a static IP or MAC address on the shared network", &on.network))
+    Err(Forbidden::entry("networks", "a MAC address on the shared network", &on.network))
 }

@@ -4,19 +4,24 @@
 //! a copy of the state and covers every object that changed, which includes rollbacks and effects on other services.
 
 mod container;
+mod grants;
 mod identity;
 mod network;
 mod ownership;
+mod quota;
 mod service;
 mod template;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
 use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 
 use self::ownership::{Object, ScopeChecks, check_name};
+pub use self::quota::usage;
 use crate::state::{ApplyError, Command, Entry, Event, State, next_state};
 
 pub use model::access::Scope;
@@ -36,9 +41,11 @@ pub enum Refusal {
     Unprefixed { object: String, stack: String },
     #[error("{object}: names that start with {other}_ are reserved for stack {other}; choose another name")]
     ReservedName { object: String, other: String },
+    #[error("{object}: {setting}; an admin can allow it with `{command}`")]
+    NotGranted { object: String, setting: Forbidden, command: String },
     #[error(
-        "{object} does not belong to stack {stack}; an admin can share it with the label {}={stack}",
-        model::confinement::SHARED_WITH_LABEL
+        "{object} does not belong to stack {stack}; an admin can share it with {}",
+        grants::sharing(.object, .stack)
     )]
     NotShared { object: String, stack: String },
     #[error("volume {name} belongs to stack {owner}; choose another name")]
@@ -54,9 +61,9 @@ impl Refusal {
     /// Returns the part of the request that was refused, unless the request as a whole is the reason.
     pub fn location(&self) -> Option<RejectedSetting<'_>> {
         let (object, attributes, value) = match self {
-            Self::Setting { object, setting } | Self::AdminService { object, setting } => {
-                (object, setting.attributes, setting.value.as_str())
-            }
+            Self::Setting { object, setting }
+            | Self::NotGranted { object, setting, .. }
+            | Self::AdminService { object, setting } => (object, setting.attributes, setting.value.as_str()),
             Self::OutOfScope { object, .. }
             | Self::Unprefixed { object, .. }
             | Self::ReservedName { object, .. }
@@ -82,7 +89,38 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
     let outcome = next_state(state, &Entry::new(now, commands.to_vec()));
     let Some((after, events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
     let change = Change { scope, before: state, after: &after };
-    events.into_iter().try_for_each(|event| change.check(event))
+    events.iter().try_for_each(|event| change.check(*event))?;
+    if commands.iter().all(is_removal) {
+        return Ok(());
+    }
+
+    // The quotas come first, because they bound the work of checking the grants.
+    let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(&after, *event)));
+    stacks.into_iter().try_for_each(|stack| quota::check(state, &after, stack))?;
+    events.into_iter().try_for_each(|event| grants::check(state, &after, event))
+}
+
+fn is_removal(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::RemoveStack { .. }
+            | Command::WithdrawService { .. }
+            | Command::WithdrawSecret { .. }
+            | Command::WithdrawConfig { .. }
+            | Command::WithdrawNetwork { .. }
+    )
+}
+
+/// Returns the stack of the object that `event` names, if the object still exists.
+fn changed_stack(state: &State, event: Event) -> Option<&str> {
+    match event {
+        Event::Service(id) => state.services.get(&id)?.spec.owning_stack(),
+        Event::Task(id) => changed_stack(state, Event::Service(state.tasks.get(&id)?.service)),
+        Event::Network(id) => state.networks.get(&id)?.spec.owning_stack(),
+        Event::Secret(id) => state.secret(id)?.spec.owning_stack(),
+        Event::Config(id) => state.config(id)?.spec.owning_stack(),
+        _ => None,
+    }
 }
 
 /// Checks the objects that a command names. Without this check, a command that changes nothing would succeed, and so
@@ -149,7 +187,7 @@ impl<'a> Change<'a> {
                 let find = |state: &'a State| state.networks.get(&id).map(|it| &it.spec);
                 self.check_ownership(find)?;
                 let Some(spec) = find(self.after) else { return Ok(()) };
-                network::check_network(self.before, spec).map_err(|setting| spec.forbids(setting))
+                network::check_network(spec).map_err(|setting| spec.forbids(setting))
             }
             _ => Err(Refusal::AdminOnly),
         }

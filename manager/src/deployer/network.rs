@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use model::{AttachmentSpec, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortSpec};
+use model::{AttachmentSpec, Ipam, NetworkMode, NetworkSpec, PortSpec};
 
 use super::{Forbidden, Verdict, forbid};
 use crate::state::{BRIDGE, State};
@@ -10,34 +10,20 @@ use crate::state::{BRIDGE, State};
 /// The driver options that affect only the network's own containers.
 const OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
 
-/// Checks a network that a deployer creates or changes. `state` is the state before the change.
-pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
-    let NetworkSpec { name, subnets, options, ipam, driver: _, labels: _, stack: _, internal: _, attachable: _ } = spec;
+/// Checks a network that a deployer creates or changes. Its subnets also need a grant.
+pub fn check_network(spec: &NetworkSpec) -> Verdict {
+    let NetworkSpec { subnets, options, ipam, name: _, driver: _, labels: _, stack: _, internal: _, attachable: _ } =
+        spec;
     let Ipam { gateways, ranges, auxiliary, no_ipv4: _, ipv6: _, options: _ } = ipam;
     check_driver(spec)?;
     if let Some(option) = options.keys().find(|option| !OPTIONS.contains(&option.as_str())) {
         return Err(Forbidden::entry("driver_opts", "the driver option", option));
     }
 
-    // Nodes route a subnet to its containers, so a free choice would capture the traffic to any address.
-    let pools = state.cluster.iter().flat_map(|cluster| &cluster.address_pools).map(|pool| pool.base);
-    let current = state.network_named(name).into_iter().flat_map(|network| network.spec.subnets.iter().copied());
-    let allowed: Vec<IpSubnet> = pools.chain(current).collect();
-    if let Some(subnet) = subnets.iter().find(|subnet| !is_within(subnet, &allowed)) {
-        return Err(Forbidden::new(
-            "ipam",
-            format!("the subnet {subnet}, which is outside the cluster's address pools"),
-        ));
-    }
-
     let mut addresses = gateways.iter().chain(auxiliary.values());
     let are_inside = addresses.all(|address| subnets.iter().any(|subnet| subnet.contains(*address)))
-        && ranges.iter().all(|range| is_within(range, subnets));
+        && ranges.iter().all(|range| subnets.iter().any(|subnet| subnet.covers(range)));
     forbid([(!are_inside, "ipam", "addresses outside the network's subnets")])
-}
-
-fn is_within(inner: &IpSubnet, outer: &[IpSubnet]) -> bool {
-    outer.iter().any(|outer| outer.contains(inner.network()) && outer.prefix() <= inner.prefix())
 }
 
 /// Rejects the drivers that attach containers to an interface of the host.
@@ -87,20 +73,17 @@ fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
     ])
 }
 
-/// Rejects published ports that would receive the cluster's own traffic, or traffic to another machine.
+/// Rejects published ports that would receive the cluster's own traffic. No grant allows those.
 pub fn check_ports(state: &State, ports: &[PortSpec]) -> Verdict {
     let managers =
         state.nodes.raft_members().filter_map(|node| node.manager.as_ref()?.address.parse::<SocketAddr>().ok());
     let mut reserved: Vec<u16> = managers.map(|address| address.port()).collect();
     reserved.extend(state.cluster.iter().map(|cluster| cluster.data_path_port).chain([api::client::TLS_PORT]));
-    for PortSpec { host_ip, published, choose_from, target: _, protocol: _, mode: _, name: _, snat: _ } in ports {
+    for PortSpec { published, choose_from, host_ip: _, target: _, protocol: _, mode: _, name: _, snat: _ } in ports {
         let may_take =
             |port: u16| *published == Some(port) || choose_from.is_some_and(|it| (it.first..=it.last).contains(&port));
         if let Some(port) = reserved.iter().find(|port| may_take(**port)) {
             return Err(Forbidden::entry("ports", "the cluster's own port", port));
-        }
-        if let Some(address) = host_ip.filter(|address| !address.is_unspecified() && !address.is_loopback()) {
-            return Err(Forbidden::entry("ports", "a port on the host address", address));
         }
     }
     Ok(())

@@ -28,7 +28,7 @@ pub trait Object: PartialEq {
     }
 
     fn is_shared_with(&self, stack: &str) -> bool {
-        self.labels().get(SHARED_WITH_LABEL).is_some_and(|list| list.split(',').any(|it| it.trim() == stack))
+        model::grants::shared_with(self.labels()).any(|it| it == stack)
     }
 
     /// Checks that the services of `stack` may use this object.

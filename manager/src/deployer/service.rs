@@ -90,12 +90,12 @@ pub fn check_route_secrets(state: &State, spec: &ServiceSpec, stack: &str) -> Re
     spec.route_secrets().filter_map(|name| state.secret_named(name)).try_for_each(|it| it.spec.check_usable_by(stack))
 }
 
-/// Nodes do not check the volumes of a spec that an admin wrote. A deployer may restore such a spec, but may not put
-/// its own scripts into it by replacing a secret or config.
+/// Neither the nodes' checks nor node grants apply to a spec that an admin wrote. A deployer may restore such a spec,
+/// but may not put its own scripts into it by replacing a secret or config.
 fn check_unconfined(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     let is_confined = |spec: &ServiceSpec| spec.labels.contains_key(CONFINED_LABEL);
     let mut by_admins = state.service_specs().chain(state.release_specs()).filter(|known| !is_confined(known));
-    if is_confined(spec) || named_volumes(spec).next().is_none() || by_admins.any(|it| it.container == spec.container) {
+    if is_confined(spec) || by_admins.any(|it| it.container == spec.container) {
         return Ok(());
     }
     Err(Refusal::Unconfined { object: spec.describe() })

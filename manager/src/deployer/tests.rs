@@ -1,3 +1,5 @@
+mod granted;
+
 use model::confinement::SHARED_WITH_LABEL;
 use model::{
     CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, LogDriver, Mount, MountSource, NamespaceMode,
@@ -90,7 +92,7 @@ fn deployer_deploys_rolls_back_and_removes_its_stack() {
             it.container.mounts = vec![volume("shop_data", VolumeSpec::default())];
             (it.container.cap_drop, it.container.cap_add) = (vec!["ALL".into()], vec!["cap_chown".into()]);
             it.network = NetworkMode::Networks(vec![on("shop_default"), on("proxy")]);
-            it.ports = vec![port(Some(80))];
+            it.ports = vec![port(Some(8080))];
         });
         deploy(&mut world, Stack { secrets: vec![secret("shop_key", image)], ..stack([spec]) }).unwrap();
     }
@@ -293,7 +295,7 @@ fn networks_cannot_use_host_interfaces_or_capture_addresses() {
     let cases: &[Case<NetworkSpec>] = &[
         ("driver macvlan", |it| (it.driver, it.options) = ("macvlan".into(), pair("parent", "eth0"))),
         ("driver option", |it| it.options = pair("com.docker.network.bridge.enable_ip_masquerade", "false")),
-        ("address pools", |it| it.subnets = vec!["203.0.113.0/24".parse().unwrap()]),
+        ("no grant for subnet", |it| it.subnets = vec!["203.0.113.0/24".parse().unwrap()]),
     ];
     for (expected, change) in cases {
         let mut stack = stack([web(|_| ())]);

@@ -205,6 +205,7 @@ fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
             && !other.has_failed_disk()
             && placement.availability(other) == Availability::Active
             && placement.unmet(other).is_none()
+            && service.unmet_grant(other).is_none()
     };
     !state.has_left(node)
         && (task.is_tied_to_node() || state.runs_at_most_once(service) || !state.nodes.values().any(is_alternative))

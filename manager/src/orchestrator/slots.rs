@@ -68,8 +68,7 @@ impl<'a> DesiredSlots<'a> {
 }
 
 fn is_eligible(service: &Service, node: &Node) -> bool {
-    let placement = &service.spec.placement;
-    placement.node.is_none_or(|pinned| pinned == node.id) && placement.unmet(node).is_none()
+    service.spec.placement.node.is_none_or(|pinned| pinned == node.id) && service.may_run_on(node)
 }
 
 /// A slot of a service with rolling updates, and its tasks as one revision of the service sees them.

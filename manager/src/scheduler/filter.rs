@@ -1,5 +1,6 @@
 //! Scheduler filters: the reasons why a task cannot run on a node.
 
+use model::confinement::CONFINED_LABEL;
 use model::{Availability, Network, Node, NodeId, NodeState, Task};
 
 use super::node_info::AvailableResources;
@@ -53,6 +54,13 @@ pub fn rejection_reason(
 
     if let Some(unmet) = placement.and_then(|placement| placement.unmet(node)) {
         return Some(format!("constraint {unmet} not met"));
+    }
+
+    // The run of a deployer's job outlives a rollback to an admin's spec, so the task's label counts too.
+    let label = task.spec.container.labels.get(CONFINED_LABEL).map(String::as_str);
+    let stack = label.or_else(|| service?.confined_to());
+    if let Some(unmet) = stack.and_then(|stack| state.grants_of(stack).nodes.iter().find(|it| !it.is_met(node))) {
+        return Some(format!("not granted to the stack, which is limited to {unmet}"));
     }
 
     if let Some(placement) = placement.filter(|placement| !placement.supports_platform(node)) {

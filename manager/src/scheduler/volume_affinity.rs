@@ -111,7 +111,7 @@ fn first_use(
         None if may_spread && !wanted.is_per_slot() => service.spec.mode.slots().unwrap_or(1) as usize,
         None => 1,
     };
-    let allowed = spare.iter().filter(|node| placement.unmet(node).is_none());
+    let allowed = spare.iter().filter(|node| placement.unmet(node).is_none() && service.unmet_grant(node).is_none());
     let allowed: Vec<String> = allowed.map(|node| node.name()).collect();
     if recorded.is_empty() && allowed.len() > needed.max(1) {
         return Some(undecided(&name, &allowed));
@@ -246,8 +246,7 @@ pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Tas
     let has =
         |node: &Node, name: &String| volumes.get(name, node.id).is_some() || node.description.volumes.contains(name);
     names.retain(|name| state.nodes.values().any(|node| has(node, name)));
-    let suits = |node: &&Node| {
-        group.values().all(|other| other.spec.placement.unmet(node).is_none()) && names.iter().all(|it| has(node, it))
-    };
+    let suits =
+        |node: &&Node| group.values().all(|other| other.may_run_on(node)) && names.iter().all(|it| has(node, it));
     Some(state.nodes.values().filter(suits).map(|node| node.id).collect())
 }

@@ -239,6 +239,8 @@ pub enum Command {
     FinishRotation,
     /// Keeps the images that the services use now until the next backup, so that this one can be restored.
     RecordBackup,
+    /// Changes what the deployers of a stack may use.
+    ChangeGrants(Box<model::grants::GrantChange>),
     /// Creates a user, or replaces an expired one.
     CreateUser {
         user: Box<model::ApiUser>,

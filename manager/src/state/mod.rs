@@ -9,6 +9,7 @@ pub mod certificates;
 pub mod codec;
 mod command;
 mod dedup;
+mod grants;
 mod ids;
 mod index;
 pub mod invariants;
@@ -32,7 +33,7 @@ use model::{
     TaskId, VolumeMove,
 };
 
-pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state, restore};
+pub use apply::{ApplyError, BRIDGE, MAX_RELEASES, StackChanges, apply, changed_services, next_state, restore};
 pub use audit::AuditLog;
 pub use command::{
     ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
@@ -68,6 +69,8 @@ pub struct State {
     pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
+    /// The grants of each stack for which they differ from the defaults. They outlive the stack.
+    pub grants: OrdMap<String, Arc<model::grants::Grants>>,
     /// IDs of recently applied requests, used to deduplicate retries.
     pub requests: AppliedRequests,
     /// The images that the last backup needs, each with the name of one service that used it.

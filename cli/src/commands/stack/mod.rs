@@ -2,6 +2,7 @@
 
 mod config;
 mod deploy;
+mod grant;
 mod history;
 mod list;
 mod ps;
@@ -30,6 +31,8 @@ pub enum Command {
     /// Deploy a new stack or update an existing stack
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
+    /// Show or change what the deployers of a stack may use
+    Grant(Box<grant::GrantArgs>),
     /// List the releases of a stack, newest first
     History(history::HistoryArgs),
     /// List stacks
@@ -62,6 +65,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Config(args) => config::config(args),
         Command::Deploy(args) => deploy::deploy(host, args).await,
+        Command::Grant(args) => grant::grant(host, *args).await,
         Command::History(args) => history::history(host, args).await,
         Command::Ls(args) => list(host, args).await,
         Command::Rollback(args) => rollback::rollback(host, args).await,

@@ -135,6 +135,32 @@ fn deployer_cannot_use_or_replace_a_registry_on_the_node() {
 }
 
 #[test]
+fn refusal_names_the_line_and_the_grant_that_allows_it() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let orca = |line: &str| {
+        let mut command = as_user(node.host_command(orca_binary()), &ci, &words(line));
+        command.current_dir(node.files());
+        command
+    };
+    node.file("mail.yaml", "services:\n  mail:\n    image: busybox\n    ports: ['25:25']\n    deploy: {replicas: 0}\n");
+
+    let error = run(orca("stack deploy --detach -c mail.yaml shop")).unwrap_err();
+    assert!(error.contains("mail.yaml:4"), "{error}");
+    assert!(error.contains("`orca stack grant shop --port 25`"), "{error}");
+    assert_fails(orca("stack grant shop --port 25"), "admin role");
+
+    node.ok(&words("stack grant shop --port 25"));
+    node.ok(&words("stack grant blog --replicas 1"));
+    run(orca("stack deploy --detach -c mail.yaml shop")).unwrap();
+    assert!(node.ok(&words("system audit --filter action=grant")).contains("port 25"));
+
+    let shown = run(orca("stack grant --format {{.Stack}},{{.Kind}},{{.Allowed}},{{.Used}}")).unwrap();
+    assert!(shown.contains("shop,max-ports,128,1"), "{shown}");
+    assert!(!shown.contains("blog"), "{shown}");
+}
+
+#[test]
 fn roles_apply_to_forwarded_requests() {
     let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..2).for_each(|_| cluster.add(&LISTEN));

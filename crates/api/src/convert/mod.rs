@@ -19,6 +19,7 @@ mod canary;
 mod cluster;
 mod container;
 mod encoding;
+mod grants;
 mod mount;
 mod network;
 mod object;

@@ -3,7 +3,7 @@
 use super::encoding::{
     Encoding, Enum, List, Map, Message, Narrow, Optional, OrDefault, Required, Subnets, Text, Time, messages,
 };
-use super::{or_default, parse_field, required};
+use super::{or_default, parse_field, parse_list, required, strings};
 use crate::{Error, types};
 
 messages! {
@@ -76,6 +76,7 @@ impl From<model::Service> for types::Service {
             started_version,
             revised_at,
             rebalances,
+            granted_nodes,
             slots,
         } = service;
 
@@ -98,6 +99,7 @@ impl From<model::Service> for types::Service {
             started_version,
             revised_at: revised_at.0,
             rebalances,
+            granted_nodes: strings(granted_nodes),
             skipped_slots: slots.skipped.into_iter().collect(),
             added_slots: slots.added.into_iter().collect(),
         }
@@ -127,6 +129,7 @@ impl TryFrom<types::Service> for model::Service {
             started_version,
             revised_at,
             rebalances,
+            granted_nodes,
             skipped_slots,
             added_slots,
         } = service;
@@ -150,6 +153,7 @@ impl TryFrom<types::Service> for model::Service {
             started_version,
             revised_at: model::Timestamp(revised_at),
             rebalances,
+            granted_nodes: parse_list("service.granted_nodes", granted_nodes)?,
             slots: model::SlotHistory {
                 skipped: skipped_slots.into_iter().collect(),
                 added: added_slots.into_iter().collect(),

@@ -50,6 +50,12 @@ redact_fields! {
     types::Release: services;
 }
 
+impl Redact for control::ListGrantsResponse {
+    fn redact(&mut self, reader: &Principal) {
+        self.stacks.retain(|it| reader.stacks.is_empty() || reader.stacks.contains(&it.stack));
+    }
+}
+
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {
     reader.role == Role::Deployer && stack.is_some_and(|stack| reader.stacks.contains(stack))
 }

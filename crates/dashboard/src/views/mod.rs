@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod containers;
+pub mod grants;
 pub mod images;
 pub mod log_sources;
 pub mod networks;

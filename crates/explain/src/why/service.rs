@@ -52,6 +52,7 @@ impl Explainer<'_> {
             (count > 0).then(|| format!("Node {0} cannot reach {count} of them: see `orca why {0}`.", node.name()))
         });
         lines.extend(broken_links.take(self.limit));
+        lines.extend(service.describe_node_grant().map(|grant| format!("The {grant}.")));
         lines
     }
 

@@ -36,6 +36,9 @@ impl Explainer<'_> {
             _ if self.state.service(task.service).is_some_and(is_unmet) => {
                 "that node no longer meets the placement constraints"
             }
+            _ if self.state.service(task.service).is_some_and(|it| it.unmet_grant(node).is_some()) => {
+                "that node is no longer granted to the stack"
+            }
             // Rebalancing moves no volumes, and leaves no task without a node.
             _ if task.node.is_none() || !task.volumes.is_empty() => return None,
             _ => "this spreads the tasks more evenly",

@@ -136,6 +136,11 @@ impl RouteSpec {
     }
 }
 
+/// Returns whether `name` is `host`, or a wildcard that matches it.
+pub fn host_covers(name: &str, host: &str) -> bool {
+    name == host || host.split_once('.').is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
+}
+
 /// Returns the container ports to which `routes` forward requests.
 pub(crate) fn targets(routes: &[RouteSpec]) -> BTreeSet<u16> {
     routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.target).collect()

@@ -24,7 +24,7 @@ impl Draft<'_> {
         let others: Vec<&IpSubnet> = others.collect();
         let vips: Vec<Vip> = self.vips_on(network.id).map(|(_, vip)| vip).collect();
         for (index, block) in blocks.iter().enumerate() {
-            if !network.subnets.iter().any(|subnet| contains_subnet(subnet, block)) {
+            if !network.subnets.iter().any(|subnet| subnet.covers(block)) {
                 return Err(unavailable(block, "it is outside the network's subnets"));
             }
             if others.iter().copied().chain(&blocks[..index]).any(|other| other.overlaps(block)) {
@@ -98,10 +98,6 @@ impl Draft<'_> {
             .flat_map(|service| service.endpoint.vips.iter().map(move |vip| (service, *vip)));
         vips.filter(move |(_, vip)| vip.network == network)
     }
-}
-
-fn contains_subnet(outer: &IpSubnet, inner: &IpSubnet) -> bool {
-    outer.contains(inner.network()) && outer.prefix() <= inner.prefix()
 }
 
 #[cfg(test)]

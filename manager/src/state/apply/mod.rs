@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod conflicts;
 mod error;
+mod grants;
 mod handover;
 mod ipam;
 mod moves;
@@ -38,6 +39,7 @@ use model::{Meta, ServiceId, Timestamp};
 use super::{Command, Entry, Event, State, audit};
 pub use error::ApplyError;
 pub use objects::BRIDGE;
+pub use releases::MAX_RELEASES;
 pub use restore::restore;
 pub use stack::{StackChanges, changed_services};
 
@@ -159,6 +161,7 @@ impl Draft<'_> {
             Command::UpdateNode { node, spec, expected_version } => self.update_node(*node, spec, *expected_version),
             Command::RemoveNode { node, force, volumes } => self.remove_node_and_volumes(*node, *force, *volumes),
             Command::AbandonVolume { name, node } => self.abandon_volume(name, *node),
+            Command::ChangeGrants(change) => self.change_grants(change),
             Command::PutMove(next) => self.put_move(next),
             Command::SetManager { node, manager } => self.set_manager(*node, manager.as_ref()),
             Command::CreateService { spec, ids } => {

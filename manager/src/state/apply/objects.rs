@@ -188,6 +188,7 @@ impl Draft<'_> {
             None => self.now,
         };
 
+        service.granted_nodes = self.state.granted_nodes(&service).to_vec();
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));

@@ -14,7 +14,7 @@ use super::{ApplyError, Draft};
 use crate::state::{Event, IdSource, Recreate, State};
 
 /// Number of releases retained per stack, including the current one.
-pub(super) const MAX_RELEASES: usize = 10;
+pub const MAX_RELEASES: usize = 10;
 
 impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
@@ -277,7 +277,7 @@ impl State {
     /// Returns whether the service has a task that works, or needs none. A new service has no update to show that.
     fn works(&self, service: &Service) -> bool {
         let spec = &service.spec;
-        let has_no_node = spec.mode.is_global() && self.nodes.values().all(|node| spec.placement.unmet(node).is_some());
+        let has_no_node = spec.mode.is_global() && self.nodes.values().all(|node| !service.may_run_on(node));
         let is_idle = service.is_scheduled() || spec.mode.slots() == Some(0) || has_no_node;
         is_idle
             || self

@@ -1,4 +1,5 @@
-//! Checks for HTTP routes. A host belongs to one stack, and no service may publish a port that the proxy needs.
+//! Checks for HTTP routes. A host belongs to one stack unless grants divide it, and no service may publish a
+//! port that the proxy needs.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +7,7 @@ use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceS
 
 use super::conflicts::are_in_one_stack;
 use super::{ApplyError, Draft};
+use crate::state::State;
 use crate::state::routes::all_routes;
 
 /// More than the longest valid route name, so only an invalid name is truncated in an error.
@@ -28,13 +30,24 @@ pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
     format!("host {} belongs to {owner}; use another host, or remove its routes there first", held.host)
 }
 
+/// Returns whether a grant gives `route` to the stack of `service`, and leaves `held` to others.
+fn is_set_apart(state: &State, service: &Service, route: &RouteSpec, held: &RouteSpec) -> bool {
+    let Some(stack) = service.spec.owning_stack() else { return false };
+    let Some(grant) = state.route_grant(stack, route) else { return false };
+
+    // An exact host hides a wildcard for all paths, so only a grant of that host allows it.
+    let may_overlap = route.host == held.host || !grant.host.starts_with("*.");
+    may_overlap && state.route_grant(stack, held).is_none()
+}
+
 /// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
-fn conflict(service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
+fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
     let keeps = |service: &Service, route| !service.retiring && service.spec.routes.contains(route);
     let is_handed_over = are_in_one_stack(service, other) && !keeps(other, held);
     let holder = &other.spec;
     let name = &holder.name;
-    if service.spec.owning_stack() != holder.owning_stack() {
+    let is_divided = || is_set_apart(state, service, route, held) || is_set_apart(state, other, held, route);
+    if service.spec.owning_stack() != holder.owning_stack() && !is_divided() {
         Some(taken_by(holder, held))
     } else if route.host != held.host || !keeps(service, route) || is_handed_over {
         // Within a stack, two services have a route while one hands it over to the other.
@@ -81,7 +94,7 @@ impl Draft<'_> {
 
         for route in service.claimed_routes() {
             let mut others = self.state.routes_overlapping(&route.host).filter(|(other, _)| other.id != service.id);
-            if let Some(reason) = others.find_map(|(other, held)| conflict(service, route, other, held)) {
+            if let Some(reason) = others.find_map(|(other, held)| conflict(&self.state, service, route, other, held)) {
                 return Err(reject(spec, route, reason));
             }
         }

@@ -71,12 +71,17 @@ impl Draft<'_> {
     }
 
     fn audit_user(&mut self, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+        self.audit_setting(KIND, action, name, attributes);
+    }
+
+    /// Records a change to something that no [`Event`] identifies.
+    pub(super) fn audit_setting(&mut self, kind: &str, action: &str, name: &str, attributes: BTreeMap<String, String>) {
         self.events.insert(Event::Cluster);
         self.state.audit_log.add(AuditEvent {
             version: self.version,
             at: self.now,
             actor: self.actor.to_owned(),
-            kind: KIND.into(),
+            kind: kind.into(),
             action: action.into(),
             id: name.into(),
             name: name.into(),

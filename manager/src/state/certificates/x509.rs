@@ -51,7 +51,7 @@ pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp
     })?;
 
     let mut names = api::tls::dns_names(&leaf);
-    if !names.iter().any(|name| covers(&name.to_ascii_lowercase(), host)) {
+    if !names.iter().any(|name| model::host_covers(&name.to_ascii_lowercase(), host)) {
         names.truncate(10);
         return Err(CertificateError::WrongName { host: host.to_owned(), names: names.join(", ") });
     }
@@ -87,8 +87,4 @@ fn is_current(pair: &KeyedCertificate, now: Timestamp) -> bool {
     let validity = parsed.validity();
     let seconds = validity.not_before.timestamp() - CLOCK_SKEW_SECONDS..=validity.not_after.timestamp();
     seconds.contains(&(now.0 / 1_000_000_000))
-}
-
-fn covers(name: &str, host: &str) -> bool {
-    name == host || host.split_once('.').is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
 }

@@ -206,6 +206,7 @@ impl Command {
             Wire::RevokeUser(name) => Self::RevokeUser { name },
             Wire::RevokeAllUsers(_) => Self::RevokeAllUsers,
             Wire::ChangeCertificates(change) => Self::ChangeCertificates(change.try_into()?),
+            Wire::ChangeGrants(change) => Self::ChangeGrants(Box::new(change.try_into()?)),
             Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
@@ -389,6 +390,7 @@ impl TryFrom<wire::State> for State {
             configs,
             audit_log,
             releases,
+            grants,
             requests,
             backup_images,
             restore,
@@ -445,6 +447,10 @@ impl TryFrom<wire::State> for State {
         state.users.ca = user_ca.map(|ca| Arc::new(ca.into()));
         for user in users {
             state.users.by_name.insert(user.name.clone(), Arc::new(user.try_into()?));
+        }
+
+        for (stack, granted) in grants {
+            state.grants.insert(stack, Arc::new(granted.try_into()?));
         }
 
         for note in audit_log {

@@ -120,6 +120,7 @@ impl Command {
             Command::RevokeUser { name } => Wire::RevokeUser(name),
             Command::RevokeAllUsers => Wire::RevokeAllUsers(true),
             Command::ChangeCertificates(change) => Wire::ChangeCertificates(change.into()),
+            Command::ChangeGrants(change) => Wire::ChangeGrants((*change).into()),
             Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
                 Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
@@ -320,6 +321,7 @@ impl From<State> for wire::State {
             configs,
             audit_log,
             releases,
+            grants,
             requests,
             backup_images,
             restore,
@@ -350,6 +352,7 @@ impl From<State> for wire::State {
             users: users.by_name.values().map(|user| model::ApiUser::clone(user).into()).collect(),
             user_ca: users.ca.as_deref().cloned().map(Into::into),
             certificates: Some(certificates.into()),
+            grants: grants.into_iter().map(|(stack, grants)| (stack, types::Grants::from(&*grants))).collect(),
             requests: requests.ids().collect(),
             backup_images: backup_images.into_iter().collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {

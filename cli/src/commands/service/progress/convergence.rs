@@ -87,7 +87,7 @@ impl ConvergenceTracker {
     pub fn with_nodes(self, services: &[Service], nodes: &[Node]) -> Self {
         // A node that has not reported its description yet may turn out to be eligible.
         let is_eligible = |service: &Service, node: &Node| {
-            let meets_constraints = || service.spec.placement.unmet(node).is_none();
+            let meets_constraints = || service.may_run_on(node);
             node.state == NodeState::Unknown || node.spec.availability == Availability::Active && meets_constraints()
         };
         let is_unschedulable = |service: &&Service| {

@@ -161,6 +161,11 @@ detail: string, };
 export type Evidence = { version: 'stable' | 'canary', requests: number, errors: number, errorRate: number, clientErrors: number, clientErrorRate: number, mean: string, p95: string, };
 
 /**
+ * A line of `orca stack grant`.
+ */
+export type GrantRow = { kind: string, allowed: string, used: string, };
+
+/**
  * How an object is doing, from the least to the most urgent.
  */
 export type Health = "stopped" | "complete" | "healthy" | "starting" | "degraded" | "failing";
@@ -466,7 +471,7 @@ target: string, title: string, why: Why, };
 /**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -820,7 +825,7 @@ service: string | null, };
 /**
  * The data that the server sends for each variant of `Query`.
  */
-export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, audit: Array<EventRow>, nodeAudit: NodeAudit, };
+export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, audit: Array<EventRow>, nodeAudit: NodeAudit, };
 
 /**
  * The named volumes of all nodes.

@@ -6,6 +6,7 @@ import { LogView } from "../logs/LogView";
 import { RoutesCard } from "../routes/RouteTable";
 import { isUnhealthy, urgency } from "../services/cells";
 import { StackServiceTable } from "../services/ServiceTable";
+import { Grants } from "./Grants";
 import { Releases } from "./Releases";
 
 const CRUMBS = [{ label: "Stacks", href: "/stacks" }];
@@ -13,7 +14,7 @@ const PROJECT_TABS = [
   { id: "", label: "Overview" },
   { id: "logs", label: "Logs" },
 ];
-const STACK_TABS = [...PROJECT_TABS, { id: "releases", label: "Releases" }];
+const STACK_TABS = [...PROJECT_TABS, { id: "releases", label: "Releases" }, { id: "grants", label: "Grants" }];
 const MAX_EXPLANATIONS = 3;
 
 export function StackPage({ name, tab }: { name: string; tab?: string }) {
@@ -47,6 +48,8 @@ function Content({ stack, tab }: { stack: StackDetail; tab: string | undefined }
       return <LogView source={{ kind: "stack", id: stack.name }} />;
     case "releases":
       return <Releases stack={stack.name} />;
+    case "grants":
+      return <Grants stack={stack.name} />;
     default:
       return <Overview stack={stack} />;
   }

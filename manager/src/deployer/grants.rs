@@ -1,0 +1,173 @@
+//! Checks the ports, addresses, routes and subnets that a deployer claims against the grants of its stack (ADR 89).
+
+use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use model::grants::{Grant, RouteGrant};
+use model::{
+    AttachmentSpec, IpSubnet, NetworkSpec, PortRange, PortSpec, ROUTES_ATTRIBUTE, RouteSpec, Service, ServiceSpec,
+    UpdateState, host_covers,
+};
+
+use super::ownership::Object;
+use super::{Forbidden, Refusal, changed_stack};
+use crate::state::{Event, State};
+
+/// The ports that only root can bind, and on which hosts run their own services.
+const LOW_PORTS: PortRange = PortRange { first: 0, last: 1023 };
+
+/// A grant that a stack lacks, and the reason why it needs one.
+type Missing = (Grant, &'static str);
+
+/// Returns the command that sets `flag` for `stack`. An admin may paste it into a shell, so the value is quoted.
+pub fn command(stack: &str, flag: &str, value: &str) -> String {
+    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c));
+    let value = if is_plain { value.to_owned() } else { format!("'{}'", value.replace('\'', r"'\''")) };
+    format!("orca stack grant {stack} --{flag} {value}")
+}
+
+/// Describes how an admin shares `object` with `stack`.
+pub fn sharing(object: &str, stack: &str) -> String {
+    let label = format!("the label {SHARED_WITH_LABEL}={stack}");
+    match object.strip_prefix("network ") {
+        Some(name) => format!("`{}`, or in a stack file with {label}", command(stack, "network", name)),
+        None => label,
+    }
+}
+
+/// Returns the specs that `service` may run without another request: the newest, and the one that still serves or that
+/// a failed update would restore.
+pub fn active_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let state = service.update.as_ref().map(|update| update.state);
+    let may_return = service.fallback().is_some() || matches!(state, Some(UpdateState::Updating | UpdateState::Paused));
+    let specs = [Some(&service.spec), service.previous_spec().filter(|_| may_return)];
+    specs.into_iter().flatten().filter(move |_| !service.removing)
+}
+
+/// Checks the object that `event` names. It may keep what it already has, even if the grant was removed since.
+pub fn check(before: &State, after: &State, event: Event) -> Result<(), Refusal> {
+    let Some(stack) = changed_stack(after, event) else { return Ok(()) };
+    let claims = Claims { before, after, stack };
+    let found = match event {
+        Event::Service(id) => after.services.get(&id).map(|it| (it.spec.describe(), claims.service(it))),
+        Event::Network(id) => after.networks.get(&id).map(|it| (it.spec.describe(), claims.network(&it.spec))),
+        _ => None,
+    };
+    let Some((object, Some((grant, reason)))) = found else { return Ok(()) };
+
+    let attributes = match grant {
+        Grant::Port(_) | Grant::Address(_) => "ports",
+        Grant::Route(_) => ROUTES_ATTRIBUTE,
+        _ => "networks",
+    };
+    let (flag, value) = grant.parts();
+    let text = format!("stack {stack} has no grant for {grant}, and {reason}");
+    Err(Refusal::NotGranted {
+        object,
+        command: command(stack, flag, &value),
+        setting: Forbidden { attributes, value, text },
+    })
+}
+
+/// Finds the first grant that an object of `stack` lacks.
+struct Claims<'a> {
+    before: &'a State,
+    after: &'a State,
+    stack: &'a str,
+}
+
+impl Claims<'_> {
+    /// Nodes route a subnet to its containers, so a free choice would capture the traffic to other machines.
+    fn network(&self, spec: &NetworkSpec) -> Option<Missing> {
+        let current = self.before.network_named(&spec.name).map(|it| it.subnets.as_slice()).unwrap_or_default();
+        let subnet = spec.subnets.iter().find(|subnet| !current.contains(subnet) && !self.has_subnet(subnet))?;
+        Some((Grant::Subnet(*subnet), "by default Orca chooses the subnets"))
+    }
+
+    fn has_subnet(&self, subnet: &IpSubnet) -> bool {
+        self.after.grants_of(self.stack).subnets.iter().any(|granted| granted.covers(subnet))
+    }
+
+    fn service(&self, service: &Service) -> Option<Missing> {
+        // What an admin has given to its own spec does not pass to the deployer's containers.
+        let held = self.before.services.get(&service.id).into_iter().flat_map(active_specs);
+        let is_confined = service.confined_to().is_some();
+        let held = Vec::from_iter(held.filter(|spec| !is_confined || spec.labels.contains_key(CONFINED_LABEL)));
+
+        active_specs(service).find_map(|spec| {
+            let mut ports = spec.ports.iter().filter(|port| !held.iter().any(|it| it.ports.contains(port)));
+            let mut routes = spec.routes.iter().filter(|route| !held.iter().any(|it| it.routes.contains(route)));
+            let is_held = |on: &AttachmentSpec| held.iter().any(|it| it.network.attachments().contains(on));
+            let mut attachments = spec.network.attachments().iter().filter(|on| !is_held(on));
+
+            (ports.find_map(|port| self.address(port).or_else(|| self.port(port))))
+                .or_else(|| self.assigned_port(spec).filter(|_| service.wants_containers()))
+                .or_else(|| routes.find_map(|route| self.route(route)))
+                .or_else(|| attachments.find_map(|on| self.static_address(on)))
+        })
+    }
+
+    fn address(&self, port: &PortSpec) -> Option<Missing> {
+        let granted = &self.after.grants_of(self.stack).addresses;
+        let address = port.host_ip.filter(|address| !address.is_unspecified() && !granted.contains(address))?;
+        Some((Grant::Address(address), "by default ports are published only on the wildcard address"))
+    }
+
+    fn has_ports(&self, ports: PortRange) -> bool {
+        self.after.grants_of(self.stack).ports.iter().any(|granted| granted.covers(ports))
+    }
+
+    fn port(&self, port: &PortSpec) -> Option<Missing> {
+        let proxy = self.after.proxy_ports();
+        let wanted = port.published.map(PortRange::single).into_iter().chain(port.choose_from);
+
+        wanted.filter(|ports| !self.has_ports(*ports)).find_map(|ports| {
+            let reason = if ports.overlaps(LOW_PORTS) {
+                "ports below 1024 are reserved for the host"
+            } else if [proxy.http, proxy.https].into_iter().any(|it| ports.overlaps(PortRange::single(it))) {
+                "it is reserved for the proxy"
+            } else if self.after.is_port_granted_elsewhere(self.stack, ports) {
+                "it is granted to another stack"
+            } else {
+                return None;
+            };
+            Some((Grant::Port(ports), reason))
+        })
+    }
+
+    /// The allocator gives a declared port precedence over one that it assigned, or that an old revision still has.
+    fn assigned_port(&self, spec: &ServiceSpec) -> Option<Missing> {
+        let declares = |spec: &ServiceSpec, port: &PortSpec| {
+            spec.ports.iter().any(|it| it.published == port.published && it.protocol == port.protocol)
+        };
+
+        let mut others = self.after.services.values().filter(|it| it.spec.owning_stack() != Some(self.stack));
+        let taken = others.find_map(|other| {
+            let taken = other.endpoint.ports.iter().filter(|port| declares(spec, port) && !declares(&other.spec, port));
+            taken.filter_map(|port| port.published).map(PortRange::single).find(|ports| !self.has_ports(*ports))
+        })?;
+        Some((Grant::Port(taken), "a service outside the stack uses it"))
+    }
+
+    /// A host is no longer free once any part of it is granted, because a route there could block the grant.
+    fn route(&self, route: &RouteSpec) -> Option<Missing> {
+        let others = self.after.grants.iter().filter(|(other, _)| other.as_str() != self.stack);
+        let mut hosts = others.flat_map(|(_, grants)| &grants.routes).map(|grant| &grant.host);
+        let is_reserved = hosts.any(|host| host_covers(host, &route.host) || host_covers(&route.host, host));
+        if !is_reserved || self.after.route_grant(self.stack, route).is_some() {
+            return None;
+        }
+
+        let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
+        Some((Grant::Route(grant), "another stack has a grant on that host"))
+    }
+
+    /// On a shared network, a static address could take over a neighbour's VIP or former address.
+    fn static_address(&self, on: &AttachmentSpec) -> Option<Missing> {
+        let own = self.after.network_of(on).filter(|network| network.spec.owning_stack() == Some(self.stack));
+        let own = own.map(|network| network.subnets.as_slice()).unwrap_or_default();
+
+        let addresses = on.ipv4_address.into_iter().chain(on.ipv6_address);
+        let mut wanted = addresses.filter_map(|it| IpSubnet::new(it, if it.is_ipv4() { 32 } else { 128 }));
+        let address = wanted.find(|it| !own.iter().any(|subnet| subnet.covers(it)) && !self.has_subnet(it))?;
+        Some((Grant::Subnet(address), "that static address is outside the stack's own networks"))
+    }
+}

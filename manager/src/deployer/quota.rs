@@ -1,0 +1,229 @@
+//! Measures what a stack uses, and checks a deployer's change against its quota (ADR 89).
+
+use std::collections::BTreeMap;
+
+use api::types;
+use model::grants::Resource;
+use model::{
+    NetworkSpec, ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Task, TaskSpec,
+    TaskState,
+};
+use prost::Message;
+
+use super::grants::{active_specs, command};
+use super::ownership::Object;
+use super::{Forbidden, Refusal};
+use crate::state::{MAX_RELEASES, State};
+
+/// Sizes are rounded up to this unit, which bounds the number of objects.
+const BLOCK_BYTES: u64 = 4096;
+/// The copies of its spec for which a service is charged in advance: two revisions, and those of its task history.
+const SPEC_COPIES: u64 = 8;
+/// A route counts once more for this many bytes of secrets, because all routes share one size limit.
+const ROUTE_BYTES: usize = 16 << 10;
+
+/// What each object of a stack uses, by the object's kind and name.
+type Shares = BTreeMap<String, u64>;
+
+/// Returns how much of `resource` counts against the quota of `stack`.
+pub fn usage(state: &State, stack: &str, resource: Resource) -> u64 {
+    total(state, stack, resource, &shares(state, stack, resource))
+}
+
+/// Checks that a change leaves `stack` within each limit, or at least does not increase its usage.
+pub fn check(before: &State, after: &State, stack: &str) -> Result<(), Refusal> {
+    for resource in Resource::ALL {
+        if let Some(limit) = after.grants_of(stack).quota.limit(resource) {
+            check_container_limits(before, after, stack, resource)?;
+            check_total(before, after, stack, resource, limit)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_total(before: &State, after: &State, stack: &str, resource: Resource, limit: u64) -> Result<(), Refusal> {
+    let new = shares(after, stack, resource);
+    let needed = total(after, stack, resource, &new);
+    if needed <= limit {
+        return Ok(());
+    }
+
+    let old = shares(before, stack, resource);
+    if needed <= total(before, stack, resource, &old) {
+        return Ok(());
+    }
+
+    let cause = new.into_iter().max_by_key(|(object, used)| used.saturating_sub(old.get(object).copied().unwrap_or(0)));
+    let needed = resource.format(needed);
+    let text = format!("stack {stack} would exceed its {resource} quota of {} with {needed}", resource.format(limit));
+    Err(Refusal::NotGranted {
+        object: cause.map_or_else(|| format!("stack {stack}"), |(object, _)| object),
+        setting: Forbidden::new(attributes(resource), text),
+        command: command(stack, resource.as_str(), &needed),
+    })
+}
+
+/// Rejects additional tasks that have no limit on a resource with a quota.
+fn check_container_limits(before: &State, after: &State, stack: &str, resource: Resource) -> Result<(), Refusal> {
+    if !matches!(resource, Resource::Memory | Resource::Cpus) {
+        return Ok(());
+    }
+
+    let unlimited = |state: &State, service: &Service| {
+        of_tasks(state, service, resource, |it| u64::from(limit_and_reservation(it, resource).0 == 0))
+    };
+    let has_more = |service: &&Service| {
+        unlimited(after, service) > before.services.get(&service.id).map_or(0, |old| unlimited(before, old))
+    };
+    let Some(service) = services(after, stack).find(has_more) else { return Ok(()) };
+
+    let text = format!("stack {stack} has a {resource} quota, so each task needs deploy.resources.limits.{resource}");
+    Err(Refusal::NotGranted {
+        object: service.spec.describe(),
+        setting: Forbidden::new(attributes(resource), text),
+        command: command(stack, resource.as_str(), "0"),
+    })
+}
+
+fn attributes(resource: Resource) -> &'static str {
+    match resource {
+        Resource::Replicas => "deploy.replicas,scale,deploy.mode",
+        Resource::Memory => "deploy.resources.limits.memory,mem_limit,deploy.resources",
+        Resource::Cpus => "deploy.resources.limits.cpus,cpus,deploy.resources",
+        Resource::Ports => "ports",
+        Resource::Routes => ROUTES_ATTRIBUTE,
+        Resource::StoredBytes | Resource::Networks => "",
+    }
+}
+
+fn sum(amounts: impl Iterator<Item = u64>) -> u64 {
+    amounts.fold(0, u64::saturating_add)
+}
+
+fn total(state: &State, stack: &str, resource: Resource, shares: &Shares) -> u64 {
+    let history = (resource == Resource::StoredBytes).then(|| history_bytes(state, stack));
+    sum(shares.values().copied().chain(history))
+}
+
+fn services<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+    state.services.values().filter(move |service| service.spec.owning_stack() == Some(stack))
+}
+
+fn shares(state: &State, stack: &str, resource: Resource) -> Shares {
+    let mut shares = Shares::new();
+    // A superseded secret or config has the name of its successor.
+    let mut add = |object: String, amount: u64| *shares.entry(object).or_default() += amount;
+    services(state, stack).for_each(|it| add(it.spec.describe(), of_service(state, it, resource)));
+
+    let networks = state.networks.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+    if resource == Resource::Networks {
+        networks.for_each(|it| add(it.describe(), 1));
+    } else if resource == Resource::StoredBytes {
+        networks.for_each(|it| add(it.describe(), network_bytes(it)));
+        let secrets = state.secrets.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+        secrets.for_each(|it| add(it.describe(), file_bytes(it, it.size())));
+        let configs = state.configs.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
+        configs.for_each(|it| add(it.describe(), file_bytes(it, it.size())));
+    }
+    shares
+}
+
+fn of_service(state: &State, service: &Service, resource: Resource) -> u64 {
+    let specs = active_specs(service);
+    match resource {
+        Resource::Replicas => of_tasks(state, service, resource, |_| 1),
+        // A reservation keeps other stacks off a node, even if the task never uses it.
+        Resource::Memory | Resource::Cpus => of_tasks(state, service, resource, |it| {
+            let (limit, reservation) = limit_and_reservation(it, resource);
+            limit.max(reservation)
+        }),
+        Resource::StoredBytes => service_bytes(state, service),
+        Resource::Networks => 0,
+        Resource::Ports => specs.map(|spec| spec.ports.len() as u64).max().unwrap_or(0),
+        Resource::Routes => specs.map(|spec| sum(spec.routes.iter().map(|it| of_route(state, it)))).max().unwrap_or(0),
+    }
+}
+
+fn of_route(state: &State, route: &RouteSpec) -> u64 {
+    let bytes: usize = route.secrets().filter_map(|name| state.secret_named(name)).map(|it| it.spec.size()).sum();
+    1 + (bytes / ROUTE_BYTES) as u64
+}
+
+fn limit_and_reservation(Resources { limits, reservations }: &Resources, resource: Resource) -> (u64, u64) {
+    match resource {
+        Resource::Cpus => (limits.nano_cpus.unwrap_or(0), reservations.nano_cpus),
+        _ => (limits.memory.unwrap_or(0), reservations.memory),
+    }
+}
+
+/// Sums `cost` over the tasks that `service` has, or may get without another request.
+fn of_tasks(state: &State, service: &Service, resource: Resource, cost: impl Fn(&Resources) -> u64) -> u64 {
+    let count = |spec: &ServiceSpec| match spec.mode {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } if resource != Resource::Replicas => {
+            u64::from(total_completions.min(max_concurrent.max(1)))
+        }
+        _ => slots(state, service, spec) + u64::from(spec.canary_replicas()),
+    };
+    // The serving revision runs with the newest replica count.
+    let newest = count(&service.spec);
+    let declared = active_specs(service).map(|it| count(it).max(newest).saturating_mul(cost(&it.container.resources)));
+
+    // A deployer chooses how long its tasks take to stop, so they count until they have.
+    let existing = |is_counted: fn(&Task) -> bool| {
+        let placed = state.tasks_of(service.id).filter(|it| it.node.is_some() && !it.status.state.is_terminal());
+        sum(placed.filter(|it| is_counted(it)).map(|it| cost(&it.spec.container.resources)))
+    };
+    let running = existing(|task| task.desired == TaskState::Running);
+    declared.fold(running, u64::max).saturating_add(existing(|task| !task.is_live()))
+}
+
+fn slots(state: &State, service: &Service, spec: &ServiceSpec) -> u64 {
+    let nodes = state.nodes.values().filter(|it| spec.placement.unmet(it).or(service.unmet_grant(it)).is_none());
+    spec.mode.slots().map_or_else(|| nodes.count().max(1) as u64, u64::from)
+}
+
+fn blocks(bytes: usize) -> u64 {
+    (bytes as u64).max(1).next_multiple_of(BLOCK_BYTES)
+}
+
+fn spec_bytes(spec: &ServiceSpec) -> u64 {
+    blocks(types::ServiceSpec::from(spec.clone()).encoded_len())
+}
+
+fn network_bytes(spec: &NetworkSpec) -> u64 {
+    blocks(types::NetworkSpec::from(spec.clone()).encoded_len())
+}
+
+fn text_bytes<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
+    texts.map(|text| size_of::<String>() + text.len()).sum()
+}
+
+fn file_bytes(spec: &impl Object, payload: usize) -> u64 {
+    blocks(payload + text_bytes(spec.labels().keys().chain(spec.labels().values())))
+}
+
+/// History is charged in advance, so that an update that makes nothing larger does not increase the usage.
+fn service_bytes(state: &State, service: &Service) -> u64 {
+    let mut older = BTreeMap::from_iter(state.tasks_of(service.id).map(|task| (task.spec_version, &task.spec)));
+    older.remove(&service.spec_version);
+    let older = older.into_values().map(|spec| blocks(types::TaskSpec::from(TaskSpec::clone(spec)).encoded_len()));
+
+    let current = spec_bytes(&service.spec);
+    let specs = current + sum(older.chain(service.previous_spec().map(spec_bytes)));
+
+    let runs = service.spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history));
+    let finished_tasks = runs.saturating_mul(slots(state, service, &service.spec));
+    specs.max(current * SPEC_COPIES).saturating_add(finished_tasks.saturating_mul(BLOCK_BYTES))
+}
+
+/// Charges for a full history, in which no release is smaller than the newest.
+fn history_bytes(state: &State, stack: &str) -> u64 {
+    let sizes = Vec::from_iter(state.releases.get(stack).into_iter().flatten().map(|it| release_bytes(it)));
+    let newest = sizes.last().copied().unwrap_or(0);
+    sum((0..MAX_RELEASES).map(|index| sizes.get(index).map_or(newest, |size| newest.max(*size))))
+}
+
+fn release_bytes(release: &Release) -> u64 {
+    let objects = release.services.iter().map(spec_bytes).chain(release.networks.iter().map(network_bytes));
+    sum(objects) + blocks(text_bytes(release.keep_replicas.iter()))
+}

@@ -1,0 +1,248 @@
+//! Tests of grants and quotas.
+
+use model::grants::{GrantChange, Resource};
+use model::{AttachmentSpec, NetworkMode, PortRange, PortSpec, ServiceMode, ServiceSpec, Stack};
+
+use super::{Case, assert_denied, cluster, deploy, other_stack, pair, run, web};
+use crate::deployer::{Refusal, usage};
+use crate::state::{Command, Entry, IdSource, codec};
+use crate::test_fixture::{STACK, TestCluster, config, config_file, hourly, network, node, on, port, replicas, stack};
+
+fn change(stack: &str, edit: impl FnOnce(&mut GrantChange)) -> Command {
+    let mut change = GrantChange { stack: stack.into(), ..GrantChange::default() };
+    edit(&mut change);
+    Command::ChangeGrants(Box::new(change))
+}
+
+fn grant(world: &mut TestCluster, stack: &str, item: &str) {
+    world.apply([change(stack, |it| it.add.push(item.parse().unwrap()))]);
+}
+
+fn limit(world: &mut TestCluster, resource: Resource, limit: u64) {
+    world.apply([change(STACK, |it| it.limits = [(resource, limit)].into())]);
+}
+
+fn deploy_web(world: &mut TestCluster, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), Refusal> {
+    deploy(world, stack([web(edit)]))
+}
+
+#[test]
+fn shared_things_need_the_grant_that_the_refusal_names() {
+    let cases: &[Case<Stack>] = &[
+        ("port 22", |it| it.services[0].ports = vec![port(Some(22))]),
+        ("port 9000", |it| it.services[0].ports = vec![port(Some(9000))]),
+        ("port 1000-1100", |it| {
+            let choose_from = Some(PortRange { first: 1000, last: 1100 });
+            it.services[0].ports = vec![PortSpec { choose_from, ..port(None) }];
+        }),
+        ("address 127.0.0.1", |it| {
+            it.services[0].ports = vec![PortSpec { host_ip: "127.0.0.1".parse().ok(), ..port(Some(8080)) }];
+        }),
+        ("subnet 10.200.0.0/24", |it| it.networks[0].subnets = vec!["10.200.0.0/24".parse().unwrap()]),
+        ("route a.blog.test", |it| it.services[0].routes = vec!["a.blog.test:80".parse().unwrap()]),
+    ];
+
+    for (item, edit) in cases {
+        let mut world = cluster();
+        grant(&mut world, "blog", "port 9000-9009");
+        grant(&mut world, "blog", "route *.blog.test");
+        let mut wanted = stack([web(|_| ())]);
+        edit(&mut wanted);
+
+        assert_denied(deploy(&mut world, wanted.clone()), &format!("`orca stack grant shop --{item}`"));
+        grant(&mut world, STACK, item);
+        deploy(&mut world, wanted).unwrap();
+    }
+}
+
+#[test]
+fn suggested_command_is_safe_to_paste() {
+    let command = crate::deployer::grants::command(STACK, "route", "a.test/'$(id)");
+    assert_eq!(command, r"orca stack grant shop --route 'a.test/'\''$(id)'");
+}
+
+#[test]
+fn shared_network_does_not_include_its_addresses() {
+    let mut world = TestCluster::joined();
+    let spec = Box::new(model::NetworkSpec { stack: None, ..network("front", &["10.9.0.0/24"]) });
+    world.apply([Command::CreateNetwork { spec, ids: IdSource::new(77) }]);
+    let fixed = |it: &mut ServiceSpec| {
+        let attachment = AttachmentSpec { ipv4_address: "10.9.0.50".parse().ok(), ..on("front") };
+        it.network = NetworkMode::Networks(vec![attachment]);
+    };
+
+    for item in ["network front", "subnet 10.9.0.50/32"] {
+        assert_denied(deploy_web(&mut world, fixed), &format!("--{item}"));
+        grant(&mut world, STACK, item);
+    }
+    deploy_web(&mut world, fixed).unwrap();
+
+    world.apply([change(STACK, |it| it.reset = true)]);
+    assert_eq!(world.state.networks_shared_with(STACK).count(), 0);
+}
+
+#[test]
+fn assigned_ports_neither_take_nor_lose_those_of_other_stacks() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].ports = vec![port(None)];
+    world.up(other).unwrap();
+    world.reconcile();
+    grant(&mut world, "blog", "port 30001");
+
+    assert!(deploy_web(&mut world, |it| it.ports = vec![port(Some(30000))]).is_err());
+    deploy_web(&mut world, |it| it.ports = vec![port(None)]).unwrap();
+    world.reconcile();
+    assert_eq!(world.service("web").endpoint.ports[0].published, Some(30002));
+}
+
+#[test]
+fn path_grant_shares_only_that_path_of_a_host() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].routes = vec!["a.test:80".parse().unwrap()];
+    world.up(other.clone()).unwrap();
+    grant(&mut world, STACK, "route a.test/shop");
+
+    for (route, is_allowed) in [("a.test/shopping:80", false), ("a.test:80", false), ("a.test/shop/cart:80", true)] {
+        let result = deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]);
+        assert_eq!(result.is_ok(), is_allowed, "{route}: {result:?}");
+    }
+
+    world.up(other).unwrap();
+    assert!(world.try_apply([change(STACK, |it| it.reset = true)]).is_err(), "the host is still shared");
+}
+
+#[test]
+fn rollback_cannot_regain_a_revoked_grant() {
+    let mut world = TestCluster::new(1);
+    grant(&mut world, STACK, "port 25");
+    for published in [25, 2525] {
+        deploy_web(&mut world, |it| it.ports = vec![port(Some(published))]).unwrap();
+        world.finish();
+    }
+
+    world.apply([change(STACK, |it| it.reset = true)]);
+    let rollback = Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) };
+    assert_denied(run(&mut world, rollback), "--port 25");
+}
+
+#[test]
+fn default_quota_bounds_each_kind_of_usage() {
+    let cases: &[Case<Stack>] = &[
+        ("--replicas 501", |it| it.services[0].mode = replicas(501)),
+        ("--replicas 600", |it| {
+            let canary = model::CanaryConfig { weight: 0, promote: model::Promotion::Manual, ..Default::default() };
+            it.services[0].update_config_mut().unwrap().canary = Some(canary);
+            it.services[0].mode = replicas(300);
+        }),
+        ("--stored-bytes", |it| {
+            let mut job = hourly(web(|_| ()));
+            job.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 100 };
+            job.schedule.as_mut().unwrap().history = 100;
+            it.services = vec![job];
+        }),
+        ("--stored-bytes", |it| {
+            it.configs.extend((0..17).map(|n| config(&format!("shop_{n}"), &"x".repeat(1_000_000))))
+        }),
+        ("--max-networks 17", |it| it.networks.extend((0..16).map(|n| network(&format!("shop_{n}"), &[])))),
+        ("--max-ports 129", |it| it.services[0].ports.extend((0..129).map(|n| port(Some(8000 + n))))),
+        ("--max-routes 51", |it| {
+            it.services[0].routes = (0..51).map(|n| format!("h{n}.test:80").parse().unwrap()).collect();
+        }),
+    ];
+
+    for (expected, edit) in cases {
+        let mut wanted = stack([web(|_| ())]);
+        edit(&mut wanted);
+        assert_denied(deploy(&mut TestCluster::new(1), wanted), expected);
+    }
+}
+
+#[test]
+fn stack_above_its_quota_can_be_updated_shrunk_and_removed() {
+    let mut world = TestCluster::new(1);
+    let release = |count: u32, version: u32| {
+        stack([ServiceSpec { mode: replicas(count), ..web(|it| it.container.env = pair("V", &version.to_string())) }])
+    };
+    deploy(&mut world, release(3, 0)).unwrap();
+    world.finish();
+    Resource::ALL.into_iter().for_each(|resource| limit(&mut world, resource, 1));
+
+    assert_denied(deploy(&mut world, release(4, 0)), "replicas quota of 1 with 4");
+    for version in 0..12 {
+        deploy(&mut world, release(2, version)).unwrap();
+        world.finish();
+    }
+    run(&mut world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() }).unwrap();
+}
+
+#[test]
+fn memory_quota_counts_serving_revisions_and_stopping_tasks() {
+    let mut world = TestCluster::new(1);
+    let sized = |count: u32, mebibytes: u64| {
+        let spec = web(|it| it.container.resources.limits.memory = Some(mebibytes << 20));
+        stack([ServiceSpec { mode: replicas(count), ..spec }])
+    };
+    limit(&mut world, Resource::Memory, 100 << 20);
+
+    assert_denied(deploy(&mut world, sized(1, 0)), "needs deploy.resources.limits.memory");
+    deploy(&mut world, sized(1, 100)).unwrap();
+    world.finish();
+    assert_denied(deploy(&mut world, sized(10, 10)), "--memory 1000MiB");
+
+    deploy(&mut world, sized(0, 100)).unwrap();
+    world.reconcile();
+    assert_eq!(usage(&world.state, STACK, Resource::Memory), 100 << 20);
+    world.finish();
+    assert_eq!(usage(&world.state, STACK, Resource::Memory), 0);
+}
+
+#[test]
+fn later_node_grant_moves_only_confined_services() {
+    for (mode, is_confined) in [(replicas(2), true), (ServiceMode::Global, true), (replicas(2), false)] {
+        let mut world = TestCluster::new(2);
+        let wanted = stack([web(|it| it.mode = mode)]);
+        if is_confined {
+            deploy(&mut world, wanted).unwrap();
+        } else {
+            world.up(wanted).unwrap();
+        }
+        world.finish();
+
+        grant(&mut world, STACK, &format!("node node.id=={}", node(2)));
+        world.finish();
+        let uses = |number| world.live("web").iter().any(|task| task.node == Some(node(number)));
+        assert_eq!(uses(1), !is_confined, "{mode:?}");
+        assert!(uses(2), "{mode:?}");
+    }
+}
+
+#[test]
+fn replacing_a_config_cannot_bypass_the_node_grant() {
+    let mut world = TestCluster::new(1);
+    let spec = web(|it| it.container.configs = vec![config_file("shop_sh")]);
+    world.up(Stack { configs: vec![config("shop_sh", "good")], ..stack([spec]) }).unwrap();
+
+    let planted = Stack { configs: vec![config("shop_sh", "evil")], ..stack([]) };
+    assert_denied(deploy(&mut world, planted), "a spec that an admin wrote");
+}
+
+#[test]
+fn grants_are_set_by_admins_and_survive_the_log_and_snapshots() {
+    let mut world = TestCluster::new(1);
+    let items = ["port 1-9", "address ::1", "route *.a.test/b", "subnet 10.0.0.0/8", "node node.role == worker"];
+    let command = change(STACK, |it| {
+        it.add = items.iter().map(|item| item.parse().unwrap()).collect();
+        it.limits = [(Resource::Cpus, 7), (Resource::Routes, 0)].into();
+    });
+    assert_denied(run(&mut world, command.clone()), "admin role");
+
+    let entry = Entry::new(world.now, vec![command.clone()]);
+    assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
+
+    world.apply([command]);
+    let restored = codec::decode_state(&codec::encode_state(&world.state)).unwrap();
+    assert_eq!(restored.grants, world.state.grants);
+    assert_eq!(Vec::from_iter(restored.grants_of(STACK).items().map(|it| it.to_string())), items);
+}

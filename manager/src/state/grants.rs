@@ -1,0 +1,42 @@
+//! Queries for the grants of stacks (ADR 89).
+
+use std::sync::LazyLock;
+
+use model::grants::{Grants, RouteGrant, shared_with};
+use model::{Constraint, Network, PortRange, RouteSpec, Service};
+
+use super::State;
+
+impl State {
+    /// Returns what the deployers of `stack` may use.
+    pub fn grants_of(&self, stack: &str) -> &Grants {
+        static DEFAULT: LazyLock<Grants> = LazyLock::new(Grants::default);
+        self.grants.get(stack).map_or(&*DEFAULT, |grants| &**grants)
+    }
+
+    /// Returns the value that [`Service::granted_nodes`] must have.
+    pub(super) fn granted_nodes(&self, service: &Service) -> &[Constraint] {
+        service.confined_to().map(|stack| self.grants_of(stack).nodes.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns the networks whose label shares them with `stack`.
+    pub fn networks_shared_with(&self, stack: &str) -> impl Iterator<Item = &Network> {
+        self.networks.values().filter(move |network| shared_with(&network.spec.labels).any(|it| it == stack))
+    }
+
+    /// Returns whether one of `ports` is granted to a stack other than `stack`.
+    pub fn is_port_granted_elsewhere(&self, stack: &str, ports: PortRange) -> bool {
+        let others = self.grants.iter().filter(|(other, _)| other.as_str() != stack);
+        others.flat_map(|(_, grants)| &grants.ports).any(|granted| granted.overlaps(ports))
+    }
+
+    /// Returns the grant that gives `route` to `stack`. As in the proxy, an exact host takes precedence over a
+    /// wildcard, and then the longest path does, so another stack's more specific grant takes the route away.
+    pub fn route_grant(&self, stack: &str, route: &RouteSpec) -> Option<&RouteGrant> {
+        let rank = |grant: &RouteGrant| (grant.host == route.host, grant.path.len());
+        let own = self.grants_of(stack).routes.iter().filter(|it| it.covers(route)).max_by_key(|it| rank(it))?;
+
+        let mut all = self.grants.values().flat_map(|grants| &grants.routes);
+        all.all(|other| !other.covers(route) || rank(other) <= rank(own)).then_some(own)
+    }
+}
