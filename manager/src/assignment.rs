@@ -55,7 +55,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         volumes: volumes::all_bindings(state, node),
         images: shared.images(state),
         data_path_port: data_path_port(state),
-        hosts: routes::credentials(state, state.route_hosts()),
+        hosts: routes::credentials(state, node, state.route_hosts()),
         proxy_ports: state.proxy_ports(),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
     }
@@ -223,7 +223,7 @@ pub(crate) fn is_address_owned_by(network: &Network, address: IpAddr, node: Node
 /// Returns the WireGuard endpoint of a member. A node without a key has not joined yet, or has left.
 fn peer(node: &Node) -> Option<WireGuardEndpoint> {
     let endpoint = node.description.mesh.filter(|_| !node.key.is_empty())?;
-    Some(WireGuardEndpoint { stale_since: node.stale_since, ..endpoint })
+    Some(WireGuardEndpoint { stale_since: node.stale_since, terminates_tls: node.terminates_tls(), ..endpoint })
 }
 
 /// Returns whether the network is confined to each node: every node has a separate bridge or link, so Orca does not

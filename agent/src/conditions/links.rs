@@ -115,6 +115,7 @@ mod tests {
             images: None,
             mtu: None,
             stale_since: None,
+            terminates_tls: false,
         };
 
         Arc::new(Assignments {

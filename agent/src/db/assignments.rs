@@ -84,6 +84,13 @@ impl StoredAssignments {
         if (&before.secrets, &before.configs, &before.hosts) != (&next.secrets, &next.configs, &next.hosts)
             || !with_contents && self.secret_store.has_key()
         {
+            // The database may keep the old row in a free page.
+            if loses_tls_key(&before, &next)
+                && let Err(error) = self.secret_store.delete_key()
+            {
+                tracing::error!(%error, "failed to erase the TLS keys that this node no longer needs");
+            }
+
             let stored = self.encrypted_row(&next);
             if stored.is_none() {
                 (next.secrets, next.configs, next.hosts) = Default::default();
@@ -119,6 +126,12 @@ impl StoredAssignments {
             }
         }
     }
+}
+
+/// Returns whether a host that is still routed no longer comes with its private key.
+fn loses_tls_key(before: &Assignments, next: &Assignments) -> bool {
+    let mut keyless = next.hosts.iter().filter(|(_, credentials)| credentials.certificate.is_none());
+    keyless.any(|(host, _)| before.hosts.get(host).is_some_and(|old| old.certificate.is_some()))
 }
 
 fn task_key(task: &TaskId) -> Key {

@@ -176,6 +176,7 @@ fn network_and_secret() -> Assignments {
         images: None,
         mtu: None,
         stale_since: None,
+        terminates_tls: false,
     };
 
     let secret = SecretData::new(b"a-very-secret-word".to_vec());
@@ -289,6 +290,12 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
         assert!(db.assigned.lock().change(&assigned, true).is_empty());
+
+        // A node that stops terminating TLS can no longer decrypt its earlier rows.
+        let old_key = std::fs::read(&key).unwrap();
+        assigned.hosts.get_mut("a.test").unwrap().certificate = None;
+        db.save_assigned(&assigned, true);
+        assert_ne!(std::fs::read(&key).unwrap(), old_key);
 
         // Simulate enabling autolock: the key is deleted, and tasks that need secrets have to wait.
         assigned.tasks.remove(&other.id);

@@ -424,6 +424,7 @@ impl ApplyLoop {
                     images: None,
                     mtu: Some(self.controller.mesh_mtu()),
                     stale_since: None,
+                    terminates_tls: false,
                 }),
                 None,
             ),

@@ -245,7 +245,7 @@ fn plan_proxy(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<ProxyPlan> {
             targets.extend(addresses.map(|address| SocketAddr::new(address, port)));
         }
     }
-    Some(ProxyPlan { ports: [proxy_ports.http, proxy_ports.https].into(), targets })
+    Some(ProxyPlan { ports: [proxy_ports.http, proxy_ports.https].into(), https_port: proxy_ports.https, targets })
 }
 
 /// Returns the container's ports that are the targets of its service's routes.

@@ -150,7 +150,15 @@ pub(super) fn with_inputs<T>(
 pub(super) fn peer(number: u8, stale_since: Option<u64>) -> (NodeId, model::WireGuardEndpoint) {
     let key = model::MeshKey::new([number; 32]);
     let address = [192, 0, 2, number].into();
-    let endpoint = model::WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since };
+    let endpoint = model::WireGuardEndpoint {
+        key,
+        address,
+        port: 2378,
+        images: None,
+        mtu: None,
+        stale_since,
+        terminates_tls: false,
+    };
     (NodeId::from_random(number.into()), endpoint)
 }
 
@@ -236,6 +244,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         images: None,
         mtu: Some(1400),
         stale_since: None,
+        terminates_tls: false,
     };
 
     let other = NodeId::from_random(2);

@@ -1,13 +1,14 @@
 //! Derives the proxy's configuration from the node's assignments. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use model::proxy::{ProxyBackend, ProxyConfig, RoutedService};
-use model::{Assignments, Attachment, Backend, NodeId, ServiceEndpoint, Task, TaskId, TaskStatus};
-use net::peers::assign_zones;
+use model::proxy::{ProxyBackend, ProxyConfig, RelayConfig, RoutedService, TlsTerminator};
+use model::{Assignments, Attachment, Backend, NodeId, RouteTls, ServiceEndpoint, Task, TaskId, TaskStatus};
+use net::peers::{ConntrackZone, TRANSIT_SOURCE, assign_zones};
+use net::plan::Family;
 
-use crate::worker::refresh_own_backends;
+use crate::worker::{is_of_project, refresh_own_backends};
 
 /// What the proxy's own node knows without the managers.
 pub struct LocalFacts {
@@ -54,7 +55,32 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
         service.routes.retain(|route| taken.insert(route.name()));
     }
 
-    ProxyConfig { ports: assigned.proxy_ports, ingress_device, services, hosts: assigned.hosts.clone() }
+    let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &zones) };
+    ProxyConfig { ports: assigned.proxy_ports, ingress_device, services, hosts: assigned.hosts.clone(), relay }
+}
+
+fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>) -> RelayConfig {
+    let routes = |of_projects: bool| {
+        assigned.endpoints.values().filter(move |it| is_of_project(it) == of_projects).flat_map(|it| &it.routes)
+    };
+    let own: BTreeSet<&String> = routes(true).map(|route| &route.host).collect();
+    let shared = routes(false).filter(|route| route.tls != RouteTls::Off && !own.contains(&route.host));
+
+    let terminators = zones.iter().filter_map(|(node, zone)| {
+        let peer = assigned.peers.get(node).filter(|peer| peer.terminates_tls)?;
+        Some(TlsTerminator {
+            address: SocketAddr::new(Family::V4.zone_next_hop(*zone), assigned.proxy_ports.https),
+            source: Some(zone.proxy_source()),
+            is_stale: peer.stale_since.is_some(),
+        })
+    });
+
+    RelayConfig {
+        hosts: shared.map(|route| route.host.clone()).collect(),
+        terminators: terminators.collect(),
+        // Without peers, the node has no rules that protect this address.
+        trusted_source: (!zones.is_empty()).then_some(TRANSIT_SOURCE),
+    }
 }
 
 /// Returns the configuration for a proxy that starts before a manager has responded. It omits the tasks of other nodes,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use manager::state::Command;
 use model::{
-    AddressClaim, Attachment, ContainerStatus, NodeDescription, ReservationStatus, StandaloneEndpoint, TaskState,
+    AddressClaim, Attachment, ContainerStatus, Node, NodeDescription, ReservationStatus, StandaloneEndpoint, TaskState,
     TaskStatus, WireGuardEndpoint,
 };
 
@@ -25,6 +25,7 @@ pub const ATTACKS: &[(&str, Attack)] = &[
     ("take a service's DNS name", take_service_name),
     ("claim the address of the victim's task", claim_victim_address),
     ("take the victim's mesh endpoint or key", impersonate_in_mesh),
+    ("claim to terminate TLS", claim_to_terminate_tls),
     ("send control characters", send_escapes),
     ("send a huge description", send_huge_description),
     ("flood the log", flood),
@@ -132,6 +133,13 @@ fn impersonate_in_mesh(scenario: &mut Scenario) {
         }
     };
     scenario.send_forged_description(|sent| sent.mesh = sent.mesh.map(forge));
+}
+
+fn claim_to_terminate_tls(scenario: &mut Scenario) {
+    scenario.send_forged_description(|sent| {
+        sent.labels.insert(Node::TERMINATE_TLS_LABEL.into(), "true".into());
+        sent.mesh = sent.mesh.map(|own| WireGuardEndpoint { terminates_tls: true, ..own });
+    });
 }
 
 fn send_escapes(scenario: &mut Scenario) {

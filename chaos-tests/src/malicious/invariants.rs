@@ -15,6 +15,7 @@ pub type Invariant = fn(&Scenario) -> Result<(), String>;
 pub const INVARIANTS: &[(&str, Invariant)] = &[
     ("labels", inherits_no_labels),
     ("secrets", gets_no_other_secrets),
+    ("keys", terminates_no_tls),
     ("networks", joins_no_other_networks),
     ("reports", changes_no_other_tasks),
     ("addresses", has_only_leased_addresses),
@@ -50,6 +51,15 @@ fn inherits_no_labels(scenario: &Scenario) -> Result<(), String> {
 fn gets_no_other_secrets(scenario: &Scenario) -> Result<(), String> {
     require(scenario.assignments_of(scenario.victim).secrets.len() == 1, "the victim did not receive its secret")?;
     require(scenario.assignments_of(scenario.attacker).secrets.is_empty(), "the attacker received a secret")
+}
+
+fn terminates_no_tls(scenario: &Scenario) -> Result<(), String> {
+    let has_key = |node| scenario.assignments_of(node).hosts.values().any(|host| host.certificate.is_some());
+    require(has_key(scenario.victim), "the selected worker did not receive the TLS key")?;
+    require(!has_key(scenario.attacker), "the attacker received a TLS key")?;
+
+    let peers = scenario.assignments_of(scenario.victim).peers;
+    require(peers.get(&scenario.attacker).is_none_or(|peer| !peer.terminates_tls), "nodes relay TLS to the attacker")
 }
 
 fn joins_no_other_networks(scenario: &Scenario) -> Result<(), String> {

@@ -5,7 +5,9 @@ use manager::assignment::assignments;
 use manager::authz::Caller;
 use manager::state::Command;
 use manager::worker_input::{Account, Join, Sender, assign_id, validate_description, validate_status};
-use model::{Assignments, Availability, NodeDescription, NodeId, NodeRole, StandaloneEndpoint, TaskId, TaskStatus};
+use model::{
+    Assignments, Availability, Node, NodeDescription, NodeId, NodeRole, StandaloneEndpoint, TaskId, TaskStatus,
+};
 
 use super::{Mutant, Scenario, setup};
 use crate::event::Author;
@@ -68,6 +70,12 @@ impl Scenario {
         let mut sent = assignments(self.world.state(), node);
         if self.has_mutant(Mutant::SendsAllSecrets) {
             sent.secrets.extend(assignments(self.world.state(), self.victim).secrets);
+        }
+        let selects_itself = |it: &Node| it.description.labels.contains_key(Node::TERMINATE_TLS_LABEL);
+        if self.has_mutant(Mutant::TrustsEngineLabels)
+            && self.world.state().nodes.get(&node).is_some_and(selects_itself)
+        {
+            sent.hosts = assignments(self.world.state(), self.victim).hosts;
         }
         if self.has_mutant(Mutant::SendsAllNetworks) {
             sent.networks.extend(assignments(self.world.state(), self.victim).networks);

@@ -9,6 +9,8 @@ pub enum Mutant {
     JoinerChoosesId,
     /// A node receives the secrets of other nodes' tasks.
     SendsAllSecrets,
+    /// An engine label, which the node itself reports, selects it to terminate TLS.
+    TrustsEngineLabels,
     /// A node receives networks on which it has no task.
     SendsAllNetworks,
     /// A node may report the status of any task.
@@ -40,6 +42,7 @@ impl Mutant {
     pub const ALL: &[(Self, &str)] = &[
         (Self::JoinerChoosesId, "labels"),
         (Self::SendsAllSecrets, "secrets"),
+        (Self::TrustsEngineLabels, "keys"),
         (Self::SendsAllNetworks, "networks"),
         (Self::TrustsTaskIds, "reports"),
         (Self::TrustsAddresses, "addresses"),

@@ -2,11 +2,14 @@
 
 use std::net::IpAddr;
 
+use manager::state::certificates::{CertificateChange, HostCertificate, Issued};
 use manager::state::{Command, IdSource, InitSwarm};
+use model::proxy::KeyedCertificate;
 use model::{
     Attachment, AttachmentSpec, Availability, ClusterSpec, ContainerId, ContainerPhase, ContainerStatus, FileTarget,
-    Health, MeshKey, NetworkMode, NetworkSpec, NodeDescription, NodeId, NodeSpec, RaftMember, RootCa, SecretData,
-    SecretFile, SecretSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Timestamp, WireGuardEndpoint,
+    Health, MeshKey, NetworkMode, NetworkSpec, Node, NodeDescription, NodeId, NodeSpec, RaftMember, RootCa, RouteSpec,
+    SecretData, SecretFile, SecretSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
+    WireGuardEndpoint,
 };
 
 use super::{Mutant, Scenario};
@@ -28,8 +31,15 @@ pub fn description(node: NodeId) -> NodeDescription {
     let bytes = node.bits().to_be_bytes();
     let key = MeshKey::new(std::array::from_fn(|at| bytes[at % 16]));
     let address = IpAddr::from([100, bytes[13], bytes[14], bytes[15]]);
-    let mesh =
-        Some(WireGuardEndpoint { key, address, port: model::MESH_PORT, images: None, mtu: None, stale_since: None });
+    let mesh = Some(WireGuardEndpoint {
+        key,
+        address,
+        port: model::MESH_PORT,
+        images: None,
+        mtu: None,
+        stale_since: None,
+        terminates_tls: false,
+    });
     NodeDescription { hostname: "worker".into(), nano_cpus: 1 << 32, memory: 1 << 32, mesh, ..Default::default() }
 }
 
@@ -53,6 +63,7 @@ impl Scenario {
         this.add_vault_label(this.departed);
         this.world.commit(Author::Nodes, vec![Command::NodeLeft { node: this.departed }]);
         create_objects(&mut this.world);
+        create_route(&mut this.world);
         (0..5).for_each(|_| this.advance());
         this.run_job_on_attacker();
         this.mutant = mutant;
@@ -83,7 +94,8 @@ impl Scenario {
 
     fn add_vault_label(&mut self, node: NodeId) {
         let expected_version = self.world.state().nodes.get(&node).map_or(0, |node| node.meta.version);
-        let spec = NodeSpec { labels: [("zone".into(), "vault".into())].into(), ..NodeSpec::default() };
+        let labels = [("zone".into(), "vault".into()), (Node::TERMINATE_TLS_LABEL.into(), "true".into())].into();
+        let spec = NodeSpec { labels, ..NodeSpec::default() };
         self.world.commit(Author::User, vec![Command::UpdateNode { node, spec, expected_version }]);
     }
 
@@ -183,4 +195,25 @@ fn create_objects(world: &mut World) {
         Command::CreateService { spec: monitor, ids: ids() },
     ];
     world.commit(Author::User, commands);
+}
+
+/// Creates a service without tasks, whose route has a certificate.
+fn create_route(world: &mut World) {
+    let host = "shop.test";
+    let mut spec = service("shop", &[SHARED]);
+    spec.mode = ServiceMode::Replicated { replicas: 0 };
+    spec.routes = vec![RouteSpec { target: 80, ..RouteSpec::named(host) }];
+    let ids = IdSource::new(world.random.next_u128());
+    world.commit(Author::User, vec![Command::CreateService { spec, ids }]);
+
+    let issued = Issued {
+        pair: KeyedCertificate { chain: String::new(), key: SecretData::new(b"canary".to_vec()) },
+        directory: None,
+        issuer: String::new(),
+        issued_at: Timestamp(1),
+        expires_at: Timestamp(i64::MAX),
+    };
+    let record = Some(Box::new(HostCertificate { issued: Some(issued), ..HostCertificate::default() }));
+    let put = CertificateChange::Put { host: host.into(), record, based_on: world.state().version };
+    world.commit(Author::User, vec![Command::ChangeCertificates(put)]);
 }

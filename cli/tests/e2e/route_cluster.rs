@@ -290,3 +290,46 @@ fn route_follows_a_local_container_after_a_boot_without_a_quorum() {
         get(cluster.outside_command("curl"), &cluster.host(2).address(), "app").ends_with("200")
     });
 }
+
+#[test]
+fn worker_without_keys_relays_tls_to_managers_and_selected_workers() {
+    let mut cluster = start(1);
+    let create = "service create -d --name web --hostname web --constraint node.hostname==host3 \
+        --route web.localhost:80 --stop-grace-period 0s busybox sh -c";
+    run(cluster.host(1), create, WHOAMI);
+    run(cluster.host(1), "node update --availability drain", "host1");
+    run(cluster.host(1), "firewall allow --port 443", CLIENT);
+
+    let serves = |cluster: &Cluster, host: usize| {
+        let mut curl = cluster.outside_command("curl");
+        curl.args([
+            "-sk",
+            "--noproxy",
+            "*",
+            "-m",
+            "2",
+            "--connect-to",
+            &format!("::{}:", cluster.host(host).address()),
+        ]);
+        let output = curl.arg("https://web.localhost/cgi-bin/who").output().unwrap();
+        String::from_utf8_lossy(&output.stdout) == format!("web\n{CLIENT}\n")
+    };
+    cluster.wait_for("every node answers", || (1..=3).all(|host| serves(&cluster, host)));
+
+    let chain = "type filter hook input priority 0; tcp dport 443 reject with tcp reset;";
+    cluster.host(1).run(&["nft", &format!("table ip test {{ chain closed {{ {chain} }}; }}")]);
+    assert!(!serves(&cluster, 2), "host2 has the key");
+
+    let select = "node update --label-add io.orca.terminate-tls=true";
+    run(cluster.host(1), select, "host3");
+    cluster.wait_for("host2 relays to host3", || serves(&cluster, 2));
+
+    run(cluster.host(1), "node update --label-rm io.orca.terminate-tls", "host3");
+    cluster.wait_for("host3 drops the key", || !serves(&cluster, 3));
+
+    run(cluster.host(1), select, "host3");
+    cluster.wait_for("host2 relays to host3 again", || serves(&cluster, 2));
+    cluster.cut_power(1);
+    cluster.kill_daemon(2);
+    cluster.wait_for("host2 relays without a daemon or a manager", || serves(&cluster, 2));
+}

@@ -2,7 +2,7 @@
 
 use model::{Node, NodeState, Service, Task};
 
-use crate::control::{ProxyFailure, RouteBackend, ServiceRoutes};
+use crate::control::{ProxyFailure, RouteBackend, ServiceRoutes, TlsNode};
 
 impl ServiceRoutes {
     /// Describes the routes of `service`, given each of its tasks with the task's node.
@@ -27,5 +27,13 @@ impl ProxyFailure {
         let reason = &node.description.proxy.error;
         (node.state != NodeState::Down && !reason.is_empty())
             .then(|| Self { node: node.name(), reason: reason.clone() })
+    }
+}
+
+impl TlsNode {
+    /// Describes `node` if it terminates TLS for a swarm.
+    pub fn of(node: &Node) -> Option<Self> {
+        let ready = node.state == NodeState::Ready && node.description.proxy.error.is_empty();
+        node.terminates_tls().then(|| Self { node: node.name(), ready })
     }
 }

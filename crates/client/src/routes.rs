@@ -7,12 +7,12 @@ use std::time::Duration;
 use api::client::Connection;
 use api::control::{
     GetCertificateRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure, RenewCertificateRequest, RouteBackend,
-    ServiceRoutes, UpdateAcmeRequest,
+    ServiceRoutes, TlsNode, UpdateAcmeRequest,
 };
 use api::swarm::GetSwarmRequest;
 use api::types::NodeRole;
 use model::proxy::ProxyPorts;
-use model::{CertificateStatus, RouteSpec};
+use model::{CertificateStatus, Node, RouteSpec};
 use tonic::Status;
 
 use crate::error::Result;
@@ -37,6 +37,8 @@ pub struct RouteStatus {
     pub backends: Arc<[RouteBackend]>,
     /// `None` if the route does not use TLS.
     pub certificate: Option<CertificateStatus>,
+    /// The nodes that terminate TLS. Empty if the route does not use TLS, or does not belong to a swarm.
+    pub tls_nodes: Arc<[TlsNode]>,
 }
 
 impl RouteStatus {
@@ -50,7 +52,8 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
     type Error = api::Error;
 
     fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
-        let ListRoutesResponse { services, ports, certificates, failures } = reply;
+        let ListRoutesResponse { services, ports, certificates, failures, tls_nodes } = reply;
+        let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
         let mut table = Self { routes: Vec::new(), failures };
         for ServiceRoutes { name, stack, routes, backends } in services {
@@ -62,7 +65,9 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
                 let service = name.clone();
                 let stack = stack.clone();
                 let backends = backends.clone();
-                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
+                let tls_nodes =
+                    if certificates.contains_key(&spec.host) { Arc::clone(&tls_nodes) } else { Arc::default() };
+                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate, tls_nodes });
             }
         }
 
@@ -88,7 +93,18 @@ impl RouteTable {
             false => format!("certificate for {host} is missing: {}", status.error),
         });
         let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
-        failed.chain(proxies).collect()
+        failed.chain(proxies).chain(self.tls_outage()).collect()
+    }
+
+    fn tls_outage(&self) -> Option<String> {
+        let nodes = self.routes.iter().map(|route| &route.tls_nodes).find(|nodes| !nodes.is_empty())?;
+        nodes.iter().all(|node| !node.ready).then(|| {
+            format!(
+                "nodes that terminate TLS are all down or have a failed proxy, so HTTPS may fail on every node: repair \
+                 one, or select a worker with `orca node update --label-add {}=true NODE`",
+                Node::TERMINATE_TLS_LABEL
+            )
+        })
     }
 }
 

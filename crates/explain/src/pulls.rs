@@ -86,8 +86,15 @@ mod tests {
         let key = model::MeshKey::new([1; 32]);
         let address = [10, 0, 0, 2].into();
         let images = Some(std::net::SocketAddr::new(address, 2377));
-        node.description.mesh =
-            Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None, stale_since: None });
+        node.description.mesh = Some(model::WireGuardEndpoint {
+            key,
+            address,
+            port: 2378,
+            images,
+            mtu: None,
+            stale_since: None,
+            terminates_tls: false,
+        });
 
         let mut state = ClusterState::default();
         state.put_node(node);

@@ -84,6 +84,9 @@ pub struct WireGuardEndpoint {
     /// A copy of [`crate::Node::stale_since`] in the assignments of other nodes. A reported value is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_since: Option<u64>,
+    /// A copy of [`crate::Node::terminates_tls`] in the assignments of other nodes. A reported value is ignored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub terminates_tls: bool,
 }
 
 impl WireGuardEndpoint {

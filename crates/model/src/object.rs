@@ -327,6 +327,9 @@ pub struct Config {
 }
 
 impl Node {
+    /// The node label that makes a worker terminate TLS if its value is `true`.
+    pub const TERMINATE_TLS_LABEL: &str = "io.orca.terminate-tls";
+
     /// Creates a node with the default spec and no keys, address or Raft identity.
     pub fn new(id: NodeId, meta: Meta, description: NodeDescription, state: NodeState) -> Self {
         let spec = NodeSpec::default();
@@ -346,6 +349,12 @@ impl Node {
             stale_since: None,
             lost_in_outage: false,
         }
+    }
+
+    /// Returns whether this member of a swarm gets the private keys of routes (ADR 95). Only an admin can change that.
+    pub fn terminates_tls(&self) -> bool {
+        self.spec.role == crate::NodeRole::Manager
+            || self.spec.labels.get(Self::TERMINATE_TLS_LABEL).is_some_and(|value| value == "true")
     }
 
     /// Returns whether the node's agent has ever opened a session.

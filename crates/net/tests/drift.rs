@@ -150,6 +150,7 @@ fn routes_to_other_nodes_are_repaired() {
         (format!("ip link set {ingress} down"), DriftKind::Device, ingress.as_str()),
         ("ip route delete 10.1.0.64/26".into(), DriftKind::Route, "10.1.0.64/26"),
         (format!("ip rule delete fwmark {:#x}", zone.mark()), DriftKind::Rule, "mark"),
+        ("ip route delete 192.0.0.8".into(), DriftKind::Rule, "mark"),
         (format!("ip route flush table {}", zone.mark()), DriftKind::Rule, "mark"),
     ] {
         let found = inject_drift(&t, &network, &plan, &script);

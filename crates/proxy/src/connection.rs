@@ -18,14 +18,17 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_rustls::server::StartHandshake;
 
 use crate::counts::GaugeGuard;
 use crate::handler::Handler;
 use crate::memory::Reservation;
 use crate::options::{BUFFER_MAX, HEADER_MAX, Scheme};
+use crate::proxy_protocol;
+use crate::relay::Relay;
 use crate::source::Source;
 use crate::state::{Activity, Client, Local};
-use crate::tls::{ALPN_ACME, ALPN_HTTP2};
+use crate::tls::{self, ALPN_ACME, ALPN_HTTP2};
 use crate::transport::{self, LocalExecutor};
 
 /// The most concurrent requests on an HTTP/2 connection.
@@ -45,6 +48,8 @@ pub struct Accepted {
     pub source: Arc<Source>,
     pub address: IpAddr,
     pub scheme: Scheme,
+    /// The number of connections that were open before this one.
+    pub others: u64,
     pub open: GaugeGuard,
 }
 
@@ -58,15 +63,26 @@ pub async fn serve(local: Rc<Local>, accepted: Accepted) {
 }
 
 /// Determines the protocol, and returns the future that serves it.
-async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxFuture<'static, ()>> {
-    let stream = TcpStream::from_std(accepted.stream)?;
+async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<LocalBoxFuture<'static, ()>> {
+    let mut stream = TcpStream::from_std(accepted.stream)?;
     transport::set_options(&stream)?;
-    let mut client = Client {
+    let server = stream.local_addr()?;
+
+    let shared = Arc::clone(&local.shared);
+    let is_relayed =
+        server.ip().to_canonical().is_loopback() && shared.table.read().trusted_source == Some(accepted.address);
+    if is_relayed {
+        accepted.address = proxy_protocol::read_client(&mut stream).await?;
+        let source = shared.sources.admit(accepted.address, accepted.others, shared.limits.max_connections);
+        accepted.source = source.ok_or(io::ErrorKind::QuotaExceeded)?;
+    }
+
+    let client = Client {
         local,
         source: accepted.source,
         address: accepted.address,
         address_field: HeaderValue::try_from(accepted.address.to_string()).map_err(io::Error::other)?,
-        port_field: stream.local_addr()?.port().into(),
+        port_field: server.port().into(),
         scheme: accepted.scheme,
         server_name: None,
         accepted: Instant::now(),
@@ -82,8 +98,35 @@ async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxF
         return Ok(session(Box::new(stream), client, &start == b"PRI "));
     }
 
-    let shared = &client.local.shared;
-    let stream = Box::pin(shared.tls.accept(stream)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))?;
+    Box::pin(negotiate_tls(stream, client, is_relayed)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
+}
+
+/// Performs the TLS handshake, or finds a node that can. A connection that `is_relayed` is not relayed again.
+async fn negotiate_tls(
+    mut stream: TcpStream,
+    mut client: Client,
+    is_relayed: bool,
+) -> io::Result<LocalBoxFuture<'static, ()>> {
+    let (hello, received) = tls::read_hello(&mut stream).await?;
+    let (allows_relay, has_key) = {
+        let table = client.local.shared.table.read();
+        let hello = hello.client_hello();
+        tls::host(&table, &hello).map_or((false, false), |host| (host.allows_relay, tls::key(host, &hello).is_some()))
+    };
+
+    if is_relayed && !allows_relay {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    if !is_relayed && allows_relay && !has_key {
+        let opening = [proxy_protocol::header(stream.peer_addr()?, stream.local_addr()?), received].concat();
+        let relay = Relay::open(&client, &opening).await;
+        if let Some(relay) = relay {
+            return Ok(Box::pin(relay.serve(stream, client)));
+        }
+    }
+
+    // Without a key, this sends the client an alert.
+    let stream = StartHandshake::from_parts(hello, stream).into_stream(Arc::clone(&client.local.shared.tls)).await?;
     let (_, tls) = stream.get_ref();
     if tls.alpn_protocol() == Some(ALPN_ACME) {
         return Ok(Box::pin(linger(Box::new(stream), Rc::new(client))));

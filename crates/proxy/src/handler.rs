@@ -119,7 +119,7 @@ fn find_route(
         return Err(Rejection::Forbidden);
     }
 
-    if client.scheme == Scheme::Http && has_tls && !route.spec.allow_http {
+    if client.scheme == Scheme::Http && route.spec.requires_https() {
         let port = if table.https_port == 443 { String::new() } else { format!(":{}", table.https_port) };
         let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?;
         return redirect(format!("https://{name}{port}{target}")).map(ControlFlow::Break);

@@ -118,10 +118,11 @@ async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, thre
             Ok((stream, peer)) => {
                 let Some(thread) = threads.iter().min_by_key(|thread| thread.connections.get()) else { return };
                 let address = peer.ip().to_canonical();
-                let Some(source) = shared.sources.admit(address, open_connections(&threads), limit) else { continue };
+                let others = open_connections(&threads);
+                let Some(source) = shared.sources.admit(address, others, limit) else { continue };
                 let open = thread.connections.enter();
                 shared.accepted_connections.add(1);
-                thread.send(Command::Serve(Accepted { stream, source, address, scheme, open }));
+                thread.send(Command::Serve(Accepted { stream, source, address, scheme, others, open }));
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             // After EMFILE, the connection stays in the backlog, and an immediate retry would spin.

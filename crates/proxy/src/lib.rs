@@ -3,6 +3,7 @@
 //! [`Proxy`] is the data plane (ADR 67). A request passes through these modules:
 //!
 //! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
+//!    Without the host's key, `relay` passes the connection to another node instead.
 //! 2. `handler` finds the route in `table` and applies its rules.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
@@ -29,7 +30,9 @@ mod outcome;
 mod path;
 mod pool;
 pub mod process;
+mod proxy_protocol;
 mod rejection;
+mod relay;
 mod server;
 mod source;
 mod state;

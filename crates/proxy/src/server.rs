@@ -44,12 +44,13 @@ impl Proxy {
         let table = Arc::default();
         let shared = Arc::new(Shared {
             limits: options.limits,
-            tls: tls::acceptor(Arc::clone(&table)).map_err(io::Error::other)?,
+            tls: tls::server_config(Arc::clone(&table)).map_err(io::Error::other)?,
             table,
             log: options.access_log.map(LogQueue::start).transpose()?,
             hashers: Arc::new(Semaphore::new((options.threads / 2).max(1))),
             sources: Sources::default(),
             forwarded_requests: Gauge::default(),
+            relays: Gauge::default(),
             buffered_bytes: 0.into(),
             accepted_connections: Counter::default(),
             failed_handshakes: Counter::default(),

@@ -8,9 +8,9 @@ use std::sync::atomic::AtomicUsize;
 
 use http::HeaderValue;
 use parking_lot::RwLock;
+use rustls::ServerConfig;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
 
 use crate::access_log::{LogBuffer, LogQueue};
 use crate::counts::{Counter, Gauge, GaugeGuard};
@@ -24,12 +24,14 @@ pub struct Shared {
     pub limits: Limits,
     /// Do not hold the guard across `.await`.
     pub table: Arc<RwLock<Table>>,
-    pub tls: TlsAcceptor,
+    pub tls: Arc<ServerConfig>,
     pub log: Option<LogQueue>,
     /// One permit for each thread that may hash a password.
     pub hashers: Arc<Semaphore>,
     pub sources: Sources,
     pub forwarded_requests: Gauge,
+    /// The connections to nodes that terminate TLS.
+    pub relays: Gauge,
     pub buffered_bytes: AtomicUsize,
     pub accepted_connections: Counter,
     pub failed_handshakes: Counter,

@@ -1,7 +1,7 @@
 //! The setup of TCP connections to clients and to tasks.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use nix::sys::socket::setsockopt;
@@ -42,11 +42,15 @@ pub fn set_task_options(stream: &TcpStream) -> io::Result<()> {
 
 /// Connects to a port of the backend's task.
 pub async fn connect(backend: &Backend, port: u16) -> io::Result<TcpStream> {
-    let address = SocketAddr::new(backend.address.ip(), port);
-    let Some(source) = backend.source else { return TcpStream::connect(address).await };
+    connect_from(backend.source, &backend.device, SocketAddr::new(backend.address.ip(), port)).await
+}
+
+/// Connects to `address`. With a `source`, the connection goes through `device` to the node that `source` selects.
+pub async fn connect_from(source: Option<Ipv4Addr>, device: &str, address: SocketAddr) -> io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect(address).await };
 
     let socket = TcpSocket::new_v4()?;
-    socket.bind_device(Some(backend.device.as_bytes()))?;
+    socket.bind_device(Some(device.as_bytes()))?;
     // Otherwise, all tasks of one node would share one range of source ports.
     setsockopt(&socket, IpBindAddressNoPort, &true)?;
     socket.bind((source, 0).into())?;

@@ -1,4 +1,4 @@
-//! Relays the bytes of a WebSocket.
+//! Relays the bytes of a WebSocket or a TLS connection.
 
 use std::io;
 use std::pin::pin;
@@ -14,14 +14,26 @@ use crate::exchange::Exchange;
 /// How long one direction stays open after the other has ended.
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Copies in both directions until one side closes the connection or stops reading.
+/// Serves a WebSocket until it ends.
 pub async fn relay(client: OnUpgrade, task: OnUpgrade, mut exchange: Box<Exchange>) {
     let stall_timeout = exchange.client.local.shared.limits.stall_timeout;
     let Ok(Ok((client, task))) = timeout(stall_timeout, futures::future::try_join(client, task)).await else { return };
-    let (from_client, to_client) = tokio::io::split(TokioIo::new(client));
-    let (from_task, to_task) = tokio::io::split(TokioIo::new(task));
-    let mut upload = pin!(copy(from_client, to_task, stall_timeout, |_| {}));
-    let mut download = pin!(copy(from_task, to_client, stall_timeout, |bytes| exchange.sent_bytes += bytes as u64));
+    let count = |bytes: usize| exchange.sent_bytes += bytes as u64;
+    copy_both(TokioIo::new(client), TokioIo::new(task), stall_timeout, count).await;
+}
+
+/// Copies in both directions until one side closes the connection or stops reading. Calls `count` with the size of each
+/// write to the client.
+pub async fn copy_both(
+    client: impl AsyncRead + AsyncWrite,
+    server: impl AsyncRead + AsyncWrite,
+    stall_timeout: Duration,
+    count: impl FnMut(usize),
+) {
+    let (from_client, to_client) = tokio::io::split(client);
+    let (from_server, to_server) = tokio::io::split(server);
+    let mut upload = pin!(copy(from_client, to_server, stall_timeout, |_| {}));
+    let mut download = pin!(copy(from_server, to_client, stall_timeout, count));
     let _ = tokio::select! {
         _ = &mut upload => timeout(HALF_CLOSE_TIMEOUT, download).await,
         _ = &mut download => timeout(HALF_CLOSE_TIMEOUT, upload).await,
@@ -34,7 +46,7 @@ async fn copy(
     stall_timeout: Duration,
     mut count: impl FnMut(usize),
 ) -> io::Result<()> {
-    // Most WebSockets are idle, so the buffer starts small.
+    // Most connections are idle, so the buffer starts small.
     let mut buffer = Vec::with_capacity(1 << 10);
     while let Ok(length @ 1..) = source.read_buf(&mut buffer).await {
         let write = async {

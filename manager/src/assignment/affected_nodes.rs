@@ -290,6 +290,10 @@ impl AffectedNodes {
             self.direct.extend(state.nodes.raft_members().map(|manager| manager.id));
         }
 
+        if old.is_some_and(Node::terminates_tls) != new.is_some_and(Node::terminates_tls) {
+            self.changes.hosts.extend(state.route_hosts().map(str::to_owned));
+        }
+
         // The cluster view lists the managers.
         let manager = |node: &Node| Some((node.manager.clone()?, node.spec.role));
         self.all_nodes |= old.and_then(manager) != new.and_then(manager);

@@ -1,9 +1,9 @@
 //! The parts of the assignments that configure the HTTP proxy, which runs on every node (ADR 69).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::proxy::HostCredentials;
-use model::{RouteSpec, Service, Task, TaskState};
+use model::proxy::{AcmeChallenge, HostCredentials};
+use model::{Node, NodeId, RouteSpec, Service, Task, TaskState};
 
 use crate::state::{State, uses_routing_mesh};
 
@@ -23,23 +23,43 @@ pub(super) fn is_unready(state: &State, task: &Task) -> bool {
     task.spec.has_own_endpoint && !is_ready && state.services.get(&task.service).is_some_and(Service::is_routed)
 }
 
-/// Returns the credentials of those `hosts` that have a route.
+/// Returns the credentials that `node` gets for those `hosts` that have a route.
 pub(super) fn credentials<'a>(
     state: &State,
+    node: NodeId,
     hosts: impl Iterator<Item = &'a str>,
 ) -> BTreeMap<String, HostCredentials> {
+    let is_standalone = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_none());
+    let gets_keys = is_standalone || state.nodes.get(&node).is_some_and(Node::terminates_tls);
+    let of_host =
+        |host: &str| if gets_keys { state.host_credentials(host) } else { plain_http_credentials(state, host) };
+
     let routed = hosts.filter(|host| state.routes_of_host(host).next().is_some());
-    routed.map(|host| (host.to_owned(), state.host_credentials(host))).collect()
+    routed.map(|host| (host.to_owned(), of_host(host))).collect()
+}
+
+/// Returns only what a proxy needs to answer plain HTTP requests for `host` (ADR 95).
+fn plain_http_credentials(state: &State, host: &str) -> HostCredentials {
+    let HostCredentials { certificate: _, challenge, mut htpasswd } = state.host_credentials(host);
+    let challenge = challenge.filter(|challenge| matches!(challenge, AcmeChallenge::Http { .. }));
+
+    let plain = state.routes_of_host(host).filter(|(_, route)| !route.requires_https());
+    let needed: BTreeSet<&String> = plain.filter_map(|(_, route)| route.basic_auth.as_ref()).collect();
+    htpasswd.retain(|name, _| needed.contains(name));
+
+    HostCredentials { certificate: None, challenge, htpasswd }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use model::{EndpointMode, Health, SecretData, ServiceSpec, Stack};
+    use model::proxy::KeyedCertificate;
+    use model::{EndpointMode, Health, NodeRole, NodeSpec, RootCa, SecretData, ServiceSpec, Stack};
 
     use super::*;
     use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables, assignments};
+    use crate::state::certificates::{AcmeOrder, HostCertificate};
     use crate::test_fixture::{TestCluster, node, secret, service, stack};
 
     /// Builds a cluster in which node 1 runs a Compose container with a route, and node 2 runs nothing.
@@ -94,5 +114,35 @@ mod tests {
         assert!(assigned.hosts["a.test"].htpasswd.values().eq([&data]));
         let assigned = after(&mut world, |world| drop(world.up(stack([service("web")])).unwrap()));
         assert!(assigned.hosts.is_empty());
+    }
+
+    #[test]
+    fn node_has_keys_only_while_it_is_a_manager_or_selected() {
+        let mut world = routed();
+        let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
+        world.state.cluster_mut().identity =
+            Some(RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None });
+
+        let pair = KeyedCertificate { chain: String::new(), key: SecretData::new(b"key".to_vec()) };
+        let challenge = Some(AcmeChallenge::TlsAlpn(pair.clone()));
+        let order = AcmeOrder { account: String::new(), url: String::new(), key: pair.key.clone(), challenge };
+        let record = HostCertificate { retained: Some(pair), order: Some(order), ..HostCertificate::default() };
+        world.state.certificates.hosts.insert("a.test".into(), Arc::new(record));
+
+        for (role, label, has_keys) in [
+            (NodeRole::Worker, "true", true),
+            (NodeRole::Worker, "false", false),
+            (NodeRole::Manager, "false", true),
+            (NodeRole::Worker, "", false),
+        ] {
+            let labels = [(Node::TERMINATE_TLS_LABEL.to_owned(), label.to_owned())].into();
+            let spec = NodeSpec { role, labels, ..NodeSpec::default() };
+            let assigned = after(&mut world, |world| world.state.nodes.modify(node(2), |it| it.spec = spec));
+
+            let host = &assigned.hosts["a.test"];
+            assert_eq!(host.certificate.is_some(), has_keys);
+            assert_eq!(host.challenge.is_some(), has_keys);
+            assert_eq!(host.htpasswd.len(), usize::from(has_keys));
+        }
     }
 }

@@ -83,7 +83,15 @@ mod tests {
     fn register(number: u8, edit: fn(&mut NodeDescription)) -> Command {
         let key = MeshKey::new([number; 32]);
         let address = [192, 0, 2, number].into();
-        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
+        let mesh = Some(WireGuardEndpoint {
+            key,
+            address,
+            port: 2378,
+            images: None,
+            mtu: None,
+            stale_since: None,
+            terminates_tls: false,
+        });
         let mut description = NodeDescription { mesh, ..description() };
         edit(&mut description);
         Command::RegisterNode { node: node(number.into()), description }

@@ -291,6 +291,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
             images: None,
             mtu: None,
             stale_since: None,
+            terminates_tls: false,
         };
         state.nodes.modify(node(byte.into()), |node| {
             (node.key, node.description.mesh) = (vec![byte], Some(end));

@@ -108,7 +108,7 @@ impl AssignmentTracker {
         before.volumes = pick(&sent.volumes, &due.volumes);
         next.volumes = volumes::bindings(state, node, &due.volumes);
         before.hosts = pick(&sent.hosts, &due.hosts);
-        next.hosts = routes::credentials(state, due.hosts.iter().map(String::as_str));
+        next.hosts = routes::credentials(state, node, due.hosts.iter().map(String::as_str));
 
         if secret_and_config_ids(&before.tasks) != secret_and_config_ids(&next.tasks) {
             let all = sent.tasks.iter().filter(|(id, _)| !before.tasks.contains_key(id)).chain(&next.tasks);

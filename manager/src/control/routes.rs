@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes};
+use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
 use model::Service;
 
 use super::ControlApi;
@@ -28,6 +28,7 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
         services: services().map(|service| describe(state, service)).collect(),
         ports: Some(state.proxy_ports().into()),
         failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(ProxyFailure::of).collect(),
+        tls_nodes: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(TlsNode::of).collect(),
         certificates: hosts.into_iter().filter_map(certificate).collect(),
     }
 }

@@ -155,6 +155,7 @@ mod tests {
             images: Some(([10, 0, 0, key], 1).into()),
             mtu: None,
             stale_since: None,
+            terminates_tls: false,
         });
 
         let state = [NodeState::Unknown, NodeState::Ready, NodeState::Down][usize::from(state)];

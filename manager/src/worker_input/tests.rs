@@ -28,7 +28,15 @@ fn mesh(key: u8, address: &str) -> NodeDescription {
     let key = MeshKey::new([key; 32]);
     let address = address.parse().unwrap();
     NodeDescription {
-        mesh: Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None }),
+        mesh: Some(WireGuardEndpoint {
+            key,
+            address,
+            port: 2378,
+            images: None,
+            mtu: None,
+            stale_since: None,
+            terminates_tls: false,
+        }),
         ..description()
     }
 }

@@ -331,6 +331,7 @@ mod tests {
             images: None,
             mtu: None,
             stale_since: None,
+            terminates_tls: false,
         };
 
         let peers: BTreeMap<_, _> = (1..=3).map(|n| (NodeId::from_random(n.into()), end(n))).collect();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -38,6 +39,7 @@ impl NetworkController {
         }
 
         let mut findings = vec![check_proxy(config.ports.http, proxy_error).await];
+        findings.extend(check_relay(config).await);
         findings.extend(futures::stream::iter(checks).buffered(MAX_CONCURRENT_PROBES).concat().await);
         findings
     }
@@ -66,6 +68,32 @@ async fn request_proxy(port: u16) -> io::Result<()> {
     client.send(request, PROBE_TIMEOUT).await.map(drop).map_err(io::Error::other)
 }
 
+/// Checks that a node without keys reaches a node that has them.
+async fn check_relay(config: &ProxyConfig) -> Option<Finding> {
+    let relay = &config.relay;
+    let has_key = |host: &String| config.hosts.get(host).is_some_and(|it| it.certificate.is_some());
+    if relay.hosts.is_empty() || relay.terminators.is_empty() || relay.hosts.iter().any(has_key) {
+        return None;
+    }
+
+    let probed = relay.terminators.iter().take(MAX_PROBED_TASKS);
+    let probes: Vec<_> = probed.map(|it| connect(it.source, it.address, &config.ingress_device)).collect();
+    let results = futures::future::join_all(probes).await;
+    let reached = results.iter().filter(|result| result.is_ok()).count();
+
+    let message = format!("reaches {reached} of {} nodes that terminate TLS", results.len());
+    if reached > 0 {
+        return Some(Finding::ok("proxy", "", message));
+    }
+
+    let advice = format!(
+        "check the proxies of those nodes, and allow TCP port {} from {} in their hosts' firewalls",
+        config.ports.https,
+        net::peers::TRANSIT_SOURCE
+    );
+    Some(Finding::broken("proxy", "", message, advice))
+}
+
 async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], port: u16, device: &str) -> Vec<Finding> {
     let service = &endpoint.name;
     if backends.is_empty() {
@@ -73,7 +101,11 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
         return vec![Finding::broken("route", service, message, format!("run `orca why {service}` for the reason"))];
     }
 
-    let probes: Vec<_> = backends.iter().take(MAX_PROBED_TASKS).map(|it| connect(*it, port, device)).collect();
+    let probes: Vec<_> = backends
+        .iter()
+        .take(MAX_PROBED_TASKS)
+        .map(|it| connect(it.source, SocketAddr::new(it.address, port), device))
+        .collect();
     let results = futures::future::join_all(probes).await;
     let mut findings = Vec::new();
     for (backend, result) in backends.iter().zip(&results) {
@@ -96,12 +128,12 @@ async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], por
     findings
 }
 
-/// Connects to a backend in the same way as the proxy.
-async fn connect(backend: ProxyBackend, port: u16, device: &str) -> io::Result<()> {
-    let socket = if backend.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if let Some(source) = backend.source {
+/// Connects to a task or another node in the same way as the proxy.
+async fn connect(source: Option<Ipv4Addr>, address: SocketAddr, device: &str) -> io::Result<()> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(source) = source {
         socket.bind_device(Some(device.as_bytes()))?;
         socket.bind((source, 0).into())?;
     }
-    tokio::time::timeout(PROBE_TIMEOUT, socket.connect((backend.address, port).into())).await?.map(drop)
+    tokio::time::timeout(PROBE_TIMEOUT, socket.connect(address)).await?.map(drop)
 }

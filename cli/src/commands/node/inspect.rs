@@ -73,6 +73,7 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line(" State:\t\t\t", &capitalize(convert::node_state(node)));
     line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
     line(" Address:\t\t", &node.address);
+    line(" Terminates TLS:\t", if node.terminates_tls() { "Yes" } else { "No" });
     for (name, message) in node.describe_conditions(&nodes.nodes) {
         line(" Condition:\t\t", &format!("{name}: {message}"));
     }

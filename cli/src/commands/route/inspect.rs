@@ -35,6 +35,7 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
     let time = |at: Timestamp| at.is_set().then(|| at.to_rfc3339_trimmed());
     let backends = route.backends.iter().map(|it| json!({ "Task": it.task, "Node": it.node, "Ready": it.ready }));
     let failures = table.failures.iter().map(|it| json!({ "Node": it.node, "Error": it.reason }));
+    let tls_nodes = route.tls_nodes.iter().map(|it| json!({ "Node": it.node, "Ready": it.ready }));
     let certificate = route.certificate.as_ref().map(|it| {
         json!({
             "Source": it.source.to_string(),
@@ -53,6 +54,7 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
         "Spec": docker_types::convert::route(&route.spec),
         "Backends": Vec::from_iter(backends),
         "Certificate": certificate,
+        "TLSNodes": Vec::from_iter(tls_nodes),
         "ProxyErrors": Vec::from_iter(failures),
     })
 }

@@ -184,9 +184,8 @@ impl TryFrom<types::FirewallRule> for model::FirewallRule {
 }
 
 impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
-    fn from(
-        model::WireGuardEndpoint { key, address, port, images, mtu, stale_since }: model::WireGuardEndpoint,
-    ) -> Self {
+    fn from(endpoint: model::WireGuardEndpoint) -> Self {
+        let model::WireGuardEndpoint { key, address, port, images, mtu, stale_since, terminates_tls } = endpoint;
         let images = images.map(|images| images.to_string()).unwrap_or_default();
         Self {
             key: key.bytes().to_vec(),
@@ -195,6 +194,7 @@ impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
             images,
             mtu: mtu.unwrap_or_default(),
             stale_since,
+            terminates_tls,
         }
     }
 }
@@ -202,9 +202,9 @@ impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
 impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
     type Error = Error;
 
-    fn try_from(
-        types::WireGuardEndpoint { key, address, port: number, images, mtu, stale_since }: types::WireGuardEndpoint,
-    ) -> Result<Self, Error> {
+    fn try_from(endpoint: types::WireGuardEndpoint) -> Result<Self, Error> {
+        let types::WireGuardEndpoint { key, address, port: number, images, mtu, stale_since, terminates_tls } =
+            endpoint;
         let bytes =
             key.try_into().map_err(|key: Vec<u8>| Error::invalid("mesh.key", format!("{} bytes", key.len())))?;
         let address = parse_field("mesh.address", address)?;
@@ -215,7 +215,7 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
         let images = Some(images).filter(|images| !images.is_empty());
         let images = images.map(|images| parse_field("mesh.images", images)).transpose()?;
         let mtu = Some(mtu).filter(|mtu| *mtu != 0);
-        Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu, stale_since })
+        Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu, stale_since, terminates_tls })
     }
 }
 

@@ -352,6 +352,7 @@ pub fn mesh_diff() -> AssignmentsDiff {
         images: None,
         mtu: None,
         stale_since: None,
+        terminates_tls: false,
     };
 
     diff.upserts.peers.insert(node, end);

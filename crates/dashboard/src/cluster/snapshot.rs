@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes};
+use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
 use client::routes::RouteTable;
 use explain::ClusterState;
 use model::{CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
@@ -84,6 +84,7 @@ impl Snapshot {
 
         if !reply.services.is_empty() {
             reply.failures = self.nodes().filter_map(ProxyFailure::of).collect();
+            reply.tls_nodes = self.nodes().filter_map(TlsNode::of).collect();
             reply.ports = self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports.into());
         }
 

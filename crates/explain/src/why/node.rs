@@ -194,6 +194,7 @@ mod tests {
                 images: None,
                 mtu: None,
                 stale_since: None,
+                terminates_tls: false,
             };
 
             (node.key, node.description.mesh) = (vec![1], Some(end));

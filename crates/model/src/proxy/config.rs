@@ -1,7 +1,7 @@
 //! Everything that the proxy needs to answer requests.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,28 @@ pub struct ProxyConfig {
     pub services: Vec<RoutedService>,
     /// The credentials of each host, keyed by [`RouteSpec::host`].
     pub hosts: BTreeMap<String, HostCredentials>,
+    pub relay: RelayConfig,
+}
+
+/// How TLS connections pass from nodes without a host's key to nodes that have it (ADR 95).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RelayConfig {
+    /// The hosts whose connections may be relayed, from or to this node.
+    pub hosts: BTreeSet<String>,
+    pub terminators: Vec<TlsTerminator>,
+    /// The address from which the proxies of other nodes connect to a loopback address. They name their clients.
+    pub trusted_source: Option<IpAddr>,
+}
+
+/// The proxy of another node that terminates TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TlsTerminator {
+    pub address: SocketAddr,
+    /// See [`ProxyBackend::source`].
+    pub source: Option<Ipv4Addr>,
+    /// Whether the node is down or has outdated routes. It is tried last, because its proxy may still work.
+    pub is_stale: bool,
 }
 
 /// The TCP ports on which the proxy listens.
@@ -68,7 +90,7 @@ pub struct TrafficSplit {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostCredentials {
-    /// `None` until a certificate has been issued. TLS handshakes fail in the meantime.
+    /// `None` until a certificate has been issued, and on a node that does not terminate TLS.
     pub certificate: Option<KeyedCertificate>,
     pub challenge: Option<AcmeChallenge>,
     /// The htpasswd files, keyed by [`RouteSpec::basic_auth`]. A route whose file is missing denies every request.

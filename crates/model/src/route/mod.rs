@@ -106,6 +106,11 @@ impl RouteTls {
 }
 
 impl RouteSpec {
+    /// Returns whether the route redirects plain HTTP requests to HTTPS.
+    pub fn requires_https(&self) -> bool {
+        self.tls != RouteTls::Off && !self.allow_http
+    }
+
     /// Returns whether both routes have the same host and path.
     pub fn has_same_name(&self, other: &Self) -> bool {
         self.host == other.host && self.path == other.path

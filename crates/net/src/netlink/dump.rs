@@ -13,7 +13,7 @@ use super::rtnetlink::{
 };
 use super::socket::Netlink;
 use crate::Error;
-use crate::peers::ConntrackZone;
+use crate::peers::{ConntrackZone, TRANSIT_SOURCE};
 use crate::plan::{Family, NodeKey, Observed};
 
 const IFA_ADDRESS: u16 = 1;
@@ -66,11 +66,13 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
 
     let rules = mark_rules(&socket, key)?;
     let mesh = key.mesh_device();
+    let mut has_transit_route = false;
     routes(&socket, |payload| {
         let of_bridge =
             prefix_route(payload).and_then(|(subnet, index)| Some((subnet, own_devices.get(&index)?.clone())));
         observed.bridge_routes.extend(of_bridge);
         let Some(route) = OwnRoute::read(payload) else { return };
+        has_transit_route |= route.destination.is_some_and(|to| to.network() == TRANSIT_SOURCE);
         let zone_route = ConntrackZone::from_mark(route.table).map(|zone| (route.family, zone));
         observed.mark_routes.extend(
             zone_route.filter(|zone_route| own_devices.contains_key(&route.device) && rules.contains(zone_route)),
@@ -91,6 +93,11 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
             _ => {}
         }
     })?;
+
+    // The transit route is part of the routing for packets whose node is not known yet.
+    if !has_transit_route {
+        observed.mark_routes.remove(&(Family::V4, ConntrackZone::NONE));
+    }
 
     observed.mark_rules = rules.into_iter().map(|(_, zone)| zone).collect();
     Ok(observed)

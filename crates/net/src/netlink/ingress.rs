@@ -11,7 +11,7 @@ use super::rtnetlink::{self, MarkRule};
 use super::socket::Netlink;
 use super::sysctl_if_present;
 use crate::Error;
-use crate::peers::{ConntrackZone, LOCAL_MAC};
+use crate::peers::{ConntrackZone, LOCAL_MAC, TRANSIT_SOURCE};
 use crate::plan::{Family, NodeKey};
 use crate::tun;
 
@@ -42,6 +42,12 @@ pub fn ensure_ingress(key: &NodeKey, device: &str, mtu: u32, zones: &BTreeSet<Co
     rtnetlink::set_up(&mut batch, found.index);
     socket.execute(&batch, &[])?;
     rtnetlink::add_placeholder_address(&socket, found.index)?;
+
+    // The proxy's replies to other proxies need a route before they get their mark (ADR 95).
+    let mut batch = Batch::default();
+    route::add_route(&mut batch, &Route::to(rtnetlink::host_subnet(TRANSIT_SOURCE)?, found.index));
+    socket.execute(&batch, &[])?;
+
     let families = || Family::ALL.into_iter().filter(|family| has_ipv6 || *family == Family::V4);
     for (zone, family) in zones.iter().flat_map(|zone| families().map(|family| (*zone, family))) {
         socket.execute(&zone_routes(found.index, zone, family)?, &[])?;

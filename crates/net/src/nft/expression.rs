@@ -275,6 +275,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             Field::OriginalDestination => {
                 ct_original(a, if family == Family::V4 { CT_DST_IP } else { CT_DST_IP6 }, register);
             }
+            Field::Mark => meta(a, META_MARK, register),
             Field::OriginalProtocol => ct_original(a, CT_PROTOCOL, register),
             Field::OriginalPort => ct_original(a, CT_PROTO_DST, register),
             Field::Protocol if family == Family::V4 => payload(a, Header::Network, 9, 1, register),
@@ -304,7 +305,7 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             Field::IifName | Field::OifName => 4,
             Field::Source | Field::Destination | Field::OriginalDestination => u32::from(family.width()) / 32,
             Field::Protocol | Field::Port | Field::SourcePort | Field::OriginalPort | Field::OriginalProtocol => 1,
-            Field::RandomSlot(_) | Field::SourceHashSlot(_) => 1,
+            Field::Mark | Field::RandomSlot(_) | Field::SourceHashSlot(_) => 1,
         };
     }
 }

@@ -6,7 +6,7 @@
 //! route back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use model::{IpSubnet, NodeId};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,9 @@ const MARK_PREFIX: u32 = 0x6f72_0000;
 const MAC_PREFIX: [u8; 4] = [2, 0x6f, 0x72, 0];
 /// The MAC address of this node's ingress interface.
 pub const LOCAL_MAC: [u8; 6] = [2, 0x6f, 0x72, 1, 0, 0];
+/// The source address of every proxy between nodes: the IPv4 dummy address (RFC 7600), which no host owns. Conntrack
+/// zones distinguish the nodes.
+pub const TRANSIT_SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 /// Zone numbers that are never assigned. A zone's next hop is 169.254.X.Y, built from its number, and these would give
 /// addresses that are already in use: 169.254.1.1 and 169.254.169.254.
 const RESERVED_ZONES: [u16; 2] = [0x0101, 0xa9fe];

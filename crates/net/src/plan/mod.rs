@@ -95,6 +95,8 @@ pub struct HiddenAddresses {
 pub struct ProxyPlan {
     /// The TCP ports on which this node's proxy listens.
     pub ports: BTreeSet<u16>,
+    /// The one of `ports` to which the proxies of other nodes may relay TLS connections.
+    pub https_port: u16,
     /// The TCP ports of local containers to which the proxies of other nodes may connect.
     pub targets: BTreeSet<SocketAddr>,
 }

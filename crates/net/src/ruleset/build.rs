@@ -93,8 +93,10 @@ impl Ruleset {
         chains.extend(mesh.iter().map(|mesh| mesh.chain(&networks)));
         chains.extend(ingress.iter().map(IngressRules::chain));
         chains.extend(antispoof(family, plan, cross_node));
+        let relayed = cross_node.proxy().into_iter().flat_map(ProxyRules::relay_dnat_rules);
+        let dnat = relayed.chain(host_input::skip_dnat(plan)).chain(balanced.clone()).collect();
         chains.extend([
-            chain("nat_prerouting", Hook::NatPrerouting, host_input::skip_dnat(plan).chain(balanced.clone()).collect()),
+            chain("nat_prerouting", Hook::NatPrerouting, dnat),
             chain("nat_output", Hook::NatOutput, balanced),
             input(&prefix, cross_node, proxy::input_rules(family, plan)),
             forward(&prefix, cross_node, direct_routing::forward_rules(family, plan)),
@@ -415,6 +417,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>, proxy_ports: Vec<Rule>) -> Cha
     };
 
     let mut rules: Vec<Rule> = cross_node.mesh.into_iter().flat_map(MeshRules::input_rules).collect();
+    rules.extend(cross_node.proxy().map(ProxyRules::relay_input_rule));
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::input_rules));
     rules.extend(IDLE_PORTS.either().map(idle));
     rules.extend(proxy_ports);

@@ -208,6 +208,8 @@ pub enum Field {
     OriginalPort,
     /// The transport protocol of the connection's first packet.
     OriginalProtocol,
+    /// The packet's mark.
+    Mark,
     /// A random slot below the given count.
     RandomSlot(u32),
     /// A slot below the given count, hashed from the source address. All nodes compute the same slot.

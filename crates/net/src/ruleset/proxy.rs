@@ -3,24 +3,23 @@
 //! The proxy binds such a connection to the ingress interface, and to a loopback address that names the task's node.
 //! That address selects the routing mark, and is then replaced by [`TRANSIT_SOURCE`]. The task's node admits the
 //! connection only to the target ports of routes, and replaces the source again, by the gateway of the task's network.
+//!
+//! A relayed TLS connection takes the same path to the other node's proxy (ADR 95).
 
-use std::net::{IpAddr, Ipv4Addr};
-
-use model::Protocol;
 use model::proxy::PROXY_UID;
+use model::{IpSubnet, Protocol};
 
 use super::build::{REJECT_CHAIN, in_set, map, rule, set};
 use super::{Action, Datum, Field, Match, Rule, Set, Type};
-use crate::peers::ConntrackZone;
+use crate::peers::{ConntrackZone, TRANSIT_SOURCE};
 use crate::plan::{Family, NodePlan, PortPlan};
 
-/// The source address of every proxy between nodes: the IPv4 dummy address (RFC 7600), which no host owns. Conntrack
-/// zones distinguish the nodes.
-const TRANSIT_SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 /// Maps each of the proxy's source addresses to the mark that routes to its node.
 const MARKS_MAP: &str = "proxy_marks";
 /// Maps each of the proxy's source addresses to [`TRANSIT_SOURCE`].
 const SOURCES_MAP: &str = "proxy_sources";
+/// The inverse of [`MARKS_MAP`].
+const RELAYS_MAP: &str = "proxy_relays";
 /// The set of the proxy's source addresses. Older kernels cannot use a map as a set.
 const RESERVED_SET: &str = "proxy_reserved";
 /// The set of local containers' addresses and ports that are the targets of routes.
@@ -60,7 +59,10 @@ pub(super) fn input_rules(family: Family, plan: &NodePlan) -> Vec<Rule> {
 /// Builds the sets and rules for connections between a proxy and a task on different nodes.
 pub(super) struct ProxyRules {
     device: String,
-    pub(super) sets: [Set; 4],
+    /// The addresses by which the proxies of other nodes may refer to this node.
+    next_hops: IpSubnet,
+    https_port: u16,
+    pub(super) sets: [Set; 5],
 }
 
 impl ProxyRules {
@@ -75,13 +77,18 @@ impl ProxyRules {
         let targets = proxy.targets.iter().filter(|target| target.is_ipv4());
         let targets = targets.map(|target| vec![Datum::Address(target.ip()), Datum::Port(target.port())]);
         let sources = mesh.peers.iter().map(|peer| vec![Datum::Address(peer.zone.proxy_source().into())]);
+        let relay =
+            |zone: ConntrackZone| (vec![Datum::Slot(zone.mark())], vec![Datum::Address(zone.proxy_source().into())]);
         let sets = [
             by_source(MARKS_MAP, Type::Slot, |zone| Datum::Slot(zone.mark())),
             by_source(SOURCES_MAP, Type::Address, |_| Datum::Address(TRANSIT_SOURCE)),
+            map(RELAYS_MAP, &[Type::Slot], &[Type::Address], mesh.peers.iter().map(|peer| relay(peer.zone))),
             set(RESERVED_SET, &[Type::Address], sources),
             set(TARGETS_SET, &[Type::Address, Type::Port], targets),
         ];
-        Some(Self { device: mesh.ingress.as_ref()?.device.clone(), sets })
+
+        let next_hops = IpSubnet::new(family.zone_next_hop(ConntrackZone::NONE), 16)?;
+        Some(Self { device: mesh.ingress.as_ref()?.device.clone(), next_hops, https_port: proxy.https_port, sets })
     }
 
     fn match_output(&self) -> Match {
@@ -120,6 +127,33 @@ impl ProxyRules {
             rule("proxy of another node to a route target", [from_remote_proxy(), to_target].concat(), Action::Accept),
             rule("replies to the proxy of another node", reply, Action::Accept),
         ]
+    }
+
+    fn match_relayed(&self, destination: Match) -> Vec<Match> {
+        let mut matches = from_remote_proxy();
+        matches.extend([
+            Match::FromDevice(self.device.clone()),
+            Match::PortIs(Field::Port, self.https_port),
+            destination,
+        ]);
+        matches
+    }
+
+    /// Returns the rules that direct a relayed connection to the loopback address that names its sender. Sockets know
+    /// no conntrack zones, so two senders with the same source port need different destinations.
+    pub(super) fn relay_dnat_rules(&self) -> [Rule; 2] {
+        let relayed = || self.match_relayed(Match::InPrefix(Field::Destination, self.next_hops));
+        let dnat = Action::Dnat { fields: vec![Field::Mark], map: RELAYS_MAP.into(), port: false };
+        [
+            rule("identify the node that relays TLS", relayed(), Action::MarkFromZone(ConntrackZone::NONE.mark())),
+            rule("TLS connection that another node relays", relayed(), dnat),
+        ]
+    }
+
+    /// Returns the input rule that admits relayed connections.
+    pub(super) fn relay_input_rule(&self) -> Rule {
+        let matches = self.match_relayed(in_set(&[Field::Destination], RESERVED_SET));
+        rule("TLS connection that another node relays", matches, Action::Accept)
     }
 
     /// Returns the rule that refuses a proxy's other connections, so that it tries another task without a timeout.

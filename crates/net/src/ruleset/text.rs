@@ -160,6 +160,7 @@ impl fmt::Display for Field {
             Self::Port => f.write_str("th dport"),
             Self::SourcePort => f.write_str("th sport"),
             Self::OriginalDestination => f.write_str("ct original ip daddr"),
+            Self::Mark => f.write_str("meta mark"),
             Self::OriginalProtocol => f.write_str("ct protocol"),
             Self::OriginalPort => f.write_str("ct original proto-dst"),
             Self::RandomSlot(count) => write!(f, "numgen random mod {count}"),

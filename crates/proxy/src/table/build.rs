@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use super::{Host, Release, Route, RouteName, Table};
+use super::{Host, Release, Route, RouteName, Table, Terminator};
 use crate::auth::Users;
 use crate::balancer::{Backend, BackendKey, Balancer, Version};
 use crate::fingerprint::fingerprint;
@@ -31,6 +31,7 @@ impl Table {
             }
         }
 
+        builder.add_relay();
         for host in builder.table.hosts.values_mut() {
             host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
         }
@@ -46,6 +47,20 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    fn add_relay(&mut self) {
+        let relay = &self.config.relay;
+        self.table.trusted_source = relay.trusted_source;
+        for (name, host) in &mut self.table.hosts {
+            host.allows_relay = relay.hosts.contains(name);
+        }
+
+        for spec in &relay.terminators {
+            let new = || Arc::new(Terminator::new(*spec, &self.config.ingress_device));
+            let terminator = self.previous.terminators.get(spec).cloned().unwrap_or_else(new);
+            self.table.terminators.insert(*spec, terminator);
+        }
+    }
+
     fn add_host(&mut self, name: &str, credentials: &HostCredentials) {
         let mut host = Host::default();
         if let Some(pem) = &credentials.certificate {
@@ -70,11 +85,15 @@ impl Builder<'_> {
     fn add_route(&mut self, service: &RoutedService, spec: &RouteSpec) {
         let name = RouteName { host: spec.host.clone(), path: spec.path.clone(), service: service.name.clone() };
         let recorder = self.previous.recorders.get(&name).cloned().unwrap_or_default();
+
+        // A node without the key sees no password of an HTTPS route, and gets no hashes.
+        let has_key = self.table.hosts.get(&spec.host).is_some_and(|host| host.certificate.is_some());
+        let basic_auth = spec.basic_auth.as_ref().filter(|_| has_key || !spec.requires_https());
         let route = Route {
             spec: spec.clone(),
             service: service.name.clone(),
             prefix: Prefix::new(&spec.path),
-            users: spec.basic_auth.as_ref().and_then(|secret| {
+            users: basic_auth.and_then(|secret| {
                 let users = self.users(&spec.host, secret);
                 self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host)
             }),

@@ -1,11 +1,13 @@
 //! The routing table: an immutable form of the configuration that is indexed for lookups.
 
 mod build;
+mod terminator;
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::proxy::{CanaryStats, RouteStats};
+use model::proxy::{CanaryStats, RouteStats, TlsTerminator};
 use model::{RouteSpec, ServiceId};
 use rustls::sign::CertifiedKey;
 
@@ -15,10 +17,14 @@ use crate::counts::Recorder;
 use crate::fingerprint::Fingerprint;
 use crate::path::{LenientPath, Prefix};
 use crate::rejection::Rejection;
+pub use terminator::Terminator;
 
 #[derive(Default)]
 pub struct Table {
     pub https_port: u16,
+    /// The address from which the proxies of other nodes connect.
+    pub trusted_source: Option<IpAddr>,
+    terminators: HashMap<TlsTerminator, Arc<Terminator>>,
     pub backends: HashMap<BackendKey, Arc<Backend>>,
     /// Keyed by [`RouteSpec::host`].
     hosts: HashMap<String, Host>,
@@ -47,6 +53,8 @@ struct Release {
 pub struct Host {
     /// Longest prefix first.
     routes: Vec<Arc<Route>>,
+    /// Whether TLS connections may be relayed, from or to this node.
+    pub allows_relay: bool,
     pub certificate: Option<Arc<CertifiedKey>>,
     pub alpn_challenge: Option<Arc<CertifiedKey>>,
     /// The path and body of the HTTP-01 response.

@@ -9,5 +9,6 @@ mod lifecycle;
 mod limits;
 mod outcomes;
 mod protocols;
+mod relay;
 mod routing;
 mod tls;

@@ -28,14 +28,23 @@ fn self_signed(host: &str, extensions: Vec<CustomExtension>) -> KeyedCertificate
 }
 
 /// Gives `host` a new certificate, and enables TLS on the first route.
-fn issue(site: &mut Fixture, host: &str) -> KeyedCertificate {
+pub fn issue(site: &mut Fixture, host: &str) -> KeyedCertificate {
     site.route().tls = RouteTls::Auto;
     site.host(host).certificate.insert(self_signed(host, Vec::new())).clone()
 }
 
 /// Connects, and succeeds only if the proxy presents `expected`.
-async fn handshake(
+pub async fn handshake(
     site: &Fixture,
+    name: &'static str,
+    expected: &KeyedCertificate,
+    protocol: &str,
+) -> io::Result<Connection<TlsStream<TcpStream>>> {
+    handshake_on(connect(&site.https).await, name, expected, protocol).await
+}
+
+pub async fn handshake_on(
+    stream: TcpStream,
     name: &'static str,
     expected: &KeyedCertificate,
     protocol: &str,
@@ -44,7 +53,7 @@ async fn handshake(
     roots.add(CertificateDer::from_pem_slice(expected.chain.as_bytes()).unwrap()).unwrap();
     let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![protocol.into()];
-    let stream = TlsConnector::from(Arc::new(config)).connect(name.try_into().unwrap(), connect(&site.https).await);
+    let stream = TlsConnector::from(Arc::new(config)).connect(name.try_into().unwrap(), stream);
     Ok(Connection(BufReader::new(stream.await?)))
 }
 

@@ -134,9 +134,10 @@ prop_compose! {
 prop_compose! {
     fn mesh_end()(
         key in any::<[u8; 32]>(), address in any::<IpAddr>(), port in 1u16.., images in any::<Option<(IpAddr, u16)>>(),
-        mtu in maybe(1u32..), stale_since in any::<Option<u64>>(),
+        mtu in maybe(1u32..), stale_since in any::<Option<u64>>(), terminates_tls in any::<bool>(),
     ) -> WireGuardEndpoint {
-        WireGuardEndpoint { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu, stale_since }
+        let images = images.map(Into::into);
+        WireGuardEndpoint { key: MeshKey::new(key), address, port, images, mtu, stale_since, terminates_tls }
     }
 }
 

@@ -85,7 +85,15 @@ fn duplicate_wireguard_key_is_rejected() {
     let register = |id, key| {
         let key = MeshKey::new([key; 32]);
         let address = [192, 0, 2, 1].into();
-        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
+        let mesh = Some(WireGuardEndpoint {
+            key,
+            address,
+            port: 2378,
+            images: None,
+            mtu: None,
+            stale_since: None,
+            terminates_tls: false,
+        });
         let description = NodeDescription { hostname: format!("host{id}"), mesh, ..description() };
         Command::RegisterNode { node: node(id), description }
     };

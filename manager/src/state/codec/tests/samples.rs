@@ -366,6 +366,7 @@ pub fn mesh_commands() -> Vec<Command> {
         images: None,
         mtu: None,
         stale_since: None,
+        terminates_tls: false,
     };
 
     let description = NodeDescription { mesh: Some(end), ..description() };
@@ -390,6 +391,7 @@ pub fn mesh_state() -> State {
         images: None,
         mtu: None,
         stale_since: None,
+        terminates_tls: false,
     };
 
     state.nodes.modify(NODE, |node| {

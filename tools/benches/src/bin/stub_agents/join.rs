@@ -96,7 +96,15 @@ fn describe(number: u16, address: IpAddr, authority: Vec<u8>) -> Result<NodeDesc
         engine_version: env!("CARGO_PKG_VERSION").into(),
         nano_cpus: u64::from(CPUS) * 1_000_000_000,
         memory: MEMORY,
-        mesh: Some(WireGuardEndpoint { key, address, port: model::MESH_PORT, images, mtu: None, stale_since: None }),
+        mesh: Some(WireGuardEndpoint {
+            key,
+            address,
+            port: model::MESH_PORT,
+            images,
+            mtu: None,
+            stale_since: None,
+            terminates_tls: false,
+        }),
         authority,
         ..NodeDescription::default()
     })

@@ -1,0 +1,158 @@
+//! TLS connections that a proxy without the key passes to another proxy.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+
+use model::RouteTls;
+use model::proxy::{AcmeChallenge, KeyedCertificate, TlsTerminator};
+use proxy::Limits;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::client::TlsStream;
+
+use super::client::{Connection, bounded};
+use super::fixture::{Fixture, NO_LIMITS, black_hole, eventually};
+use super::tls::{handshake, handshake_on, issue};
+
+/// Returns a proxy without keys that has `a.test` as a host of the cluster.
+async fn node(limits: Limits) -> Fixture {
+    let mut site = Fixture::with_limits(limits).await;
+    site.route().tls = RouteTls::Auto;
+    site.config.relay.hosts.insert("a.test".into());
+    site
+}
+
+/// Returns a proxy that takes 127.0.0.1 for another proxy, and its certificate.
+async fn terminator(limits: Limits) -> (Fixture, KeyedCertificate) {
+    let mut site = node(limits).await;
+    let certificate = issue(&mut site, "a.test");
+    site.config.relay.trusted_source = Some([127, 0, 0, 1].into());
+    site.apply();
+    (site, certificate)
+}
+
+/// Returns a proxy that relays to `terminator`, after any nodes that the test adds.
+async fn worker(terminator: &Fixture, limits: Limits) -> Fixture {
+    let mut site = node(limits).await;
+    site.config.relay.terminators.push(TlsTerminator { is_stale: true, ..at(terminator.https.local_addr().unwrap()) });
+    site.apply();
+    site
+}
+
+fn at(address: SocketAddr) -> TlsTerminator {
+    TlsTerminator { address, source: None, is_stale: false }
+}
+
+/// Connects to the HTTPS port from 127.0.0.`client`.
+async fn connect_as(client: u8, site: &Fixture) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, client], 0).into()).unwrap();
+    socket.connect(site.https.local_addr().unwrap()).await.unwrap()
+}
+
+async fn visit(
+    client: u8,
+    site: &Fixture,
+    expected: &KeyedCertificate,
+) -> io::Result<Connection<TlsStream<TcpStream>>> {
+    bounded(handshake_on(connect_as(client, site).await, "a.test", expected, "http/1.1")).await
+}
+
+#[tokio::test]
+async fn route_rules_and_tasks_see_the_address_of_a_relayed_client() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    manager.route().allow = vec!["127.0.0.7/32".parse().unwrap()];
+    manager.apply();
+    let worker = worker(&manager, NO_LIMITS).await;
+
+    let body = visit(7, &worker, &certificate).await.unwrap().get("a.test", "/").await.body;
+    assert!(body.contains("x-forwarded-for=127.0.0.7\n"), "{body}");
+    assert_eq!(visit(8, &worker, &certificate).await.unwrap().get("a.test", "/").await.status, 403);
+    assert_eq!(worker.get("/").await.status, 308);
+
+    eventually(|| worker.proxy.counters().open_connections == 0).await;
+}
+
+#[tokio::test]
+async fn only_a_proxy_can_name_a_client() {
+    let (manager, certificate) = terminator(NO_LIMITS).await;
+    let worker = worker(&manager, NO_LIMITS).await;
+    let mut header = b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24".to_vec();
+    header.extend([0x20; 36]);
+
+    for (client, site, is_trusted) in [(1, &manager, true), (7, &manager, false), (7, &worker, false)] {
+        let mut stream = connect_as(client, site).await;
+        stream.write_all(&header).await.unwrap();
+        assert_eq!(bounded(handshake_on(stream, "a.test", &certificate, "h2")).await.is_ok(), is_trusted);
+    }
+    assert!(visit(1, &manager, &certificate).await.is_err(), "a proxy must send the header");
+}
+
+#[tokio::test]
+async fn relay_skips_nodes_that_are_lost_hung_stopped_or_without_the_key() {
+    let (manager, certificate) = terminator(NO_LIMITS).await;
+    let (lost, _queued) = black_hole(([127, 0, 0, 1], 0).into()).await;
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    let stopped = TcpSocket::new_v4().unwrap();
+    stopped.bind(([127, 0, 0, 1], 0).into()).unwrap();
+
+    // If this node relayed again, the connection would loop.
+    let mut locked = node(NO_LIMITS).await;
+    locked.config.relay.trusted_source = manager.config.relay.trusted_source;
+    locked.config.relay.terminators.push(at(locked.https.local_addr().unwrap()));
+    locked.apply();
+
+    let mut worker = worker(&manager, NO_LIMITS).await;
+    let broken = [lost.local_addr(), hung.local_addr(), stopped.local_addr(), locked.https.local_addr()];
+    worker.config.relay.terminators.extend(broken.map(|address| at(address.unwrap())));
+    worker.apply();
+
+    assert_eq!(visit(7, &worker, &certificate).await.unwrap().get("a.test", "/").await.status, 200);
+    assert!(locked.proxy.counters().accepted_connections <= 1);
+}
+
+#[tokio::test]
+async fn host_of_a_project_is_served_only_by_its_own_node() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    let mut worker = worker(&manager, NO_LIMITS).await;
+    let own = issue(&mut worker, "own.test");
+    worker.apply();
+    handshake(&worker, "own.test", &own, "h2").await.unwrap();
+    assert!(handshake(&worker, "unknown.test", &own, "h2").await.is_err());
+    assert_eq!(manager.proxy.counters().accepted_connections, 0);
+
+    manager.config.relay.hosts.clear();
+    manager.apply();
+    visit(7, &manager, &certificate).await.unwrap();
+    assert!(visit(7, &worker, &certificate).await.is_err());
+}
+
+#[tokio::test]
+async fn acme_challenge_is_relayed_before_the_first_certificate() {
+    let (mut manager, challenge) = terminator(NO_LIMITS).await;
+    manager.host("a.test").certificate = None;
+    manager.host("a.test").challenge = Some(AcmeChallenge::TlsAlpn(challenge.clone()));
+    manager.apply();
+    let worker = worker(&manager, NO_LIMITS).await;
+
+    handshake(&worker, "a.test", &challenge, "acme-tls/1").await.unwrap();
+    let error = visit(7, &worker, &challenge).await.err().unwrap();
+    assert!(error.to_string().contains("alert"), "{error}");
+}
+
+#[tokio::test]
+async fn one_source_cannot_exhaust_either_end_of_a_relay() {
+    // In both cases, one end has room for 16 connections, and reserves the last two.
+    for (at_worker, at_manager) in [(32, 1000), (1000, 16)] {
+        let (manager, certificate) = terminator(Limits { max_connections: at_manager, ..NO_LIMITS }).await;
+        let worker = worker(&manager, Limits { max_connections: at_worker, ..NO_LIMITS }).await;
+        let mut held = Vec::new();
+        while let Ok(connection) = visit(7, &worker, &certificate).await {
+            held.push(connection);
+        }
+        assert_eq!(held.len(), 14);
+
+        eventually(|| manager.proxy.counters().open_connections == 14).await;
+        visit(8, &worker, &certificate).await.unwrap();
+    }
+}
