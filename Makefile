@@ -67,7 +67,7 @@ test: web-check ## Run `check` and the end-to-end tests (needs root): make test 
 
 test-release: build ## Run the end-to-end tests on the release binary (needs root): make test-release [ARGS=filter]
 	@tools/scripts/need $(TEST_PACKAGES)
-	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" $(CLIPPY) tools/scripts/test test -E 'binary(e2e)' $(ARGS)
+	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" $(CLIPPY) tools/scripts/test test -E 'binary(e2e) - test(/^quarantine::/)' $(ARGS)
 
 test-external: ## Run the tests with virtual machines and third-party clients (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)

@@ -120,6 +120,9 @@ impl Agent {
         let (identity, images, (db, mut contents)) = blocking("opening the data directory", move || {
             let identity = Identity::open(opening.data())?;
             crate::directories::create(&opening)?;
+            if let Err(error) = sys::crash::open(&opening.crashes()) {
+                tracing::warn!(%error, "failed to open the crash records; this daemon quarantines nothing");
+            }
             for dir in opening.namespace_dirs() {
                 netns::mount_private_dir(&dir)?;
             }
@@ -352,6 +355,7 @@ impl Agent {
     /// containers are removed.
     pub fn clean_up(&self) {
         let _ = std::fs::remove_file(self.paths.init());
+        let _ = std::fs::remove_file(self.paths.crashes());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);

@@ -63,6 +63,11 @@ pub enum Error {
     BeingReset,
     #[error("cannot create or start containers while the node is shutting down")]
     NodeStopping,
+    #[error(
+        "quarantined, because this node's daemon crashed twice on this container or its service; change or remove it, \
+         upgrade Orca, or try again with `orca service update --force` or `orca up --force-recreate`"
+    )]
+    Quarantined,
     #[error("the task of container {name} has ended: start its service or project again instead")]
     TaskEnded { name: String },
     #[error("the task was stopped before its container had started again")]
@@ -260,6 +265,7 @@ impl Error {
             | Self::BeingRemoved { .. }
             | Self::BeingReset
             | Self::NodeStopping
+            | Self::Quarantined
             | Self::TaskEnded { .. }
             | Self::StoppedBeforeStart
             | Self::NoLog { .. }

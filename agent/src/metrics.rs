@@ -54,6 +54,8 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
     let mut metrics = vec![
         Metric::gauge("orca_containers", "Containers by state.").with_labeled_values("state", containers_by),
         Metric::gauge("orca_volumes", "Number of volumes.").with_value(node.volumes.list().len()),
+        Metric::gauge("orca_quarantined_containers", "Containers and tasks on which this daemon has crashed.")
+            .with_value(node.containers.count_quarantined()),
     ];
     metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").with_value(images)));
     metrics.push(node.networks.drift().metric());

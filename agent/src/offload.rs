@@ -10,7 +10,7 @@ pub async fn blocking<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Thread(what))?
+    tokio::task::spawn_blocking(sys::crash::inherit(work)).await.map_err(|_| Error::Thread(what))?
 }
 
 /// Runs work that may block forever, such as access to an unresponsive file server, on a dedicated thread. Unlike
@@ -27,7 +27,7 @@ pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
         // The receiver is dropped if the daemon is shutting down.
         drop(sender.send(work()));
     };
-    let thread = std::thread::Builder::new().name("mounts".into()).spawn(work);
+    let thread = std::thread::Builder::new().name("mounts".into()).spawn(sys::crash::inherit(work));
     thread.map_err(|_| Error::Thread(what))?;
     receiver.await.map_err(|_| Error::Thread(what))?
 }

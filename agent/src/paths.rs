@@ -118,6 +118,11 @@ impl Paths {
         self.data.join("slots")
     }
 
+    /// Returns the path of the daemon's crash records.
+    pub fn crashes(&self) -> PathBuf {
+        self.data.join("crashes")
+    }
+
     /// Returns the path of the agent's database.
     pub fn database(&self) -> PathBuf {
         self.data.join(DATABASE)

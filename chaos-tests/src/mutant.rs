@@ -99,6 +99,8 @@ pub enum Mutant {
     Schedule(schedules::Bug),
     /// A bug in the shutdown of a node.
     Shutdown(shutdown::Bug),
+    /// The leader stops the tasks of a quarantined service. Only [`crate::quarantine`] detects this.
+    StopsQuarantinedTasks,
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -252,6 +254,10 @@ impl Mutant {
             Self::Recovery(bug) => bug.break_plan(state, commands),
             Self::Schedule(bug) => bug.break_plan(state, commands),
             Self::Shutdown(bug) => bug.break_plan(state, commands),
+            Self::StopsQuarantinedTasks => {
+                let quarantined = state.services.values().filter(|it| it.quarantine.is_some());
+                stop_first(quarantined.flat_map(|it| state.tasks_of(it.id)), TaskState::Shutdown, commands);
+            }
             Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),

@@ -83,7 +83,7 @@ fn services(world: &mut World) -> [ServiceSpec; 5] {
     [web, db, files, monitor, gateway]
 }
 
-fn service(name: &str, random: &mut Random) -> ServiceSpec {
+pub(crate) fn service(name: &str, random: &mut Random) -> ServiceSpec {
     let order = random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default();
     let kind = ServiceKind::Swarm(UpdateConfig { order, ..UpdateConfig::default() });
 
@@ -131,7 +131,7 @@ fn poll(world: &mut World, timeout: Duration, is_done: impl Fn(&World) -> bool) 
 }
 
 /// Waits until all replicas serve. Convergence alone would accept a replica that fits on no node.
-fn expect_replicas(world: &mut World, services: &[ServiceSpec]) -> Result<(), String> {
+pub(crate) fn expect_replicas(world: &mut World, services: &[ServiceSpec]) -> Result<(), String> {
     converge(world, |world| world.divergence().or_else(|| services.iter().find_map(|spec| shortfall(world, spec))))
 }
 

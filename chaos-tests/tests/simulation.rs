@@ -166,6 +166,15 @@ fn last_good_release_comes_back_without_an_operator() {
 }
 
 #[test]
+fn quarantined_service_keeps_its_tasks_until_it_is_changed_or_removed() {
+    let run = |seed, mutant| chaos_tests::quarantine::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(4, |seed| run(seed, None)));
+
+    let failure = run(0, Some(Mutant::StopsQuarantinedTasks)).unwrap();
+    assert!(failure.reason.contains("a task of the quarantined service"), "{failure}");
+}
+
+#[test]
 fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
     use chaos_tests::mutant::shutdown::Bug;
 

@@ -312,10 +312,11 @@ fn may_be_idle(service: &Service) -> bool {
 }
 
 fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
-    if view == View::Metadata {
+    if view == View::Metadata || service.quarantine.is_some_and(|quarantine| quarantine.is_unpublished) {
         return metadata_only_endpoint(service);
     }
 
+    let _subject = crate::crash_site::publishing(service);
     let networks = service.attachments().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
         let network = found.id;

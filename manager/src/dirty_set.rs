@@ -185,6 +185,7 @@ impl DirtySet {
             let declares_the_same = match (old, new) {
                 (Some(old), Some(new)) => {
                     claims(old) == claims(new)
+                        && old.quarantine == new.quarantine
                         && old.spec == new.spec
                         && old.previous == new.previous
                         && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)

@@ -98,6 +98,8 @@ fn state_metrics(state: &State) -> Vec<Metric> {
         tasks(state),
         Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.")
             .with_value(state.tasks.values().filter(|task| is_pending(task)).count()),
+        Metric::gauge("orca_quarantined_services", "Services that the leader skips because it crashed on them.")
+            .with_value(state.services.values().filter(|service| service.quarantine.is_some()).count()),
         updates(state),
         per_service_gauge("orca_service_wanted_tasks", "Tasks that should be running, by service.", state, should_run),
         per_service_gauge(

@@ -13,7 +13,7 @@ use super::ports::has_dynamic_ports;
 use super::shared_volumes::Sharers;
 use super::start_order::{Boot, boot_grace};
 use super::state::Entry;
-use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
+use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::health::Check;
@@ -30,6 +30,10 @@ const MAX_SLEEP: Duration = Duration::from_secs(3600);
 impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
     pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
+        let subject = self.subject(id);
+        // The actions that are spawned below inherit the subject.
+        let _subject = sys::crash::enter(subject);
+
         let is_periodic = matches!(event, Event::Tick | Event::Probed(_));
         let (outcome, generation) = {
             let mut state = self.state.lock();
@@ -39,6 +43,7 @@ impl ContainerManagerInner {
             if is_stopping {
                 entry.machine.suspend_starts();
             }
+            entry.machine.set_quarantined(subject.is_some_and(quarantine::applies_to));
             entry.machine.set_boot_grace(boot_grace(&entry.record.spec, is_confirmed));
 
             let before = StateSnapshot::capture(&entry.machine);
@@ -156,7 +161,10 @@ impl ContainerManagerInner {
                 };
                 self.dispatch(id, event);
             }
-            Action::Start { generation } => self.run(id, generation).await,
+            Action::Start { generation } => match self.check_quarantine(id) {
+                Ok(()) => self.run(id, generation).await,
+                Err(error) => self.fail_start(id, generation, error),
+            },
             Action::Signal(signal) => match self.executor.send_stop_signal(id, generation, signal).await {
                 // The container may have exited already.
                 Ok(())
@@ -192,6 +200,7 @@ impl ContainerManagerInner {
     }
 
     async fn prepare(&self, id: ContainerId) -> Result<()> {
+        self.check_quarantine(id)?;
         let Some(record) = self.record(id) else { return Ok(()) };
         let reference = if record.image_id.is_empty() { &record.spec.image } else { &record.image_id };
         let image = match record.task {
@@ -319,12 +328,9 @@ impl ContainerManagerInner {
 
         let record = match linked {
             Ok(record) => record,
-            Err(error) => {
-                self.hooks.lock().remove(&id);
-                let StartFailure { code, message } = error.into();
-                return self.dispatch(id, Event::StartFailed { generation, code, error: message });
-            }
+            Err(error) => return self.fail_start(id, generation, error),
         };
+        sys::crash::inject("start", &record.spec.labels);
 
         let volumes = self.share_volumes(id).await;
         let attach = self.unless_shut_down(id, self.take_attach_hook(id));
@@ -351,6 +357,13 @@ impl ContainerManagerInner {
                 self.dispatch(id, event);
             }
         }
+    }
+
+    /// Reports a start that has failed before it acquired anything.
+    fn fail_start(self: &Arc<Self>, id: ContainerId, generation: u64, error: Error) {
+        self.hooks.lock().remove(&id);
+        let StartFailure { code, message } = error.into();
+        self.dispatch(id, Event::StartFailed { generation, code, error: message });
     }
 
     /// Makes a container wait for the node's lease, if the container needs the lease and the node does not hold it.
@@ -511,7 +524,10 @@ impl ContainerManager {
         let orphans = shared.executor.kill_strays(&ids).await;
 
         let recovery = shared.recovery.write().await;
-        futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
+        futures::future::join_all(
+            ids.into_iter().map(|id| sys::crash::scope(shared.subject(id), self.recover_one(id))),
+        )
+        .await;
         drop(recovery);
 
         shared.executor.finish_recovery().await;

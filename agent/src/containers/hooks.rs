@@ -26,6 +26,7 @@ impl ContainerManagerInner {
         }
 
         let result = match get_hook(&record.spec, phase, index) {
+            Some(_) if let Err(error) = self.check_quarantine(id) => HookResult::Failed(error.to_string()),
             Some(hook) => self.run_hook(id, phase, index, hook).await,
             None => {
                 self.drain(&record).await;

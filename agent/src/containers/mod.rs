@@ -21,6 +21,7 @@ mod networks;
 mod ops;
 mod ports;
 mod preflight;
+mod quarantine;
 mod readiness;
 mod second_writer;
 mod shared_namespaces;
@@ -148,7 +149,7 @@ impl ContainerManagerInner {
     fn spawn(&self, action: impl Future<Output = ()> + Send + 'static) {
         let mut work = self.work.lock();
         while work.try_join_next().is_some() {}
-        work.spawn(action);
+        work.spawn(sys::crash::scope(sys::crash::current(), action));
     }
 }
 
@@ -287,6 +288,7 @@ impl ContainerManager {
     /// Returns [`Error::Signal`], or any error of [`start`](Self::start).
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
         self.check_not_stopping()?;
+        self.shared.check_quarantine(id)?;
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = {
             let state = self.shared.state.lock();

@@ -8,7 +8,7 @@ use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus, Templ
 
 use super::index::IndexKey;
 use super::state::Entry;
-use super::{ContainerManager, ContainerManagerInner};
+use super::{ContainerManager, ContainerManagerInner, quarantine};
 use crate::mounts::{Volumes, payloads_exist};
 use crate::offload::blocking;
 use crate::record::TaskRef;
@@ -149,8 +149,14 @@ impl ContainerManagerInner {
 
     fn create_task_container(self: &Arc<Self>, id: TaskId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
-        let task = &self.without_unavailable(self.expand_task(task, desired));
-        match self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())) {
+        let subject = quarantine::of_task(task);
+        let _subject = sys::crash::enter(subject);
+        let accepted = quarantine::check(subject, &task.name).and_then(|()| {
+            let task = &self.without_unavailable(self.expand_task(task, desired));
+            self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held()))
+        });
+
+        match accepted {
             Ok(()) => {
                 let created = self.state.lock().by_task(id);
                 if let Some(container) = created {

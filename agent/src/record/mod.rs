@@ -233,6 +233,11 @@ fn listen_message(required_ports: &BTreeSet<u16>) -> String {
 pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStatus {
     let container = ContainerStatus { health: machine.task_health(), ..container_status(record, machine) };
     let message = match (machine.state(), container.phase) {
+        (ContainerState::Running { .. } | ContainerState::Waiting { .. }, _)
+            if let Some(reason) = machine.passive_reason() =>
+        {
+            reason.into()
+        }
         (ContainerState::New | ContainerState::Preparing, _) => {
             let image = record.spec.image.split('@').next().unwrap_or_default();
             format!("preparing image {image}, volumes and networks")

@@ -97,6 +97,8 @@ pub struct StateMachine {
     pub(super) stopped_unhealthy: bool,
     /// Whether new runs are left to the next daemon, because the node is shutting down.
     pub(super) starts_suspended: bool,
+    /// Whether the daemon has crashed repeatedly on this container. It is not saved.
+    pub(super) is_quarantined: bool,
     /// Set if a shutdown of the node ends the current run.
     pub(super) interruption: Option<Interruption>,
     /// Whether this daemon's shutdown has made the task fail. It is not saved.
@@ -186,6 +188,7 @@ impl StateMachine {
             user_signaled,
             pre_stop_deadline: None,
             starts_suspended: false,
+            is_quarantined: false,
             failed_by_shutdown: false,
             interruption: interrupted.then_some(Interruption::Saved),
             stopped_unhealthy,
@@ -615,7 +618,7 @@ impl StateMachine {
 
     fn reconcile_running(&mut self, now: Now) -> Vec<Action> {
         let must_stop = match self.desired_state {
-            DesiredState::Run => self.stopped || self.rerun,
+            DesiredState::Run => self.stopped || self.stops_for_rerun(),
             DesiredState::AwaitLease | DesiredState::Shutdown | DesiredState::Remove { .. } => true,
             // The container was adopted by a task that may not run yet.
             DesiredState::Ready | DesiredState::Created | DesiredState::AwaitVolumes { .. } => {
@@ -633,7 +636,7 @@ impl StateMachine {
         if self.is_post_start_done() {
             self.advance(if self.desired_state == DesiredState::Run { TaskState::Running } else { TaskState::Ready });
         }
-        if self.paused {
+        if self.paused || self.is_passive() {
             return Vec::new();
         }
 

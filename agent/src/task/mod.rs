@@ -16,6 +16,7 @@ mod event;
 mod hooks;
 mod interrupt;
 mod machine;
+mod passive;
 mod policy;
 mod readiness;
 mod restart_window;

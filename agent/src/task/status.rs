@@ -18,6 +18,7 @@ impl StateMachine {
                 None if self.must_stop_unhealthy() => self.pre_stop_deadline,
                 // No health probes run in these states.
                 None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
+                None if self.is_passive() => self.listen_wait?.deadline,
                 None => self.monitor.as_ref().and_then(Monitor::deadline).or_else(|| self.listen_wait?.deadline),
             },
             _ => self.remove_retry_at.or(self.held_until),
@@ -28,7 +29,7 @@ impl StateMachine {
     /// precedence.
     pub fn must_stop_unhealthy(&self) -> bool {
         let health = self.monitor.as_ref().map_or(self.restored_health, Monitor::health);
-        let stays = self.should_run() && !self.rerun && self.interruption.is_none();
+        let stays = self.should_run() && !self.rerun && self.interruption.is_none() && !self.is_passive();
         self.policy.restart.ends_unhealthy && health == Health::Unhealthy && stays
     }
 

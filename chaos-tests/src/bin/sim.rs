@@ -89,8 +89,9 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "recovery" => Ok(recovery::simulate),
         "removal" => Ok(simulate_removal),
         "schedules" => Ok(schedules::simulate),
+        "quarantine" => Ok(chaos_tests::quarantine::simulate),
         "shutdown" => Ok(shutdown::simulate),
-        _ => Err(format!("unknown scenario {name}; use canary, recovery, removal, schedules or shutdown")),
+        _ => Err(format!("unknown scenario {name}; use canary, quarantine, recovery, removal, schedules or shutdown")),
     }
 }
 

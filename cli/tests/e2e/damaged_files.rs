@@ -9,7 +9,8 @@ use std::process::{Output, Stdio};
 use crate::support::{Node, orca_binary};
 
 /// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
-const STATELESS: [&str; 10] = [
+const STATELESS: [&str; 11] = [
+    "crashes",
     "daemon.lock",
     "init",
     "origin",

@@ -69,6 +69,7 @@ mod projects_in_swarm;
 mod providers;
 mod proxy_process;
 mod prune;
+mod quarantine;
 mod real_app;
 mod recovery;
 mod registry;

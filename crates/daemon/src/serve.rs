@@ -47,6 +47,7 @@ pub fn run(config: Config, source: Arc<dyn ConfigSource>) -> Result<u8> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    sys::crash::install_handlers();
     agent::open_files::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build();
     let runtime = runtime.map_err(failed("run"))?;

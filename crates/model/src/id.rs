@@ -140,6 +140,11 @@ impl ContainerId {
         Self(bits)
     }
 
+    /// Returns the first 128 bits of the id.
+    pub fn leading_bits(&self) -> u128 {
+        u128::from_be_bytes(std::array::from_fn(|index| self.0[index]))
+    }
+
     /// Returns the 12-digit short id, which is shown in tables and is the container's default hostname.
     pub fn short(&self) -> String {
         self.digits().iter().take(12).map(|digit| char::from(*digit)).collect()

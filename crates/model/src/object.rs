@@ -96,6 +96,8 @@ pub struct Service {
     pub rebalances: bool,
     /// For a confined service, a copy of its stack's [node grant](crate::grants::Grants::nodes).
     pub granted_nodes: Vec<crate::Constraint>,
+    /// Set if the leader has crashed repeatedly on this spec.
+    pub quarantine: Option<crate::Quarantine>,
     pub slots: crate::SlotHistory,
 }
 
@@ -130,6 +132,7 @@ impl Service {
             update,
             rebalances,
             granted_nodes: Vec::new(),
+            quarantine: None,
             slots: crate::SlotHistory::default(),
         }
     }

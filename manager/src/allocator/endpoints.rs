@@ -54,7 +54,8 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     }
 
     let mut taken = InUse::from_state(state);
-    for service in claimants {
+    for service in claimants.filter(|service| service.quarantine.is_none()) {
+        let _subject = crate::crash_site::planning(service);
         let endpoint =
             Endpoint { vips: vips(state, service, &mut taken), ports: published(state, service, &mut taken) };
         if endpoint != service.endpoint {

@@ -190,7 +190,7 @@ impl AffectedNodes {
 
         let rollout = |it: &Service| {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
-            (it.spec_version, it.is_candidate, it.update.as_ref().map(|update| update.state), canary)
+            (it.spec_version, it.is_candidate, it.update.as_ref().map(|update| update.state), canary, it.quarantine)
         };
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) {
             let attachments = old.into_iter().chain(new).flat_map(Service::attachments);

@@ -38,6 +38,10 @@ pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTre
     let mut holds = BTreeMap::new();
     let explain = |task: &Task| {
         let service = state.services.get(&task.service)?;
+        if let Some(text) = service.describe_quarantine() {
+            return Some((task.id, PendingReason { text, is_blocked: true }));
+        }
+
         let is_held = task.desired < TaskState::Running && task.spec_version == service.spec_version;
         let is_predecessor = |other: &Task| other.id != task.id && other.desired == TaskState::Running;
         let is_staged = || {

@@ -79,6 +79,11 @@ pub async fn open(
     let applicant = Applicant { node, description: &description, is_clone, is_local, arrived_at: Instant::now() };
     admit_machine(&shared, term, &applicant).await?;
 
+    // The session could otherwise repeat a crash before the leader's own loop has recorded the quarantine.
+    if sys::crash::has_records() {
+        crate::leader::quarantine::record(&shared.store).await.map_err(|error| to_status(&error))?;
+    }
+
     // End any older session first. Its pending write of the node description could otherwise overwrite newer data, such
     // as an address reservation.
     shared.sessions.release(&shared.sessions.register(node));

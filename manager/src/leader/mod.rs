@@ -3,6 +3,7 @@
 //!
 //! - `plan`: runs all reconcilers on one draft of the state. Pure
 //! - `reconcile_loop`: proposes a plan after every change and at the next deadline
+//! - `quarantine`: records the services on which this manager has crashed
 //! - `raft_membership`: reconciles the Raft membership
 //! - `ca_rotation`: finishes a CA rotation
 //! - `feature_level`: raises the cluster's feature level
@@ -14,6 +15,7 @@ mod feature_level;
 mod hang_probe;
 mod node_liveness;
 pub mod plan;
+pub(crate) mod quarantine;
 mod raft_membership;
 mod reconcile_loop;
 

@@ -32,6 +32,9 @@ pub async fn run(store: &Store) {
     let mut queue = WorkQueue::default();
     let loop_start = Instant::now();
     catch_up(store, &mut backoff).await;
+    while let Err(error) = super::quarantine::record(store).await {
+        backoff.wait("failed to update the quarantine of services", &error).await;
+    }
 
     loop {
         changes.mark_unchanged();

@@ -120,7 +120,12 @@ pub fn reconcile_some(
     let mut services: Vec<&Service> = scope.services(state).collect();
     services.sort_by_key(|service| crate::scheduler::priority(service));
     for service in services {
-        if !plan.is_full() {
+        if !plan.is_full() && service.quarantine.is_some() {
+            open.remove(&service.id);
+            plan.wakes.insert(service.id, None);
+            finish_removals(state, service, &mut plan);
+        } else if !plan.is_full() {
+            let _subject = crate::crash_site::planning(service);
             let before = plan.wake_at.take();
             let known = open.remove(&service.id);
             let slots = known.as_deref().zip(scope.changed_slots(service.id));
@@ -149,6 +154,16 @@ pub fn reconcile_some(
         }
     }
     plan
+}
+
+/// Continues the removal of a service, or of single tasks of it, and does nothing else.
+fn finish_removals(state: &State, service: &Service, plan: &mut Plan) {
+    if service.removing {
+        retire::remove_service(state, service, plan);
+    } else {
+        let removed = state.tasks_of(service.id).filter(|task| task.desired == model::TaskState::Remove);
+        reaper::reap_tasks(state, service, removed, plan);
+    }
 }
 
 fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {

@@ -38,6 +38,12 @@ fn within_budget(state: &State, current: &VolumeMove, now: Timestamp, plan: &mut
         return None;
     }
 
+    // Nothing would replace the stopped tasks.
+    let quarantine = |task: &Task| state.services.get(&task.service)?.describe_quarantine();
+    if let Some(reason) = writers(state, current).find_map(quarantine) {
+        return Some(current.failed(reason));
+    }
+
     let serving = writers(state, current).filter(|task| is_available(state, task) && !task.is_compose_container());
     let services = BTreeSet::from_iter(serving.map(|task| task.service));
     for service in services.iter().filter_map(|id| state.services.get(id)).filter(|it| !it.spec.mode.is_job()) {

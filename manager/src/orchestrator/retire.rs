@@ -49,7 +49,7 @@ fn is_prepared(state: &State, service: &Service) -> bool {
 /// Returns whether a task of the stack fits on a node only once those of the `retiring` service have stopped.
 fn takes_needed_room(state: &State, retiring: &Service) -> bool {
     let is_declared = |other: &Service| !other.retiring && other.spec.owning_stack() == retiring.spec.owning_stack();
-    let waiting = state.unassigned_tasks().filter(|task| state.services.get(&task.service).is_some_and(is_declared));
+    let waiting = state.schedulable_tasks().filter(|task| state.services.get(&task.service).is_some_and(is_declared));
 
     BTreeMap::from_iter(waiting.map(|task| (task.service, task))).into_values().any(|task| {
         let mut stopped =

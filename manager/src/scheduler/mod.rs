@@ -59,6 +59,7 @@ fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
     let mut schedule = Schedule::default();
     let mut tasks = pending(nodes.state).into_iter().peekable();
     while let Some(((service, _), mut same_spec)) = tasks.next() {
+        let _subject = nodes.state.services.get(&service).map(crate::crash_site::planning);
         let image = same_spec.first().map_or("", |task| task.spec.container.image.as_str());
         let mut group = ServiceScheduler::new(&mut nodes, service, image);
         loop {
@@ -160,7 +161,7 @@ pub fn priority(service: &Service) -> (bool, &str) {
 /// Returns the unassigned tasks grouped by spec, ordered by [`priority`] and then by slot.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
-    for task in state.unassigned_tasks() {
+    for task in state.schedulable_tasks() {
         pending.entry((task.service, task.spec_version)).or_default().push(task);
     }
 

@@ -211,6 +211,7 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     changes.record("updatestate", state(old), state(new));
     let canary = |service: &Service| service.canary().map_or("none", |canary| canary.phase.as_str());
     changes.record("canary", canary(old), canary(new));
+    changes.record("quarantined", old.quarantine.is_some(), new.quarantine.is_some());
     (!changes.0.is_empty()).then_some(("update", name, changes))
 }
 

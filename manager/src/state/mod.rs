@@ -169,6 +169,11 @@ impl State {
         self.index.unassigned.iter().filter_map(|id| self.task(*id))
     }
 
+    /// Returns the unassigned tasks whose service is not quarantined.
+    pub fn schedulable_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.unassigned_tasks().filter(|task| self.services.get(&task.service).is_none_or(|it| it.quarantine.is_none()))
+    }
+
     /// Returns the assigned, non-terminated tasks that have a static IP address.
     pub fn static_ip_tasks(&self) -> impl Iterator<Item = &Task> {
         self.index.static_ip.iter().filter_map(|id| self.task(*id))

@@ -160,7 +160,21 @@ impl Store {
     /// Same as [`propose`](Self::propose).
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
+        let commands = self.apply_to_copy(meta, commands).await?;
         self.commit(meta, commands).await
+    }
+
+    /// Applies `commands` to a copy of the state, and returns them. Commands that crash the state machine then end this
+    /// process once. In the log, they would end every manager at every start.
+    async fn apply_to_copy(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Vec<Command>, Error> {
+        let state = self.snapshot();
+        let entry = Entry { actor: meta.actor.clone(), ..Entry::new(now(), commands) };
+        let trial = tokio::task::spawn_blocking(move || {
+            // A rejection is left to the log, because earlier proposals may still be on their way.
+            let _ = crate::state::next_state(&state, &entry);
+            entry.commands
+        });
+        trial.await.map_err(|error| Error::Stopped { reason: format!("failed to check a change: {error}") })
     }
 
     /// Waits for the users' proposals that are in progress, and refuses new ones like a manager that is not the leader.

@@ -115,3 +115,16 @@ fn user_pause_and_stop_take_precedence_over_health() {
     harness.exited(143);
     assert_eq!(harness.machine.phase(), ContainerPhase::Exited, "the container stays stopped");
 }
+
+#[test]
+fn quarantined_container_is_neither_probed_nor_restarted_but_can_be_removed() {
+    let mut harness = checked(true, on(RestartCondition::Always), 0);
+    harness.machine.set_quarantined(true);
+    assert_eq!(harness.after(INTERVAL), []);
+    assert_eq!(harness.machine.deadline(), None);
+    assert_eq!(harness.step(Event::Restart { count: Some(1), options: StopOptions::default() }), []);
+
+    let removal = DesiredState::Remove { volumes: false, force: false };
+    assert_eq!(harness.step(Event::SetDesiredState(removal)), [Action::Signal(15)]);
+    assert_eq!(harness.exited(0), [Action::Remove { volumes: false }]);
+}

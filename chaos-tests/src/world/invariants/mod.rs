@@ -22,6 +22,7 @@ mod paused_drain;
 pub mod placement;
 pub mod ports;
 mod processes;
+mod quarantine;
 mod readiness;
 mod removal;
 pub mod reservations;
@@ -53,6 +54,7 @@ use crate::world::{ContainerRecord, World};
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(durability::Durability::default()),
+        Box::new(quarantine::Quarantine),
         Box::new(access::Access::default()),
         Box::new(addresses::Addresses::default()),
         Box::new(budget::Budget::default()),

@@ -11,6 +11,8 @@ messages! {
 
     AddressPool as "address_pool" { prefix: Narrow, base: Text }
 
+    Quarantine as "quarantine" { build, is_unpublished }
+
     Traffic as "traffic" { routes: List<Message>, ports: List<Message> }
 
     Revision as "previous" { outcome: Enum, spec: Required, spec_version }
@@ -75,6 +77,7 @@ impl From<model::Service> for types::Service {
             is_candidate,
             started_version,
             revised_at,
+            quarantine,
             rebalances,
             granted_nodes,
             slots,
@@ -98,6 +101,7 @@ impl From<model::Service> for types::Service {
             is_candidate,
             started_version,
             revised_at: revised_at.0,
+            quarantine: quarantine.map(Into::into),
             rebalances,
             granted_nodes: strings(granted_nodes),
             skipped_slots: slots.skipped.into_iter().collect(),
@@ -128,6 +132,7 @@ impl TryFrom<types::Service> for model::Service {
             is_candidate,
             started_version,
             revised_at,
+            quarantine,
             rebalances,
             granted_nodes,
             skipped_slots,
@@ -152,6 +157,7 @@ impl TryFrom<types::Service> for model::Service {
             is_candidate,
             started_version,
             revised_at: model::Timestamp(revised_at),
+            quarantine: quarantine.map(TryInto::try_into).transpose()?,
             rebalances,
             granted_nodes: parse_list("service.granted_nodes", granted_nodes)?,
             slots: model::SlotHistory {

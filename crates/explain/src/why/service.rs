@@ -58,6 +58,7 @@ impl Explainer<'_> {
 
     fn describe_changes(&self, service: &Service) -> Vec<String> {
         let mut lines = Vec::new();
+        lines.extend(service.describe_quarantine().map(|text| format!("The {text}.")));
         if service.removing {
             lines.push("The service is being removed and is waiting for its tasks to stop.".into());
         } else if service.retiring {

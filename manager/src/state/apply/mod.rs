@@ -190,6 +190,9 @@ impl Draft<'_> {
             Command::TakeOverTraffic { service, expected_version } => {
                 self.take_over_traffic(*service, *expected_version)
             }
+            Command::SetQuarantine { service, quarantine, expected_version } => {
+                self.set_quarantine(*service, *quarantine, *expected_version)
+            }
             Command::SetRebalance { service, on, expected_version } => {
                 self.set_rebalance(*service, *on, *expected_version)
             }

@@ -189,6 +189,13 @@ impl Draft<'_> {
         };
 
         service.granted_nodes = self.state.granted_nodes(&service).to_vec();
+        sys::crash::inject("apply", &service.spec.labels);
+        let is_changed = |before: &Service| before.spec_version != service.spec_version || before.spec != service.spec;
+        if service.quarantine.is_some() && self.state.services.get(&service.id).is_some_and(is_changed) {
+            service.quarantine = None;
+        }
+        service.rebalances &= service.quarantine.is_none();
+
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));

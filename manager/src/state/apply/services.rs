@@ -204,6 +204,17 @@ impl Draft<'_> {
         Ok(())
     }
 
+    pub(super) fn set_quarantine(
+        &mut self,
+        id: ServiceId,
+        quarantine: Option<model::Quarantine>,
+        expected_version: u64,
+    ) -> Result<(), ApplyError> {
+        let service = self.service_at_version(id, expected_version)?;
+        self.put_service(Service { quarantine, ..service });
+        Ok(())
+    }
+
     pub(super) fn set_rebalance(&mut self, id: ServiceId, on: bool, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         if let Some(reason) = service.spec.rebalance_blocker().filter(|_| on) {

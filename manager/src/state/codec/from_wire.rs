@@ -280,6 +280,11 @@ impl Command {
                 let (service, expected_version) = object(service)?;
                 Self::TakeOverTraffic { service, expected_version }
             }
+            Wire::SetQuarantine(wire::SetQuarantine { service, quarantine }) => {
+                let (service, expected_version) = object(required_field(service, "service")?)?;
+                let quarantine = quarantine.map(model::Quarantine::try_from).transpose()?;
+                Self::SetQuarantine { service, quarantine, expected_version }
+            }
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }

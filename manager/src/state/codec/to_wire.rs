@@ -196,6 +196,10 @@ impl Command {
             Command::TakeOverTraffic { service, expected_version } => {
                 Wire::TakeOverTraffic(object(service, expected_version))
             }
+            Command::SetQuarantine { service, quarantine, expected_version } => {
+                let service = Some(object(service, expected_version));
+                Wire::SetQuarantine(wire::SetQuarantine { service, quarantine: quarantine.map(Into::into) })
+            }
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }

@@ -72,6 +72,7 @@ pub fn service<'a>(snapshot: &Snapshot, service: &'a Service, summary: &ServiceS
     let severity = if *health == Health::Failing { Critical } else { Warning };
     let is_paused = service.update.as_ref().is_some_and(|it| it.state.is_paused()) && !awaits_promotion(service);
     let (severity, title) = match health {
+        _ if service.quarantine.is_some() => (Critical, format!("Service {name} is quarantined")),
         Health::Stopped => return None,
         _ if is_paused => (severity, format!("The rollout of {name} is paused")),
         _ if has_failed_run(service) => (severity, format!("The last run of {name} failed")),
