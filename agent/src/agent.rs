@@ -73,6 +73,8 @@ pub struct AgentConfig {
     pub generic: BTreeMap<String, u64>,
     /// Receives the API socket of each running container that has one.
     pub api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
+    /// Whether to start no container, and to stop one only on request (ADR 91).
+    pub safe_mode: bool,
 }
 
 /// A running agent.
@@ -112,6 +114,7 @@ impl Agent {
             labels,
             generic,
             api_sockets,
+            safe_mode,
         } = config;
 
         let paths = Paths::new(&data_dir, &run_dir);
@@ -218,7 +221,8 @@ impl Agent {
             api_sockets,
         });
 
-        let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone());
+        let containers =
+            ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone(), safe_mode);
         let node = Arc::new(Node {
             containers: containers.clone(),
             images,
@@ -230,7 +234,7 @@ impl Agent {
             barrier: Arc::new(crate::barrier::DescriptionBarrier::new(managers.clone())),
             events,
             host,
-            conditions: watch::Sender::default(),
+            conditions: watch::Sender::new(model::NodeConditions { safe_mode, ..Default::default() }),
             unreachable_peers: watch::Sender::default(),
             last_clone: watch::Sender::default(),
             default_log,
@@ -263,11 +267,16 @@ impl Agent {
         loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(containers.clone().retry_addresses());
         loops.spawn(remove_build_containers(containers.clone()));
-        loops.spawn(tag_replicator(&node).run_tag_sync());
-        loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
 
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
-        loops.spawn(mover.clone().run());
+        if safe_mode {
+            tracing::warn!("{}", model::NodeConditions::SAFE_MODE);
+        } else {
+            loops.spawn(tag_replicator(&node).run_tag_sync());
+            loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
+            loops.spawn(mover.clone().run());
+        }
+
         let reconciler = AssignmentLoop {
             node: node.clone(),
             mover: mover.clone(),

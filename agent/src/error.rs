@@ -68,6 +68,8 @@ pub enum Error {
          upgrade Orca, or try again with `orca service update --force` or `orca up --force-recreate`"
     )]
     Quarantined,
+    #[error("{}", model::NodeConditions::SAFE_MODE)]
+    SafeMode,
     #[error("the task of container {name} has ended: start its service or project again instead")]
     TaskEnded { name: String },
     #[error("the task was stopped before its container had started again")]
@@ -266,6 +268,7 @@ impl Error {
             | Self::BeingReset
             | Self::NodeStopping
             | Self::Quarantined
+            | Self::SafeMode
             | Self::TaskEnded { .. }
             | Self::StoppedBeforeStart
             | Self::NoLog { .. }

@@ -107,6 +107,7 @@ impl Node {
     async fn start(&self) -> Agent {
         Agent::start(AgentConfig {
             api_sockets: tokio::sync::mpsc::channel(1).0,
+            safe_mode: false,
             data_dir: self.dir.join("data"),
             run_dir: self.dir.join("run"),
             managers: self.managers.subscribe(),

@@ -54,6 +54,8 @@ pub struct ManagerConfig {
     pub signers: OptionalSigner,
     /// Creates the HTTPS client for an ACME server.
     pub acme: Option<certificates::Connect>,
+    /// Whether this manager, as the leader, only performs removals (ADR 91).
+    pub safe_mode: bool,
 }
 
 /// A running manager.
@@ -76,14 +78,19 @@ impl Manager {
     /// # Errors
     /// Fails with the file's name if a file cannot be read or written. Returns [`Error::NotReady`] on timeout.
     pub async fn start(config: ManagerConfig) -> Result<Self, Error> {
-        let ManagerConfig { data_dir, node, peers, joins, unlock, signers, acme } = config;
-        let store = Arc::new(Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?);
+        let ManagerConfig { data_dir, node, peers, joins, unlock, signers, acme, safe_mode } = config;
+        let store = Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?;
+        let store = Arc::new(store.with_safe_mode(safe_mode));
         let nodes = Arc::new(NodeMonitor::default());
         let acks = Arc::new(AckTracker::default());
         let certificates = certificates::run(store.clone(), acks.clone(), acme);
         let loops = leader::run(store.clone(), nodes.clone());
         let leader = tokio::spawn(async move {
-            tokio::join!(loops, certificates);
+            if safe_mode {
+                loops.await;
+            } else {
+                tokio::join!(loops, certificates);
+            }
         });
         let autolock = Autolock::start(store.clone(), unlock);
         let node_proxy = Arc::new(NodeProxy::new(store.clone()));

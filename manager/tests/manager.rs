@@ -46,6 +46,7 @@ impl TestManager {
             unlock: None,
             signers: None,
             acme: None,
+            safe_mode: false,
         };
 
         let manager = Manager::start(config).await.unwrap();

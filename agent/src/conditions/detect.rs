@@ -142,6 +142,7 @@ impl Detector {
             peer_unreachable: sample.has_unreachable_peer,
             cloned: sample.has_clone,
             stopping: false,
+            safe_mode: false,
         }
     }
 }

@@ -82,8 +82,9 @@ impl Monitor {
 
         let mut before = now;
         self.node.conditions.send_if_modified(|published| {
-            // This condition is not measured. A shutdown may set it at any moment.
+            // These conditions are not measured. A shutdown may set the first at any moment.
             now.stopping = published.stopping;
+            now.safe_mode = published.safe_mode;
             before = std::mem::replace(published, now);
             before != now
         });

@@ -43,6 +43,9 @@ impl ContainerManagerInner {
             if is_stopping {
                 entry.machine.suspend_starts();
             }
+            if self.safe_mode {
+                entry.machine.enter_safe_mode();
+            }
             entry.machine.set_quarantined(subject.is_some_and(quarantine::applies_to));
             entry.machine.set_boot_grace(boot_grace(&entry.record.spec, is_confirmed));
 
@@ -521,7 +524,7 @@ impl ContainerManager {
 
         // Recovery restarts containers, so unknown writers must be gone first.
         let ids = shared.state.lock().entries.keys().copied().collect();
-        let orphans = shared.executor.kill_strays(&ids).await;
+        let orphans = if shared.safe_mode { Default::default() } else { shared.executor.kill_strays(&ids).await };
 
         let recovery = shared.recovery.write().await;
         futures::future::join_all(

@@ -142,6 +142,8 @@ pub(crate) struct ContainerManagerInner {
     lease: Arc<Lease>,
     proxy: Arc<ProxySupervisor>,
     volume_gates: crate::keyed_lock::KeyedLocks<String, volume_access::Gate>,
+    /// Whether no container is created or started.
+    safe_mode: bool,
 }
 
 impl ContainerManagerInner {
@@ -161,6 +163,7 @@ impl ContainerManager {
         event_log: Arc<Events>,
         lease: Arc<Lease>,
         proxy: Arc<ProxySupervisor>,
+        safe_mode: bool,
     ) -> Self {
         let shared = Arc::new(ContainerManagerInner {
             lease,
@@ -177,6 +180,7 @@ impl ContainerManager {
             closed: AtomicBool::new(false),
             work: Mutex::default(),
             volume_gates: Default::default(),
+            safe_mode,
         });
         Self { shared }
     }
@@ -200,7 +204,7 @@ impl ContainerManager {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(Error::BeingReset);
         }
-        self.check_not_stopping()?;
+        self.check_may_start()?;
         self.shared.clone().create(request).await
     }
 
@@ -209,7 +213,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::Start`], which carries Docker's exit code for the failure.
     pub async fn start(&self, id: ContainerId) -> Result<()> {
-        self.check_not_stopping()?;
+        self.check_may_start()?;
         let progress = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
@@ -267,8 +271,9 @@ impl ContainerManager {
     /// Stops a container like [`stop`](Self::stop), but only for as long as [`renew_hold`](Self::renew_hold) is called.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchContainer`].
+    /// Returns [`Error::NoSuchContainer`]. Also fails if the node could not start the container again.
     pub async fn hold(&self, id: ContainerId, timeout: Option<Duration>) -> Result<()> {
+        self.check_may_start()?;
         let progress = self.shared.state.lock().get(id)?.progress.subscribe();
         let exits = progress.borrow().exits;
 
@@ -287,7 +292,7 @@ impl ContainerManager {
     /// # Errors
     /// Returns [`Error::Signal`], or any error of [`start`](Self::start).
     pub async fn restart(&self, id: ContainerId, timeout: Option<Duration>, signal: Option<&str>) -> Result<()> {
-        self.check_not_stopping()?;
+        self.check_may_start()?;
         self.shared.check_quarantine(id)?;
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = {

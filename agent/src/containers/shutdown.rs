@@ -26,7 +26,10 @@ impl ContainerManager {
         self.shared.changes.send_modify(|count| *count += 1);
     }
 
-    pub(super) fn check_not_stopping(&self) -> Result<()> {
+    pub(super) fn check_may_start(&self) -> Result<()> {
+        if self.shared.safe_mode {
+            return Err(Error::SafeMode);
+        }
         if self.shared.state.lock().is_stopping { Err(Error::NodeStopping) } else { Ok(()) }
     }
 

@@ -99,6 +99,7 @@ pub struct StateMachine {
     pub(super) starts_suspended: bool,
     /// Whether the daemon has crashed repeatedly on this container. It is not saved.
     pub(super) is_quarantined: bool,
+    pub(super) is_in_safe_mode: bool,
     /// Set if a shutdown of the node ends the current run.
     pub(super) interruption: Option<Interruption>,
     /// Whether this daemon's shutdown has made the task fail. It is not saved.
@@ -189,6 +190,7 @@ impl StateMachine {
             pre_stop_deadline: None,
             starts_suspended: false,
             is_quarantined: false,
+            is_in_safe_mode: false,
             failed_by_shutdown: false,
             interruption: interrupted.then_some(Interruption::Saved),
             stopped_unhealthy,
@@ -561,6 +563,7 @@ impl StateMachine {
                 Vec::new()
             }
             DesiredState::Created => Vec::new(),
+            _ if self.state == ContainerState::New && self.is_in_safe_mode => Vec::new(),
             // A container that should stay stopped is prepared too, as with `docker create`.
             _ if self.state == ContainerState::New => {
                 self.state = ContainerState::Preparing;

@@ -11,9 +11,15 @@ impl StateMachine {
         self.is_quarantined = is_quarantined;
     }
 
+    /// Leaves preparations and starts to the next daemon.
+    pub fn enter_safe_mode(&mut self) {
+        self.is_in_safe_mode = true;
+        self.suspend_starts();
+    }
+
     /// Returns why the container is left alone, if it is.
     pub fn passive_reason(&self) -> Option<&'static str> {
-        self.is_quarantined.then_some(QUARANTINED)
+        self.is_quarantined.then_some(QUARANTINED).or(self.is_in_safe_mode.then_some(model::NodeConditions::SAFE_MODE))
     }
 
     pub(super) fn is_passive(&self) -> bool {

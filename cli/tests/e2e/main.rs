@@ -80,6 +80,7 @@ mod route_cluster;
 mod routes;
 mod runc_comparison;
 mod runtimes;
+mod safe_mode;
 mod schedules;
 mod secrets;
 mod security;

@@ -87,6 +87,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         feature_level,
         has_demo,
         auto_prune,
+        safe_mode,
     } = config;
     // From here on, signals trigger a graceful shutdown, even during startup.
     let mut signals = ShutdownSignals::new()?;
@@ -118,6 +119,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         labels,
         generic,
         api_sockets,
+        safe_mode,
     };
 
     start_reserve::release_if_full(&data_dir);
@@ -135,11 +137,12 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         containers: agent.node().containers.clone(),
         addresses,
         feature_level,
+        safe_mode,
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));
     reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
-    let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
+    let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune && !safe_mode);
     let tcp = match &remote {
         Some(remote) => Some(remote.bind(agent.node()).await),
         None => None,

@@ -24,6 +24,8 @@ pub struct NodeConditions {
     pub cloned: bool,
     /// The node is shutting down (ADR 86).
     pub stopping: bool,
+    /// The daemon was started with `--safe-mode` (ADR 91).
+    pub safe_mode: bool,
 }
 
 /// One of the [`NodeConditions`], for display.
@@ -37,6 +39,10 @@ pub struct NodeCondition {
 }
 
 impl NodeConditions {
+    /// What safe mode means, and how to end it.
+    pub const SAFE_MODE: &str = "the daemon is in safe mode: it starts no container, and as the leader it only performs \
+                                 removals; restart it without `safe-mode`";
+
     /// Returns whether no condition is active.
     pub fn is_empty(self) -> bool {
         self == Self::default()
@@ -49,7 +55,7 @@ impl NodeConditions {
     }
 
     /// Returns every condition, active or not, in a fixed order.
-    pub fn all(self) -> [NodeCondition; 8] {
+    pub fn all(self) -> [NodeCondition; 9] {
         let Self {
             disk_pressure,
             memory_pressure,
@@ -59,6 +65,7 @@ impl NodeConditions {
             peer_unreachable,
             cloned,
             stopping,
+            safe_mode,
         } = self;
 
         [
@@ -70,6 +77,7 @@ impl NodeConditions {
             (peer_unreachable, PEER_UNREACHABLE, "the link to another node is broken; run `orca network doctor`"),
             (cloned, CLONED, "another machine has this node's identity; run `orca swarm leave --force` on the clone"),
             (stopping, "Stopping", "the host is shutting down, or `orca system stop` was run there"),
+            (safe_mode, "SafeMode", Self::SAFE_MODE),
         ]
         .map(|(is_active, name, message)| NodeCondition { name, message, is_active })
     }

@@ -6,7 +6,7 @@ use super::{ControlApi, to_status};
 use crate::deployer;
 use crate::error::Error;
 use crate::raft::Applied;
-use crate::state::{Command, State};
+use crate::state::{Command, IntentAction, State};
 use crate::store::now;
 
 impl ControlApi {
@@ -21,6 +21,10 @@ impl ControlApi {
     /// Proposes `commands` as one change. No other user's change is applied between the check of a deployer's change
     /// and its application. Fails with [`api::overload::refusal`] if too many changes are in progress.
     pub(super) async fn propose_all(&self, mut commands: Vec<Command>) -> Result<Applied, Status> {
+        if self.store.is_in_safe_mode() && commands.iter().any(starts_tasks) {
+            return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
+        }
+
         let budget = if self.scope.is_some() { &self.deployer_writes } else { &self.admin_writes };
         let reservation = budget.reserve(self.request_bytes);
         if reservation.is_none() && !self.is_already_applied() {
@@ -52,6 +56,19 @@ impl ControlApi {
         });
         proposal.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
     }
+}
+
+/// Returns whether the client would wait for tasks that safe mode never starts. Updates and rollbacks of a service are
+/// left out, because they can repair it.
+fn starts_tasks(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::ApplyStack(_)
+            | Command::CreateService { .. }
+            | Command::RunJob { .. }
+            | Command::SetRebalance { .. }
+            | Command::SetIntent { action: IntentAction::Start | IntentAction::Restart, .. }
+    )
 }
 
 #[cfg(test)]
@@ -94,6 +111,7 @@ mod tests {
             unlock: None,
             signers: None,
             acme: None,
+            safe_mode: false,
         };
         Manager::start(config).await.unwrap()
     }

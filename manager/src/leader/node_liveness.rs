@@ -134,7 +134,10 @@ impl NodeMonitor {
 
     async fn reconcile(&self, store: &Store) -> Result<(), Error> {
         let state = store.snapshot();
-        let commands = self.pending_commands(&state);
+        let mut commands = self.pending_commands(&state);
+        if store.is_in_safe_mode() {
+            commands.retain(|command| is_allowed_in_safe_mode(&state, command));
+        }
         if commands.is_empty() {
             return Ok(());
         }
@@ -234,6 +237,18 @@ impl NodeMonitor {
             Some(at) => tokio::time::sleep(at.saturating_sub(self.start.elapsed()) + Duration::from_millis(1)).await,
             None => std::future::pending().await,
         }
+    }
+}
+
+/// Returns whether a leader in safe mode may propose `command`. A silent node may only be crashing, so it is not marked
+/// down and keeps its tasks, except those whose removal it holds up.
+fn is_allowed_in_safe_mode(state: &State, command: &Command) -> bool {
+    match command {
+        Command::SetNodeState { state: NodeState::Ready, .. } => true,
+        Command::OrphanTask { task, .. } => {
+            state.tasks.get(task).is_some_and(|task| task.desired == model::TaskState::Remove)
+        }
+        _ => false,
     }
 }
 

@@ -17,6 +17,8 @@ const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
 const MIN_SLEEP: Duration = Duration::from_millis(20);
 /// Maximum sleep before a deadline. Timers do not notice when the wall clock is set or the machine is suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
+/// Maximum number of commands in one log entry in safe mode.
+const MAX_REMOVALS: usize = 1024;
 
 /// The loop's next action after proposing a plan.
 enum Next {
@@ -76,6 +78,10 @@ async fn catch_up(store: &Store, backoff: &mut Backoff) {
 
 /// Computes and proposes one plan.
 async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instant) -> Result<Next, Error> {
+    if store.is_in_safe_mode() {
+        return remove_once(store).await;
+    }
+
     let now = now();
     queue.set_clock(now, loop_start.elapsed());
     let PlanOutcome { plan, refused } = compute_plan(store, queue, now).await?;
@@ -89,6 +95,16 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
         store.propose(plan.commands).await?;
     }
     Ok(if queue.mark_committed() { Next::Continue } else { Next::Wait(plan.wake_at) })
+}
+
+/// Proposes the next steps of removals. Their effect on the state starts the next round.
+async fn remove_once(store: &Store) -> Result<Next, Error> {
+    let mut commands = crate::orchestrator::removals(&store.snapshot());
+    commands.truncate(MAX_REMOVALS);
+    if !commands.is_empty() {
+        store.propose(commands).await?;
+    }
+    Ok(Next::Wait(None))
 }
 
 /// Plans on a blocking thread, because a large plan would delay the sessions and the other leader loops.

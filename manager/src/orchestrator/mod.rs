@@ -156,6 +156,19 @@ pub fn reconcile_some(
     plan
 }
 
+/// Returns the next steps of the removals that users have requested. This is all that a leader in safe mode plans.
+pub fn removals(state: &State) -> Vec<Command> {
+    let mut plan = Plan::default();
+    for service in state.services.values() {
+        finish_removals(state, service, &mut plan);
+    }
+
+    if !state.awaits_task_reports() {
+        reaper::reap_unused(state, &mut plan);
+    }
+    plan.commands
+}
+
 /// Continues the removal of a service, or of single tasks of it, and does nothing else.
 fn finish_removals(state: &State, service: &Service, plan: &mut Plan) {
     if service.removing {

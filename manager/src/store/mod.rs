@@ -45,6 +45,7 @@ pub struct Store {
     proposals: ProposalMetrics,
     /// Held for reading by each proposal of a user.
     requests: Arc<RwLock<()>>,
+    safe_mode: bool,
 }
 
 /// Makes a [`Store`] refuse the changes that users request, until it is dropped.
@@ -83,12 +84,23 @@ impl Store {
             version_tx,
             proposals: ProposalMetrics::default(),
             requests: Arc::default(),
+            safe_mode: false,
         })
     }
 
     /// Returns the feature level that this manager supports.
     pub fn level(&self) -> u32 {
         self.level
+    }
+
+    /// Sets the result of [`is_in_safe_mode`](Self::is_in_safe_mode).
+    pub fn with_safe_mode(self, safe_mode: bool) -> Self {
+        Self { safe_mode, ..self }
+    }
+
+    /// Returns whether this manager, as the leader, only performs removals.
+    pub fn is_in_safe_mode(&self) -> bool {
+        self.safe_mode
     }
 
     /// Returns the ID of the local node.

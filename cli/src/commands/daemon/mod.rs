@@ -102,6 +102,9 @@ pub struct DaemonArgs {
     /// Do not delete build cache and unused images when the disk is nearly full
     #[arg(long, global = true)]
     no_auto_prune: bool,
+    /// Serve the API without starting or reconciling anything, so that what crashes the daemon can be removed
+    #[arg(long, global = true)]
+    safe_mode: bool,
     /// Directory that contains the passwd, group, subuid and subgid files
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
@@ -199,6 +202,7 @@ impl DaemonArgs {
             feature_level: self.feature_level,
             has_demo: !self.no_demo_image,
             auto_prune: !self.no_auto_prune,
+            safe_mode: self.safe_mode,
         })
     }
 }

@@ -94,6 +94,7 @@ messages! {
         peer_unreachable,
         cloned,
         stopping,
+        safe_mode,
     }
 
     RaftMember as "raft_member" { raft, address }

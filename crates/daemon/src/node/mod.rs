@@ -100,6 +100,8 @@ pub struct NodeConfig {
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
     pub feature_level: u32,
+    /// Whether the daemon only serves the API and performs removals (ADR 91).
+    pub safe_mode: bool,
 }
 
 /// This node's cluster membership, and the manager and listener that it runs.
@@ -111,6 +113,7 @@ pub struct ClusterNode {
     flags: AddressSpec,
     /// The highest feature level that this node's manager supports.
     feature_level: u32,
+    safe_mode: bool,
     files: StateFiles,
     /// The node's private key, cached after it is first loaded.
     key: parking_lot::Mutex<Option<NodeKey>>,
@@ -173,6 +176,7 @@ impl ClusterNode {
             containers,
             addresses: flags,
             feature_level,
+            safe_mode,
         } = config;
 
         let Channels { managers, status } = channels;
@@ -188,6 +192,7 @@ impl ClusterNode {
             socket,
             flags,
             feature_level,
+            safe_mode,
             files,
             key: parking_lot::Mutex::default(),
             membership: watch::channel(membership.clone().map(Arc::new)).0,
@@ -334,6 +339,7 @@ impl ClusterNode {
             unlock,
             signers: self.signers(None),
             acme: Some(acme::connect),
+            safe_mode: self.safe_mode,
         };
         Manager::start(config).await
     }

@@ -62,6 +62,7 @@ impl ClusterNode {
             unlock: None,
             signers: None,
             acme: Some(acme::connect),
+            safe_mode: self.safe_mode,
         };
         let manager = Manager::start(config).await.map_err(failed("read its projects"))?;
 

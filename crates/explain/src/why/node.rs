@@ -58,7 +58,7 @@ impl Explainer<'_> {
 
         if node.has_failed_disk() {
             lines.push("The node gets no new tasks until its disk works again.".into());
-        } else if node.is_stopping() {
+        } else if node.is_stopping() || node.description.conditions.safe_mode {
             lines.push("The node gets no new tasks until its daemon starts again.".into());
         } else if node.is_impaired(self.state.nodes()) {
             lines.push("New tasks go to other nodes where possible.".into());

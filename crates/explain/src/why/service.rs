@@ -45,6 +45,10 @@ impl Explainer<'_> {
             }
         }
 
+        for node in state.nodes().filter(|node| node.manager.is_some() && state.conditions(node).safe_mode) {
+            lines.push(format!("Manager {} is in safe mode. While it leads, no task is created.", node.name()));
+        }
+
         let observers = state.nodes().filter(|node| node.description.conditions.peer_unreachable);
         let broken_links = observers.filter_map(|node| {
             let peers = state.tasks_of(service.id).filter(serves).filter_map(|task| state.node_of(task));

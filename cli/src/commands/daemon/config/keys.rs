@@ -79,6 +79,7 @@ pub const KEYS: &[Key] = &[
     key("registry-mirrors", "registry-mirror", Shape::Texts),
     key("registry-timeout", "registry-timeout", Shape::Number),
     key("runtimes", "add-runtime", Shape::Runtimes),
+    key("safe-mode", "safe-mode", Shape::Bool),
     key("tlscacert", "tlscacert", Shape::Path),
     key("tlscert", "tlscert", Shape::Path),
     key("tlskey", "tlskey", Shape::Path),

@@ -165,7 +165,7 @@ prop_compose! {
         let [disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned] = flags;
         NodeConditions {
             disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned,
-            stopping,
+            stopping, safe_mode: stopping != cloned,
         }
     }
 }

@@ -53,6 +53,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
         NodeState::Down if node.spec.availability == Availability::Drain => (Info, "is drained and down"),
         NodeState::Down => (Critical, "is down"),
         _ if conditions.stopping => (Info, "is shutting down"),
+        _ if conditions.safe_mode => (Critical, "is in safe mode"),
         _ if conditions.disk_failed => (Critical, "cannot write to its disk"),
         _ if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
         _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
