@@ -54,6 +54,7 @@ pub fn to_status(error: &Error) -> Status {
     let (service, attributes, value) = match error {
         Error::Rejected(ApplyError::Route { service, route, .. }) => (service, model::ROUTES_ATTRIBUTE, route.clone()),
         Error::Rejected(ApplyError::ProxyPort { service, port, .. }) => (service, "ports", port.to_string()),
+        Error::Rejected(ApplyError::SizeLimit { kind: "service", name, .. }) => (name, "deploy", "size".to_owned()),
         _ => return status,
     };
     RejectedSetting { kind: "service", name: service, attributes, value: &value }.attach(&mut status);
@@ -113,6 +114,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::NotInStack { .. }
         | ApplyError::Duplicate { .. }
         | ApplyError::TooLarge { .. }
+        | ApplyError::SizeLimit { .. }
         | ApplyError::Empty { .. }
         | ApplyError::InUse { .. }
         | ApplyError::DependencyCycle { .. }

@@ -15,7 +15,7 @@ use crate::{Error, Result};
 
 /// The maximum total size in bytes of a container's rendered secrets, and of its rendered configs. They stay in memory,
 /// outside the container's memory limit.
-pub const RENDERED_MAX: usize = 4 << 20;
+pub const RENDERED_MAX: usize = TemplateContext::RENDERED_MAX;
 
 /// The data that a container's templates can refer to.
 pub struct RenderContext<'a> {

@@ -32,6 +32,9 @@ pub struct TemplateContext {
 }
 
 impl TemplateContext {
+    /// The maximum total size in bytes of a container's rendered secrets, and of its rendered configs.
+    pub const RENDERED_MAX: usize = 4 << 20;
+
     /// Creates the context for a task of `service` on the node with this hostname and CPU architecture.
     pub fn new(task: &Task, service: Option<&ServiceEndpoint>, hostname: &str, architecture: &str) -> Self {
         Self {

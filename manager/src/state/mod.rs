@@ -19,6 +19,7 @@ mod restore;
 mod ring;
 mod routes;
 pub(crate) mod running;
+pub mod size;
 pub(crate) mod succession;
 mod tasks;
 mod users;

@@ -32,6 +32,7 @@ impl Draft<'_> {
     /// Validates a service spec, including its references to networks, secrets and configs.
     pub(super) fn check_service(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         super::replicas::check_replicas(spec)?;
+        super::size_limits::check_spec(spec)?;
         let slots = spec.mode.slots();
         let service = || spec.name.clone();
         let many = |why| match slots {

@@ -48,6 +48,9 @@ pub enum ApplyError {
         /// Maximum size in bytes.
         limit: usize,
     },
+    /// A spec, or a sum over the specs of a stack, is too large.
+    #[error("{kind} {name:.255}: {reason}")]
+    SizeLimit { kind: &'static str, name: String, reason: String },
     /// The data of a secret or config is empty.
     #[error("{kind} {name} is empty: its data must be larger than 0 bytes")]
     Empty {

@@ -23,6 +23,7 @@ mod scale_down;
 mod schedules;
 mod secrets;
 mod services;
+mod size_limits;
 mod stack;
 mod stack_label;
 mod tasks;
@@ -93,6 +94,10 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     let Draft { mut state, events, version, .. } = draft;
     if events.is_empty() {
         return Ok(None);
+    }
+
+    if entry.commands.iter().any(size_limits::applies_to) {
+        size_limits::check_change(before, &state, &events)?;
     }
 
     state.version = version;

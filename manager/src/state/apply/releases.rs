@@ -11,10 +11,12 @@ use model::{
 use super::handover::Unclaimed;
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
-use crate::state::{Event, IdSource, Recreate, State};
+use crate::state::{Event, IdSource, Recreate, State, size};
 
 /// Number of releases retained per stack, including the current one.
 pub const MAX_RELEASES: usize = 10;
+/// A stack retains only as many releases as would fit into this size, if all were as large as the newest.
+const RELEASES_MAX_BYTES: usize = 16 << 20;
 
 impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
@@ -51,8 +53,9 @@ impl Draft<'_> {
         if releases.back().is_some_and(is_same) {
             return;
         }
+        let retained = (RELEASES_MAX_BYTES / size::of_release(&release).max(1)).clamp(2, MAX_RELEASES);
         releases.push_back(Arc::new(release));
-        if releases.len() > MAX_RELEASES {
+        while releases.len() > retained {
             // Failed releases must not push out the last one that worked.
             let is_last_good = releases.iter().rposition(|release| release.converged) == Some(0);
             releases.remove(usize::from(is_last_good));
