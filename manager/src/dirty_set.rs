@@ -32,6 +32,8 @@ pub struct DirtySet {
     claims_changed: bool,
     /// Whether garbage collection is needed, because a network, secret or config may no longer be in use.
     needs_gc: bool,
+    /// The cost of what was planned for each stack since the last plan that had room for all work.
+    served: BTreeMap<String, usize>,
 }
 
 impl DirtySet {
@@ -94,9 +96,23 @@ impl DirtySet {
         self.needs_gc = true;
     }
 
+    /// Returns the cost of what was planned for each stack since the last plan that had room for all work.
+    pub fn served(&self) -> &BTreeMap<String, usize> {
+        &self.served
+    }
+
+    /// Adds to the costs that [`served`](Self::served) returns.
+    pub fn add_served(&mut self, costs: BTreeMap<String, usize>) {
+        for (stack, cost) in costs {
+            let total = self.served.entry(stack).or_default();
+            *total = total.saturating_add(cost);
+        }
+    }
+
     /// Adds everything in `other` to this set.
     pub fn merge(&mut self, other: Self) {
-        let Self { everything, services, slots, nodes, claims_changed, needs_gc } = other;
+        let Self { everything, services, slots, nodes, claims_changed, needs_gc, served } = other;
+        self.add_served(served);
         self.everything |= everything;
         self.services.extend(services);
         slots.into_iter().for_each(|(service, slots)| self.slots.entry(service).or_default().extend(slots));

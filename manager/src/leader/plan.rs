@@ -17,8 +17,8 @@ use crate::state::{ApplyError, Command, Entry, IdSource, State, apply};
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
 const MAX_ROUNDS: usize = 8;
-/// The initial soft limit on commands per log entry. It limits the entry's size, so that other proposals do not wait
-/// long behind it.
+/// The initial soft limit on the [cost](Plan::cost) of a log entry. It limits the entry's size, so that other proposals
+/// do not wait long behind it.
 const MAX_COMMANDS: usize = 4096;
 /// How far the wall clock may drift from the monotonic clock between two plans, in addition to 1% of the elapsed time.
 /// A larger difference counts as a clock jump.
@@ -204,7 +204,7 @@ fn run_reconcilers(
     let mut scope = scope.clone();
     for _ in 0..MAX_ROUNDS {
         let before = draft.clone();
-        let capacity = limits.max_commands.map(|limit| limit.saturating_sub(outcome.plan.commands.len()));
+        let capacity = limits.max_commands.map(|limit| limit.saturating_sub(outcome.plan.cost()));
         let step = orchestrator::reconcile_some(
             &draft,
             &scope,
@@ -215,6 +215,7 @@ fn run_reconcilers(
         );
 
         outcome.plan.wakes.extend(step.wakes);
+        outcome.plan.spec_kib += step.spec_kib;
         outcome.plan.move_wake = step.move_wake;
         outcome.plan.remaining.merge(step.remaining);
         outcome.apply_to_draft(&mut draft, now, step.commands);
@@ -340,6 +341,31 @@ mod tests {
         assert!(world.live("web").iter().all(|task| task.spec.container.image == "next" && task.status.is_serving()));
         assert!(sizes.contains(&0), "{sizes:?}");
         assert!(sizes.last() < Some(&16), "{sizes:?}");
+    }
+
+    #[test]
+    fn plan_is_bounded_in_bytes_and_stacks_take_turns() {
+        let mut world = TestCluster::new(1);
+        let large = (0..20).map(|number| {
+            let mut spec = service(&format!("s{number}"));
+            spec.container.labels.insert("padding".into(), "x".repeat(50 << 10));
+            spec
+        });
+        world.up(stack(large)).unwrap();
+        let spec = ServiceSpec { name: "wiki".into(), stack: None, network: NetworkMode::None, ..service("wiki") };
+        world.apply([Command::CreateService { spec: Box::new(spec), ids: IdSource::new(5) }]);
+
+        let mut queue = WorkQueue::default();
+        for _ in 0..2 {
+            queue.max_commands = 100;
+            let entry = Entry::new(NOW, queue.plan(&world.state, NOW, &mut world.ids).plan.commands);
+            assert!(crate::state::codec::encode_entry(&entry).len() < 150 << 10);
+            world.apply(entry.commands);
+            assert!(queue.mark_committed());
+        }
+
+        let wiki = world.state.service_named("wiki").unwrap().id;
+        assert_eq!(world.state.tasks_of(wiki).count(), 1);
     }
 
     #[test]

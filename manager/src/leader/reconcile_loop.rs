@@ -38,10 +38,17 @@ pub async fn run(store: &Store) {
         backoff.wait("failed to update the quarantine of services", &error).await;
     }
 
+    let mut was_rejected = false;
     loop {
+        // A user who keeps changing one service could otherwise invalidate every plan, with the work of all stacks.
+        let turn = if was_rejected { Some(store.delay_requests().await) } else { None };
         changes.mark_unchanged();
         let round_start = tokio::time::Instant::now();
-        match reconcile_once(store, &mut queue, loop_start).await {
+        let result = reconcile_once(store, &mut queue, loop_start).await;
+        drop(turn);
+
+        was_rejected = matches!(result, Err(Error::Rejected(_)));
+        match result {
             Ok(next) => {
                 backoff.reset();
                 if let Next::Wait(wake_at) = next {

@@ -36,7 +36,7 @@ use std::time::Duration;
 use model::{Service, ServiceId, SlotKey, TaskSpec, Timestamp};
 
 use crate::dirty_set::DirtySet;
-use crate::state::{Command, IdSource, State};
+use crate::state::{Command, IdSource, State, size};
 
 /// The commands to propose now, and when to reconcile again if nothing changes first.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -51,6 +51,8 @@ pub struct Plan {
     pub move_wake: Option<Timestamp>,
     /// Objects whose work did not fit into this plan.
     pub remaining: DirtySet,
+    /// The size in KiB of the task specs in `commands`. It is counted only if the plan has a limit.
+    pub spec_kib: usize,
     limits: ReconcileLimits,
     /// The open slots of the service being reconciled, if its next pass may skip the others.
     open_slots: Option<BTreeSet<SlotKey>>,
@@ -67,7 +69,7 @@ pub type OpenSlots = imbl::OrdMap<ServiceId, Arc<BTreeSet<SlotKey>>>;
 /// Limits that apply to one reconciliation.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ReconcileLimits {
-    /// Soft limit on the number of commands in one log entry, or `None` for no limit.
+    /// Soft limit on the [cost](Plan::cost) of one log entry, or `None` for no limit.
     pub max_commands: Option<usize>,
     /// The time since which the wall clock has not jumped. Rolling updates do not count time from before it.
     pub clock_stable_since: Timestamp,
@@ -97,7 +99,28 @@ impl Plan {
     /// Returns whether the command limit is reached, so that remaining services and slots must wait for the next log
     /// entry.
     fn is_full(&self) -> bool {
-        self.limits.max_commands.is_some_and(|limit| self.commands.len() >= limit)
+        self.limits.max_commands.is_some_and(|limit| self.cost() >= limit)
+    }
+
+    /// Returns the number of commands, plus one for each KiB of task specs.
+    pub fn cost(&self) -> usize {
+        self.commands.len() + self.spec_kib
+    }
+
+    /// Counts the specs of one service's commands, which start at `first`. An entry holds each revision's spec once.
+    fn count_specs(&mut self, first: usize) {
+        if self.limits.max_commands.is_none() {
+            return;
+        }
+
+        let mut versions = BTreeSet::new();
+        for command in self.commands.iter().skip(first) {
+            if let Command::CreateTask { task, .. } = command
+                && versions.insert(task.spec_version)
+            {
+                self.spec_kib += size::of_task(&task.spec) >> 10;
+            }
+        }
     }
 }
 
@@ -118,7 +141,9 @@ pub fn reconcile_some(
     let mut plan = Plan { limits, ..Plan::default() };
     // The order decides which work is deferred to a later log entry, which affects placement.
     let mut services: Vec<&Service> = scope.services(state).collect();
-    services.sort_by_key(|service| crate::scheduler::priority(service));
+    // While work is left over, the stacks that have got the least come first, so that none can starve another.
+    let mut served = scope.served().clone();
+    services.sort_by_key(|service| (served.get(stack_or_name(service)).copied(), crate::scheduler::priority(service)));
     for service in services {
         if !plan.is_full() && service.quarantine.is_some() {
             open.remove(&service.id);
@@ -126,6 +151,8 @@ pub fn reconcile_some(
             finish_removals(state, service, &mut plan);
         } else if !plan.is_full() {
             let _subject = crate::crash_site::planning(service);
+            let first_command = plan.commands.len();
+            let cost_before = plan.cost();
             let before = plan.wake_at.take();
             let known = open.remove(&service.id);
             let slots = known.as_deref().zip(scope.changed_slots(service.id));
@@ -137,12 +164,21 @@ pub fn reconcile_some(
             }
             plan.wakes.insert(service.id, plan.wake_at);
             before.into_iter().for_each(|at| plan.wake(at));
+
+            plan.count_specs(first_command);
+            if plan.cost() > cost_before {
+                *served.entry(stack_or_name(service).to_owned()).or_default() += plan.cost() - cost_before;
+            }
         }
 
         // The service may have been only partly reconciled.
         if plan.is_full() {
             plan.remaining.add(service.id);
         }
+    }
+
+    if plan.is_full() {
+        plan.remaining.add_served(served);
     }
 
     rebalance::reconcile(state, now, ids, &mut plan);
@@ -177,6 +213,10 @@ fn finish_removals(state: &State, service: &Service, plan: &mut Plan) {
         let removed = state.tasks_of(service.id).filter(|task| task.desired == model::TaskState::Remove);
         reaper::reap_tasks(state, service, removed, plan);
     }
+}
+
+fn stack_or_name(service: &Service) -> &str {
+    service.spec.owning_stack().unwrap_or(&service.spec.name)
 }
 
 fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use model::{ClusterId, NodeId, Timestamp, UnlockKey};
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockWriteGuard, watch};
 
 use crate::error::Error;
 use crate::raft::{Applied, Leadership, PeerConfig, Raft, RaftConfig, Reply};
@@ -46,6 +46,8 @@ pub struct Store {
     /// Held for reading by each proposal of a user.
     requests: Arc<RwLock<()>>,
     safe_mode: bool,
+    /// Like `requests`, but a proposal waits for this lock.
+    turn: RwLock<()>,
 }
 
 /// Makes a [`Store`] refuse the changes that users request, until it is dropped.
@@ -85,6 +87,7 @@ impl Store {
             proposals: ProposalMetrics::default(),
             requests: Arc::default(),
             safe_mode: false,
+            turn: RwLock::default(),
         })
     }
 
@@ -173,6 +176,7 @@ impl Store {
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
         let commands = self.apply_to_copy(meta, commands).await?;
+        let _turn = self.turn.read().await;
         self.commit(meta, commands).await
     }
 
@@ -187,6 +191,11 @@ impl Store {
             entry.commands
         });
         trial.await.map_err(|error| Error::Stopped { reason: format!("failed to check a change: {error}") })
+    }
+
+    /// Waits for the users' proposals that are in progress, and makes new ones wait until the result is dropped.
+    pub async fn delay_requests(&self) -> RwLockWriteGuard<'_, ()> {
+        self.turn.write().await
     }
 
     /// Waits for the users' proposals that are in progress, and refuses new ones like a manager that is not the leader.
