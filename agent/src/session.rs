@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::diff_parts::DiffJoiner;
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
@@ -432,6 +433,7 @@ impl Session {
         call: &impl Fn(DialRequest),
     ) -> Result<()> {
         let node = connected.node.unwrap_or(self.local_id);
+        let mut parts = DiffJoiner::default();
         loop {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
@@ -443,6 +445,10 @@ impl Session {
                 Some(FromManager::Assignments(message)) => message,
                 Some(FromManager::Tables(tables)) => {
                     receiver.stage(tables)?;
+                    continue;
+                }
+                Some(FromManager::DiffPart(part)) => {
+                    parts.stage(part);
                     continue;
                 }
                 // Only the swarm can say that no other node runs its singletons.
@@ -470,7 +476,7 @@ impl Session {
                 self.status.send_modify(|status| status.view = Some(view));
             }
 
-            let diff = message.diff.unwrap_or_default();
+            let diff = parts.finish(message.diff.unwrap_or_default());
             let assignments = receiver.apply(node, AssignmentsDiff::try_from(diff)?, message.full)?;
             let part = Part::new(MessageId { session, sequence: message.sequence }, assignments);
             if self.source == Source::Projects || self.is_with_swarm(connected) {

@@ -26,6 +26,9 @@ pub use drain_barrier::{DrainBarrier, Event};
 pub use shared::SharedTables;
 pub use tracker::AssignmentTracker;
 
+/// The payloads of configs.
+type Configs = BTreeMap<ConfigId, Arc<Vec<u8>>>;
+
 /// The maximum total size in bytes of other nodes' standalone containers in one node's assignments. It is limited
 /// because every session holds a copy. Each of the other nodes gets an equal share.
 const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
@@ -42,7 +45,7 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
 fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> Assignments {
     let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
-    let (secrets, configs) = secrets_and_configs(state, &tasks);
+    let (secrets, configs) = secrets_and_configs(state, shared, &tasks);
     Assignments {
         tasks,
         secrets,
@@ -92,11 +95,12 @@ fn secret_and_config_ids(tasks: &BTreeMap<TaskId, Arc<Task>>) -> (BTreeSet<Secre
 
 fn secrets_and_configs(
     state: &State,
+    shared: &mut SharedTables,
     tasks: &BTreeMap<TaskId, Arc<Task>>,
-) -> (BTreeMap<SecretId, SecretData>, BTreeMap<ConfigId, Vec<u8>>) {
+) -> (BTreeMap<SecretId, SecretData>, Configs) {
     let (secrets, configs) = secret_and_config_ids(tasks);
     let secrets = secrets.into_iter().filter_map(|id| Some((id, state.secret(id)?.spec.data.clone())));
-    let configs = configs.into_iter().filter_map(|id| Some((id, state.config(id)?.spec.data.clone())));
+    let configs = configs.into_iter().filter_map(|id| Some((id, shared.config(state, id)?)));
     (secrets.collect(), configs.collect())
 }
 

@@ -138,10 +138,12 @@ impl FakeAgent {
     }
 
     async fn receive(&mut self) {
+        let mut parts = api::diff_parts::DiffJoiner::default();
         let assignments = loop {
             let message = tokio::time::timeout(Duration::from_secs(10), self.rx.message()).await;
             match message.expect("no assignments").unwrap().unwrap().message {
                 Some(ToAgent::Tables(tables)) => self.receiver.stage(tables).unwrap(),
+                Some(ToAgent::DiffPart(part)) => parts.stage(part),
                 Some(ToAgent::Assignments(assignments)) => break assignments,
                 other => panic!("unexpected message: {other:?}"),
             }
@@ -150,7 +152,7 @@ impl FakeAgent {
         assert_eq!(assignments.full, self.sequence == 0);
 
         self.sequence = assignments.sequence;
-        let diff = assignments.diff.unwrap().try_into().unwrap();
+        let diff = parts.finish(assignments.diff.unwrap()).try_into().unwrap();
         self.assignments = Assignments::clone(&self.receiver.apply(node(), diff, assignments.full).unwrap());
         self.send(FromAgent::Acknowledge(Acknowledge { sequence: self.sequence })).await;
     }

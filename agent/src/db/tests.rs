@@ -256,7 +256,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     let mut assigned = Assignments {
         tasks: [&one, &other].map(|task| (task.id, task.clone().into())).into(),
         secrets: [(secret, SecretData::new(b"a-very-secret-word".to_vec()))].into(),
-        configs: [(config, b"a-config-with-it".to_vec())].into(),
+        configs: [(config, b"a-config-with-it".to_vec().into())].into(),
         ..Assignments::default()
     };
 
@@ -441,7 +441,7 @@ async fn golden_format_1_assignments_and_networks_are_readable() {
     let one = Task { meta: model::Meta::default(), status: TaskStatus::default(), ..task(1, secret, config) };
     let assigned = Assignments {
         tasks: [(one.id, one.into())].into(),
-        configs: [(config, b"a-config-with-it".to_vec())].into(),
+        configs: [(config, b"a-config-with-it".to_vec().into())].into(),
         ..network_and_secret()
     };
 

@@ -230,7 +230,7 @@ fn secret_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assi
 
 fn config_content<'a>(record: &ContainerRecord, index: usize, contents: &'a Assignments) -> Option<&'a [u8]> {
     let id = record.spec.configs.get(index)?.id?;
-    contents.configs.get(&id).map(Vec::as_slice)
+    contents.configs.get(&id).map(|data| data.as_slice())
 }
 
 /// Renders a templated secret or config for the container.

@@ -34,7 +34,7 @@ pub use lists::{TaskList, decode_tasks};
 pub use transport::Transport;
 
 /// The maximum size in bytes of a message that clients and servers decode. It is larger than tonic's default of 4 MiB,
-/// so that a whole stack or assignment set fits in one message.
+/// so that a whole stack fits in one message.
 pub const MESSAGE_MAX: usize = 64 << 20;
 
 /// The HTTP/2 flow-control window per stream, in bytes. It is large so that container output is sent in large chunks.

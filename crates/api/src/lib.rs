@@ -7,6 +7,7 @@
 //! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
+//! - [`diff_parts`]: the transfer of a large diff of assignments in several messages
 //! - [`held_task`]: the tasks that a node reports when it connects
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`scope`]: the header with the stacks of a forwarded request
@@ -24,6 +25,7 @@ pub mod chunks;
 pub mod client;
 pub mod cloned;
 pub mod convert;
+pub mod diff_parts;
 mod error;
 #[cfg(target_os = "linux")]
 pub mod exec_fastpath;

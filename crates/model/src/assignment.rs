@@ -25,7 +25,7 @@ pub struct Assignments {
     /// The payloads of the secrets that the node's tasks reference.
     pub secrets: BTreeMap<SecretId, SecretData>,
     /// The payloads of the configs that the node's tasks reference.
-    pub configs: BTreeMap<ConfigId, Vec<u8>>,
+    pub configs: BTreeMap<ConfigId, Arc<Vec<u8>>>,
     /// The WireGuard endpoints of the other nodes.
     pub peers: BTreeMap<NodeId, WireGuardEndpoint>,
     /// The UDP port on which this node listens for mesh traffic. `None` if no other node can join the cluster.
@@ -404,7 +404,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn set((configs, data_path_port): (BTreeMap<u8, u8>, Option<u16>)) -> Assignments {
-        let configs = configs.into_iter().map(|(id, byte)| (ConfigId::from_random(id.into()), vec![byte]));
+        let configs = configs.into_iter().map(|(id, byte)| (ConfigId::from_random(id.into()), Arc::new(vec![byte])));
         Assignments { configs: configs.collect(), data_path_port, ..Assignments::default() }
     }
 

@@ -1,10 +1,10 @@
 //! Caches the parts of the assignments that many nodes share, so that each is computed and stored once. Pure.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use api::tables::{Content, Table, TableId};
-use model::NodeId;
+use model::{ConfigId, NodeId};
 
 use super::{AffectedNodes, View, endpoint, images, peer, prefixes, visible_containers};
 use crate::state::State;
@@ -16,6 +16,8 @@ pub struct SharedTables {
     tables: BTreeMap<TableId, BTreeMap<View, Arc<Table>>>,
     nodes_with_containers: Option<Vec<NodeId>>,
     images: Option<Arc<BTreeMap<String, String>>>,
+    /// The payloads that sessions hold. The data behind an ID never changes.
+    configs: BTreeMap<ConfigId, Weak<Vec<u8>>>,
 }
 
 impl SharedTables {
@@ -35,6 +37,22 @@ impl SharedTables {
     /// Returns the images that the cluster needs.
     pub(super) fn images(&mut self, state: &State) -> Arc<BTreeMap<String, String>> {
         self.images.get_or_insert_with(|| Arc::new(images::needed(state))).clone()
+    }
+
+    /// Returns the payload of a config, or `None` if it does not exist.
+    pub(super) fn config(&mut self, state: &State, id: ConfigId) -> Option<Arc<Vec<u8>>> {
+        let config = state.config(id)?;
+        if let Some(data) = self.configs.get(&id).and_then(Weak::upgrade) {
+            return Some(data);
+        }
+
+        if self.configs.len() > 2 * state.configs.len() {
+            self.configs.retain(|known, _| state.configs.contains_key(known));
+        }
+
+        let data = Arc::new(config.spec.data.clone());
+        self.configs.insert(id, Arc::downgrade(&data));
+        Some(data)
     }
 
     /// Returns a table, or `None` if its network or service does not exist.

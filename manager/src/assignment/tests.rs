@@ -44,7 +44,7 @@ fn node_receives_only_what_its_tasks_need() {
     let result = assignments(&world.state, node(1));
     assert_eq!(result.tasks.keys().copied().collect::<Vec<_>>(), [world.task("a").id]);
     assert_eq!(result.secrets.values().map(model::SecretData::reveal).collect::<Vec<_>>(), [b"a"]);
-    assert_eq!(result.configs.values().collect::<Vec<_>>(), [b"a"]);
+    assert_eq!(result.configs.values().map(|data| data.as_slice()).collect::<Vec<_>>(), [b"a"]);
 
     let mut networks: Vec<&str> = result.networks.values().map(|network| network.name.as_str()).collect();
     networks.sort_unstable();

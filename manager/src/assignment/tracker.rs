@@ -114,7 +114,7 @@ impl AssignmentTracker {
             let all = sent.tasks.iter().filter(|(id, _)| !before.tasks.contains_key(id)).chain(&next.tasks);
             let all: Tasks = all.map(|(id, task)| (*id, task.clone())).collect();
             (before.secrets, before.configs) = (sent.secrets.clone(), sent.configs.clone());
-            (next.secrets, next.configs) = secrets_and_configs(state, &all);
+            (next.secrets, next.configs) = secrets_and_configs(state, shared, &all);
         }
 
         if due.images {

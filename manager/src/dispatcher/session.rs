@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::diff_parts::DiffSplitter;
 use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{
@@ -317,6 +318,11 @@ async fn send(
                 outgoing.send(message(ToAgent::Tables(updates))).await.ok()?;
             }
 
+            let mut splitter = DiffSplitter::new(diff);
+            while let Some(part) = splitter.next_part() {
+                outgoing.send(message(ToAgent::DiffPart(part))).await.ok()?;
+            }
+
             let permit = outgoing.reserve().await.ok()?;
             sequence += 1;
             record_event(Event::Sent { sequence, version });
@@ -325,7 +331,7 @@ async fn send(
                 sequence,
                 version,
                 full,
-                diff: Some(diff.into()),
+                diff: Some(splitter.finish()),
                 cluster: view.clone().filter(|_| view_changed),
             })));
             last_view = view;

@@ -127,7 +127,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             networks: to_wire_list(networks.into_values()),
             endpoints: to_wire_list(endpoints.into_values()),
             secrets: secrets.iter().map(|(id, data)| (id.to_string(), data.reveal().to_vec())).collect(),
-            configs: configs.into_iter().map(|(id, data)| (id.to_string(), data)).collect(),
+            configs: configs.into_iter().map(|(id, data)| (id.to_string(), Arc::unwrap_or_clone(data))).collect(),
             removed_tasks: strings(removed_tasks),
             removed_networks: strings(removed_networks),
             removed_endpoints: strings(removed_endpoints),
@@ -209,7 +209,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
                 |endpoint: &model::ServiceEndpoint| endpoint.service,
             )?,
             secrets: parse_payloads("assignments.secrets", secrets, model::SecretData::new)?,
-            configs: parse_payloads("assignments.configs", configs, |data| data)?,
+            configs: parse_payloads("assignments.configs", configs, Arc::new)?,
             peers: index_by_id("assignments.peers", peers.into_iter().map(peer).collect::<Result<_, _>>()?, |peer| {
                 peer.0
             })?

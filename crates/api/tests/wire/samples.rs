@@ -322,7 +322,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
             networks: [(network.id, network)].into(),
             endpoints: [(endpoint.service, endpoint)].into(),
             secrets: [(SecretId::from_random(28), SecretData::new(b"hunter2".to_vec()))].into(),
-            configs: [(ConfigId::from_random(29), b"key = value\n".to_vec())].into(),
+            configs: [(ConfigId::from_random(29), b"key = value\n".to_vec().into())].into(),
             ..Assignments::default()
         },
         removed_tasks: vec![TaskId::from_random(30)],

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::diff_parts::{DiffJoiner, DiffSplitter};
 use api::dispatcher::{TableDelta, TableEdit, TableUpdates};
 use api::tables::{AssignmentReceiver, Content, Table, TableSender};
 use model::{Assignments, AssignmentsDiff, Backend, NodeId, TaskId};
@@ -47,6 +48,31 @@ impl Session {
         assert_eq!(*self.receiver.apply(node(), AssignmentsDiff::default(), is_full).unwrap(), expected);
         bytes
     }
+}
+
+#[test]
+fn large_diff_arrives_in_small_parts() {
+    let mut diff = samples::assignments_diff();
+    let task = model::Task::clone(diff.upserts.tasks.values().next().unwrap());
+    for id in (100..3_000).map(TaskId::from_random) {
+        diff.upserts.tasks.insert(id, Arc::new(model::Task { id, ..task.clone() }));
+    }
+    for id in 100..110 {
+        diff.upserts.configs.insert(model::ConfigId::from_random(id), Arc::new(vec![1; 100_000]));
+        diff.upserts.secrets.insert(model::SecretId::from_random(id), model::SecretData::new(vec![2; 100_000]));
+    }
+
+    let mut splitter = DiffSplitter::new(diff.clone());
+    let mut joiner = DiffJoiner::default();
+    while let Some(part) = splitter.next_part() {
+        assert!(part.encoded_len() < 400_000);
+        joiner.stage(part);
+    }
+
+    let last = splitter.finish();
+    assert!(last.encoded_len() < 400_000);
+    assert!(joiner.finish(last) == api::types::AssignmentsDiff::from(diff));
+    assert_eq!(joiner.finish(Default::default()).encoded_len(), 0);
 }
 
 #[test]

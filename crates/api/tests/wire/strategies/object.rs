@@ -439,7 +439,7 @@ prop_compose! {
             networks: by_id(networks, |network| network.id),
             endpoints: by_id(endpoints, |endpoint| endpoint.service),
             secrets,
-            configs,
+            configs: configs.into_iter().map(|(id, data)| (id, Arc::new(data))).collect(),
             peers,
             data_path_port: None,
             firewall: Firewall::default(),

@@ -7,6 +7,7 @@ use agent::random::jitter;
 use agent::session::backoff::Backoff;
 use agent::session::protocol::{self, send};
 use agent::session::{ReverseTunnel, outgoing};
+use api::diff_parts::DiffJoiner;
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{Acknowledge, AgentMessage, Assignments, ManagerMessage, TaskReport};
@@ -100,6 +101,7 @@ impl Stub {
         let mut steps = tokio::time::interval(STEP_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
+        let mut parts = DiffJoiner::default();
         let mut has_work = false;
         loop {
             let message = tokio::select! {
@@ -113,7 +115,9 @@ impl Stub {
             };
 
             match message.message {
-                Some(FromManager::Assignments(assignments)) => {
+                Some(FromManager::DiffPart(part)) => parts.stage(part),
+                Some(FromManager::Assignments(mut assignments)) => {
+                    assignments.diff = assignments.diff.map(|last| parts.finish(last));
                     let sequence = assignments.sequence;
                     self.apply(assignments)?;
                     has_work = true;
