@@ -38,6 +38,8 @@ pub struct Node {
     pub unreachable_peers: tokio::sync::watch::Sender<BTreeSet<model::NodeId>>,
     /// The other machine that last tried to connect with this node's identity, and when.
     pub last_clone: tokio::sync::watch::Sender<Option<(String, std::time::Instant)>>,
+    /// Why the node cannot receive or apply the swarm's assignments.
+    pub assignment_error: tokio::sync::watch::Sender<Option<String>>,
     /// The host's features, as detected at startup.
     pub host: Arc<HostInfo>,
     /// The log configuration for containers that do not specify a log driver.

@@ -55,6 +55,8 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the first session with the swarm waits for the project manager, if projects have routes.
 const PROJECTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the network may keep failing to apply assignments before the node reports that.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a rejected clone reports to the managers that it still exists.
 const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -100,6 +102,8 @@ pub struct Session {
     pub unreachable_peers: watch::Receiver<BTreeSet<NodeId>>,
     /// Publishes the other machine that last tried to connect with this node's identity, and when.
     pub last_clone: watch::Sender<Option<(String, Instant)>>,
+    /// Publishes why the node cannot receive or apply the swarm's assignments, until it has applied some.
+    pub assignment_error: watch::Sender<Option<String>>,
     /// The current configuration for reaching the managers.
     pub managers: watch::Receiver<ManagerEndpoints>,
     /// Publishes the state of the connection.
@@ -136,6 +140,7 @@ impl Session {
         let projects = Self {
             source: Source::Projects,
             status: watch::Sender::default(),
+            assignment_error: watch::Sender::default(),
             barrier: Arc::new(DescriptionBarrier::new(membership.clone())),
             ..self
         };
@@ -180,6 +185,7 @@ impl Session {
                 ended = self.connect_and_serve(session, &managers, &mut attempts, &mut receiver) => ended,
                 () = wait_for_manager_change(&mut changes, &managers) => {
                     attempts = Backoff::default();
+                    self.assignment_error.send_replace(None);
                     continue;
                 }
             };
@@ -305,7 +311,7 @@ impl Session {
     fn current_description(&self, connected: &ManagerEndpoints, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
         if self.source == Source::Projects {
             return NodeDescription {
-                conditions: *self.conditions.borrow(),
+                conditions: model::NodeConditions { assignments_failed: false, ..*self.conditions.borrow() },
                 port_conflicts: self.networks.port_conflicts(),
                 proxy: self.proxy.status(),
                 ..self.description.borrow().clone()
@@ -329,10 +335,12 @@ impl Session {
         let volume_ids = self.volumes.ids();
         let conditions = *self.conditions.borrow();
         let last_clone = self.last_clone.borrow().clone().filter(|_| conditions.cloned);
+        let assignment_error = self.assignment_error.borrow().clone().filter(|_| conditions.assignments_failed);
         let unreachable_peers = self.unreachable_peers.borrow().clone();
         NodeDescription {
             conditions,
             unreachable_peers,
+            assignment_error: assignment_error.unwrap_or_default(),
             rejected_clone: last_clone.map(|(machine, _)| machine).unwrap_or_default(),
             port_conflicts: self.networks.port_conflicts(),
             proxy: self.proxy.status(),
@@ -438,13 +446,18 @@ impl Session {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
                 Ok(None) => return Ok(()),
+                // tonic uses this code for a message that exceeds the size limit.
+                Err(status) if status.code() == tonic::Code::OutOfRange => {
+                    self.report_assignment_error(status.message());
+                    return Err(session_error(status));
+                }
                 Err(status) => return Err(self.handle_rejection(node, status).await),
             };
 
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
                 Some(FromManager::Tables(tables)) => {
-                    receiver.stage(tables)?;
+                    receiver.stage(tables).inspect_err(|error| self.report_assignment_error(error))?;
                     continue;
                 }
                 Some(FromManager::DiffPart(part)) => {
@@ -477,12 +490,35 @@ impl Session {
             }
 
             let diff = parts.finish(message.diff.unwrap_or_default());
-            let assignments = receiver.apply(node, AssignmentsDiff::try_from(diff)?, message.full)?;
+            let assignments = AssignmentsDiff::try_from(diff)
+                .and_then(|diff| receiver.apply(node, diff, message.full))
+                .inspect_err(|error| self.report_assignment_error(error))?;
             let part = Part::new(MessageId { session, sequence: message.sequence }, assignments);
             if self.source == Source::Projects || self.is_with_swarm(connected) {
                 self.publish(node, part);
             } else {
                 self.assigned.send_replace(Some(ManagerUpdates::from_one_source(node, part)));
+            }
+        }
+    }
+
+    /// Starts the condition `AssignmentsFailed`. A standalone node has none, because its tasks have no other node.
+    fn report_assignment_error(&self, error: impl std::fmt::Display) {
+        let reason = error.to_string();
+        tracing::warn!(reason, "failed to receive or apply this node's assignments");
+        if self.managers.borrow().identity.is_some() {
+            self.assignment_error.send_replace(Some(reason));
+        }
+    }
+
+    /// Waits until the network has applied `request`, and reports a failure that lasts.
+    async fn wait_for_network(&self, request: u64) -> Result<()> {
+        loop {
+            if let Ok(result) = tokio::time::timeout(APPLY_TIMEOUT, self.networks.wait_applied(request)).await {
+                return result;
+            }
+            if let Some(reason) = self.networks.fatal_error() {
+                self.report_assignment_error(format!("cannot set up the node's network: {reason}"));
             }
         }
     }
@@ -519,8 +555,9 @@ impl Session {
                 *handed.wait_for(is_new).await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
             let sequence = submitted.message(self.source).sequence;
 
-            self.networks.wait_applied(submitted.request).await?;
+            self.wait_for_network(submitted.request).await?;
             self.proxy.wait_applied().await;
+            self.assignment_error.send_replace(None);
             send(outgoing, ToManager::Acknowledge(Acknowledge { sequence })).await?;
             last_sent = sequence;
         }

@@ -139,6 +139,7 @@ impl Detector {
             mesh_unreachable: self.mesh.update(sample.is_mesh_silent),
             raft_stalled: self.raft.update(sample.is_raft_stalled),
             disk_failed: self.write.is_set,
+            assignments_failed: false,
             peer_unreachable: sample.has_unreachable_peer,
             cloned: sample.has_clone,
             stopping: false,

@@ -76,6 +76,8 @@ impl Monitor {
             has_clone: self.node.last_clone.borrow().as_ref().is_some_and(|(_, at)| at.elapsed() < CLONE_TIMEOUT),
         });
 
+        now.assignments_failed = self.node.assignment_error.borrow().is_some();
+
         if unreachable != *self.node.unreachable_peers.borrow() {
             self.node.unreachable_peers.send_replace(unreachable);
         }

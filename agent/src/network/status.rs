@@ -122,6 +122,11 @@ impl NetworkController {
         done.map(|_| ()).map_err(|_| Error::Session("the agent is shutting down".into()))
     }
 
+    /// Returns the error that made the latest apply pass fail as a whole.
+    pub fn fatal_error(&self) -> Option<String> {
+        self.status.borrow().applied.fatal_error.clone()
+    }
+
     /// Waits until the latest request has been attempted, successfully or not, or until `timeout` elapses.
     pub async fn wait_attempted(&self, timeout: Duration) {
         let mut status = self.status.subscribe();

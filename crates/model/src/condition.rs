@@ -3,6 +3,7 @@
 use crate::{Node, NodeRole, NodeState};
 
 const PEER_UNREACHABLE: &str = "PeerUnreachable";
+const ASSIGNMENTS_FAILED: &str = "AssignmentsFailed";
 const CLONED: &str = "Cloned";
 
 /// The conditions of a node. The default value is a healthy node.
@@ -18,6 +19,8 @@ pub struct NodeConditions {
     pub raft_stalled: bool,
     /// Writes to the data directory hang or fail.
     pub disk_failed: bool,
+    /// The node cannot receive or apply its assignments (ADR 92).
+    pub assignments_failed: bool,
     /// A node that has backends for this one does not respond through the mesh.
     pub peer_unreachable: bool,
     /// Another machine is trying to connect with this node's identity.
@@ -55,13 +58,14 @@ impl NodeConditions {
     }
 
     /// Returns every condition, active or not, in a fixed order.
-    pub fn all(self) -> [NodeCondition; 9] {
+    pub fn all(self) -> [NodeCondition; 10] {
         let Self {
             disk_pressure,
             memory_pressure,
             mesh_unreachable,
             raft_stalled,
             disk_failed,
+            assignments_failed,
             peer_unreachable,
             cloned,
             stopping,
@@ -74,6 +78,7 @@ impl NodeConditions {
             (mesh_unreachable, "MeshUnreachable", "no other node responds over UDP; run `orca network doctor`"),
             (raft_stalled, "RaftLogStalled", "the Raft log has no disk space, which risks the quorum; free some space"),
             (disk_failed, "DiskFailed", "writes to the data directory hang or fail; see `dmesg` there"),
+            (assignments_failed, ASSIGNMENTS_FAILED, "changes do not take effect on the node; see its daemon's log"),
             (peer_unreachable, PEER_UNREACHABLE, "the link to another node is broken; run `orca network doctor`"),
             (cloned, CLONED, "another machine has this node's identity; run `orca swarm leave --force` on the clone"),
             (stopping, "Stopping", "the host is shutting down, or `orca system stop` was run there"),
@@ -116,6 +121,7 @@ impl Node {
         let peers = Vec::from_iter(nodes.iter().filter(|peer| self.has_broken_link_to(peer)).map(|peer| peer.name()));
         let describe = |NodeCondition { name, message, .. }| match name {
             PEER_UNREACHABLE => (name, format!("{message} (no response from {})", peers.join(", "))),
+            ASSIGNMENTS_FAILED => (name, format!("{message} ({})", self.description.assignment_error)),
             CLONED => (name, format!("{message} ({})", self.description.rejected_clone)),
             _ => (name, message.to_owned()),
         };
@@ -130,6 +136,16 @@ impl Node {
     /// Returns whether the node is connected but cannot write to its data directory.
     pub fn has_failed_disk(&self) -> bool {
         self.state == NodeState::Ready && self.description.conditions.disk_failed
+    }
+
+    /// Returns whether the node is connected but cannot receive or apply its assignments.
+    pub fn has_failed_assignments(&self) -> bool {
+        self.state == NodeState::Ready && self.description.conditions.assignments_failed
+    }
+
+    /// Returns the state that users see. A node whose assignments fail is not ready, although it sends heartbeats.
+    pub fn shown_state(&self) -> NodeState {
+        if self.has_failed_assignments() { NodeState::Unknown } else { self.state }
     }
 
     /// Returns whether the node has announced its shutdown, and is not marked down yet.

@@ -244,6 +244,8 @@ pub struct NodeDescription {
     pub unreachable_peers: BTreeSet<NodeId>,
     /// The hostname and address of the machine that causes the condition `Cloned`.
     pub rejected_clone: String,
+    /// The cause of the condition `AssignmentsFailed`.
+    pub assignment_error: String,
     /// A random number that the machine keeps until it reboots. It distinguishes a node from a copy of its disk.
     pub boot_id: u64,
     /// The node's WireGuard endpoint, if it has one.

@@ -46,3 +46,19 @@ fn end_of_a_condition_triggers_auto_rebalance_and_its_start_evicts_nothing() {
         assert_eq!(spread(&world), [2, 2]);
     }
 }
+
+#[test]
+fn node_whose_assignments_fail_is_not_ready_and_gets_no_tasks() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([rolling("web", |_| ())])).unwrap();
+
+    for (has_failed, state, tasks) in [(true, model::NodeState::Unknown, 0), (false, model::NodeState::Ready, 1)] {
+        let mut description = world.state.nodes[&node(1)].description.clone();
+        description.conditions.assignments_failed = has_failed;
+        world.apply([Command::RegisterNode { node: node(1), description }]);
+        world.reconcile();
+
+        assert_eq!(world.state.nodes[&node(1)].shown_state(), state);
+        assert_eq!(spread(&world), [tasks, 0]);
+    }
+}

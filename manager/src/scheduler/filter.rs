@@ -48,6 +48,7 @@ pub fn rejection_reason(
         NodeState::Unknown => return Some("no heartbeat since this manager started".into()),
         NodeState::Down => return Some("down".into()),
         NodeState::Ready if node.has_failed_disk() => return Some("its disk has failed".into()),
+        NodeState::Ready if node.has_failed_assignments() => return Some("cannot apply its assignments".into()),
         NodeState::Ready if node.is_stopping() => return Some("shutting down".into()),
         NodeState::Ready if node.description.conditions.safe_mode => return Some("in safe mode".into()),
         NodeState::Ready => {}

@@ -144,6 +144,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         hostname: long.clone(),
         architecture: long.clone(),
         os: long.clone(),
+        assignment_error: long.clone(),
         rejected_clone: long.clone(),
         unreachable_peers: (0..100_000).map(node).collect(),
         engine_version: long.clone(),

@@ -37,7 +37,7 @@ pub fn node(node: &model::Node, nodes: &[model::Node], leader: &str, unreachable
 
 /// Returns `unknown`, `ready` or `down`.
 pub fn node_state(node: &model::Node) -> &'static str {
-    match node.state {
+    match node.shown_state() {
         NodeState::Unknown => "unknown",
         NodeState::Ready => "ready",
         NodeState::Down => "down",

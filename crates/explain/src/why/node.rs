@@ -42,6 +42,7 @@ impl Explainer<'_> {
 
     fn describe_node(&self, node: &Node) -> Vec<String> {
         let state = match node.state {
+            NodeState::Ready if node.has_failed_assignments() => "is connected, but not ready".into(),
             NodeState::Ready => "is ready".into(),
             NodeState::Unknown => "has not sent a heartbeat yet".into(),
             NodeState::Down => {
@@ -58,6 +59,8 @@ impl Explainer<'_> {
 
         if node.has_failed_disk() {
             lines.push("The node gets no new tasks until its disk works again.".into());
+        } else if node.has_failed_assignments() {
+            lines.push("The node gets no new tasks until it has applied its assignments.".into());
         } else if node.is_stopping() || node.description.conditions.safe_mode {
             lines.push("The node gets no new tasks until its daemon starts again.".into());
         } else if node.is_impaired(self.state.nodes()) {

@@ -161,11 +161,11 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn conditions()(flags in any::<[bool; 7]>(), stopping in any::<bool>()) -> NodeConditions {
+    fn conditions()(flags in any::<[bool; 7]>(), (stopping, assignments_failed) in any::<(bool, bool)>()) -> NodeConditions {
         let [disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned] = flags;
         NodeConditions {
             disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned,
-            stopping, safe_mode: stopping != cloned,
+            stopping, assignments_failed, safe_mode: stopping != cloned,
         }
     }
 }
@@ -178,8 +178,8 @@ prop_compose! {
         (engine_version, error, port_conflicts) in
             (text(), text(), btree_map(id(model::ServiceId::from_random), text(), 0..3)).boxed(),
         nano_cpus in any::<u64>(),
-        (memory, boot_id, rejected_clone, peers) in
-            (any::<u64>(), any::<u64>(), text(), few(id(model::NodeId::from_random))).boxed(),
+        (memory, boot_id, rejected_clone, assignment_error, peers) in
+            (any::<u64>(), any::<u64>(), text(), text(), few(id(model::NodeId::from_random))).boxed(),
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
@@ -191,7 +191,7 @@ prop_compose! {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
-            boot_id, rejected_clone, unreachable_peers: peers.into_iter().collect(),
+            boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
             proxy: model::proxy::ProxyStatus { error },
         }
     }

@@ -55,6 +55,7 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
         _ if conditions.stopping => (Info, "is shutting down"),
         _ if conditions.safe_mode => (Critical, "is in safe mode"),
         _ if conditions.disk_failed => (Critical, "cannot write to its disk"),
+        _ if conditions.assignments_failed => (Critical, "cannot apply its assignments"),
         _ if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
         _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
         _ if conditions.peer_unreachable => (Warning, "cannot reach another node"),

@@ -69,7 +69,7 @@ impl NodeSummary {
             id: node.id.to_string(),
             name: node.name(),
             role: snapshot.role_of(node),
-            state: node.state,
+            state: node.shown_state(),
             availability: node.spec.availability,
             manager: node.manager.as_ref().map(|_| match is_unreachable {
                 _ if snapshot.leader == Some(node.id) => "leader",
