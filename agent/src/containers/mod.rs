@@ -355,6 +355,14 @@ impl ContainerManager {
         state.entries.values().map(|entry| self.view(entry)).collect()
     }
 
+    /// Returns the creation time and ID of every container, newest first.
+    pub fn newest_first(&self) -> Vec<(model::Timestamp, ContainerId)> {
+        let state = self.shared.state.lock();
+        let mut all = Vec::from_iter(state.entries.values().map(|entry| (entry.record.created_at, entry.record.id)));
+        all.sort_by_key(|key| std::cmp::Reverse(*key));
+        all
+    }
+
     /// Returns a snapshot of one container.
     ///
     /// # Errors

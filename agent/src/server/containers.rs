@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::node as wire;
+use api::pages::{Page, position};
 use model::event::EventType;
-use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData};
+use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData, Timestamp};
 use tonic::Status;
 
 use super::{NodeService, convert, disk_usage, terminal_size};
@@ -190,14 +191,33 @@ pub async fn list_containers(
     service: &NodeService,
     request: wire::ListContainersRequest,
 ) -> Result<wire::ListContainersResponse, Status> {
-    let mut views = service.containers().list();
-    views.retain(|view| !view.labels.contains_key(BUILD_LABEL));
-    views.retain(|view| (request.all || view.is_up()) && has_labels(&view.labels, &request.labels));
-    views.sort_by_key(|view| std::cmp::Reverse((view.created_at, view.id)));
-    views.iter_mut().for_each(|view| view.attach.verbatim.clear());
-    let containers: Vec<wire::Container> = views.into_iter().map(convert::container).collect();
+    let Page { encoded: containers, next_token, .. } = container_page(service.containers(), &request)?;
     let containers = if request.size { disk_usage::measure(service, containers).await? } else { containers };
-    Ok(wire::ListContainersResponse { containers })
+    Ok(wire::ListContainersResponse { containers, next_page_token: next_token })
+}
+
+/// A container's place in a list: its creation time and ID.
+type ListKey = (Timestamp, ContainerId);
+
+fn container_page(
+    containers: &ContainerManager,
+    request: &wire::ListContainersRequest,
+) -> Result<Page<ListKey, wire::Container>, Status> {
+    let token = |(created_at, id): ListKey| format!("{}.{id}", created_at.0);
+    let after: Option<ListKey> = position(request.page_token.as_deref(), |text| {
+        let (created_at, id) = text.split_once('.')?;
+        Some((Timestamp(created_at.parse().ok()?), id.parse().ok()?))
+    })?;
+
+    let encode = |(_, id): ListKey| {
+        let mut view = containers.get(id).ok().filter(|view| !view.labels.contains_key(BUILD_LABEL))?;
+        view.attach.verbatim.clear();
+        let is_selected = (request.all || view.is_up()) && has_labels(&view.labels, &request.labels);
+        is_selected.then(|| convert::container(view))
+    };
+
+    let keys = containers.newest_first().into_iter().filter(|key| after.is_none_or(|after| *key < after));
+    Ok(Page::fill(keys, request.page_token.is_some(), token, encode))
 }
 
 /// Returns whether `labels` contains all `wanted` labels. An empty wanted value matches any value.

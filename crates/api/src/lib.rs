@@ -3,6 +3,7 @@
 //! - [`wire`]: code generated from `proto/`, used only on the wire, in the Raft log and in the agent's database
 //! - [`convert`]: exhaustive conversions between model and wire types, so that a forgotten field does not compile
 //! - [`client`]: connections to a daemon, and retries while the managers are unavailable
+//! - [`pages`]: splits lists into responses of bounded size
 //! - [`chunks`]: blocking readers and writers for streaming RPCs
 //! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
@@ -37,6 +38,7 @@ pub mod listener;
 pub mod missing;
 mod network_requests;
 pub mod overload;
+pub mod pages;
 pub mod reconnect;
 pub mod rejected_setting;
 pub mod remote;

@@ -42,7 +42,7 @@ pub struct SecretOrConfig {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub template: bool,
-    /// The data of a config. Always `None` for a secret.
+    /// The data of a config, which is empty until [`with_data`] has fetched it. Always `None` for a secret.
     pub data: Option<Vec<u8>>,
     /// The object that `inspect` prints.
     pub inspect: Json,
@@ -78,15 +78,15 @@ impl From<Config> for SecretOrConfig {
     }
 }
 
-/// Lists all secrets or all configs.
+/// Lists all secrets or all configs, without their data.
 pub async fn list_all(client: &mut Connection, kind: Kind) -> Result<Vec<SecretOrConfig>> {
     match kind {
         Kind::Secret => {
-            let secrets = client.control.list_secrets(control::ListSecretsRequest {}).await?.into_inner().secrets;
+            let secrets = client.control.secrets().await?;
             secrets.into_iter().map(|secret| Ok(SecretOrConfig::from(Secret::try_from(secret)?))).collect()
         }
         Kind::Config => {
-            let configs = client.control.list_configs(control::ListConfigsRequest {}).await?.into_inner().configs;
+            let configs = client.control.configs().await?;
             configs.into_iter().map(|config| Ok(SecretOrConfig::from(Config::try_from(config)?))).collect()
         }
     }
@@ -95,6 +95,28 @@ pub async fn list_all(client: &mut Connection, kind: Kind) -> Result<Vec<SecretO
 /// Finds a secret or config by name, ID or unique ID prefix.
 pub fn find<'a>(kind: Kind, all: &'a [SecretOrConfig], name: &str) -> Result<&'a SecretOrConfig> {
     Ok(select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
+}
+
+/// Completes a listed config with its data, or returns `None` if it no longer exists. Returns a secret unchanged.
+pub async fn with_data(client: &mut Connection, kind: Kind, listed: SecretOrConfig) -> Result<Option<SecretOrConfig>> {
+    if kind == Kind::Secret {
+        return Ok(Some(listed));
+    }
+
+    let request = control::ListConfigsRequest { content_of: Some(listed.id), page_token: None };
+    let found = client.control.list_configs(request).await?.into_inner().configs.pop();
+    Ok(found.map(Config::try_from).transpose()?.map(SecretOrConfig::from))
+}
+
+/// Returns the secrets or configs that `names` can refer to, the configs with their data.
+pub async fn list_named(client: &mut Connection, kind: Kind, names: &[String]) -> Result<Vec<SecretOrConfig>> {
+    let mut found = Vec::new();
+    for listed in list_all(client, kind).await? {
+        if names.iter().any(|name| listed.name == *name || listed.id.starts_with(name.as_str())) {
+            found.extend(with_data(client, kind, listed).await?);
+        }
+    }
+    Ok(found)
 }
 
 /// Creates a secret and returns its ID.

@@ -87,7 +87,7 @@ async fn remove_services(client: &mut Connection) -> Result<()> {
         }
 
         if started.elapsed() >= STOP_TIMEOUT {
-            let running = client.node.list_containers(ListContainersRequest::default()).await?.into_inner().containers;
+            let running = client.node.containers(ListContainersRequest::default()).await?;
             crate::containers::kill_all(client, running.into_iter().map(|container| container.id).collect()).await?;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

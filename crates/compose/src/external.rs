@@ -1,6 +1,5 @@
 //! Checks that the objects exist which a project uses but does not create.
 
-use api::control::{ListConfigsRequest, ListSecretsRequest};
 use api::node::InspectContainerRequest;
 use compose_spec::{Project, ResourceKind};
 use model::{ServiceSpec, Stack};
@@ -54,11 +53,11 @@ async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> R
     // The swarm is asked only for those of which the node has no copy.
     for mut control in [session.control(), session.swarm_control()] {
         if !secrets.is_empty() {
-            let existing = unless_worker(control.list_secrets(ListSecretsRequest {}).await)?.secrets;
+            let existing = unless_worker(control.secrets().await)?;
             secrets.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
         }
         if !configs.is_empty() {
-            let existing = unless_worker(control.list_configs(ListConfigsRequest {}).await)?.configs;
+            let existing = unless_worker(control.configs().await)?;
             configs.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
         }
     }
@@ -76,10 +75,10 @@ async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> R
 }
 
 /// Returns an empty list on a worker, which may not read the swarm's objects.
-fn unless_worker<T: Default>(reply: Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
+fn unless_worker<T: Default>(reply: Result<T, tonic::Status>) -> Result<T> {
     match reply {
         Err(status) if status.code() == Code::FailedPrecondition => Ok(T::default()),
-        reply => Ok(reply?.into_inner()),
+        reply => Ok(reply?),
     }
 }
 

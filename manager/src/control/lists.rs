@@ -1,6 +1,4 @@
-//! Filters the lists of tasks, services and nodes, and splits them into pages.
-//!
-//! A page token names the last object of the previous page, so the managers keep no state between pages.
+//! Filters the lists of tasks, services, nodes and networks, and splits them into [pages](api::pages).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,68 +6,47 @@ use api::control::{
     GetClusterRequest, ListNetworksRequest, ListNetworksResponse, ListServicesRequest, ListServicesResponse,
     ListTasksRequest, ListTasksResponse,
 };
+use api::pages::{Page, position};
 use api::types;
-use model::{Network, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskCounts, TaskId, Timestamp};
-use prost::Message;
+use model::{
+    Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskCounts, TaskId, Timestamp,
+};
 use tonic::Status;
 
 use super::{parse, pending_reason};
 use crate::orchestrator::orphaned::OrphanDelay;
 use crate::state::State;
 
-/// The size at which a page is full, in bytes. Its last object or slot may exceed it.
-pub const PAGE_BYTES: usize = 1 << 20;
+/// The largest number of tasks of one slot that are kept on the same page.
+const SLOT_TASKS_MAX: usize = 32;
 
-/// The objects of one response.
-struct Page<'a, M, W> {
-    objects: Vec<&'a M>,
-    encoded: Vec<W>,
-    next_token: Option<String>,
-}
-
-impl<'a, M: Clone, W: Message + From<M>> Page<'a, M, W> {
-    /// Takes objects until the page is full, or all of them unless `is_paged`. Objects with the same `token` stay
-    /// together.
-    fn fill(objects: impl Iterator<Item = &'a M>, is_paged: bool, token: impl Fn(&M) -> String) -> Self {
-        let mut page = Self { objects: Vec::new(), encoded: Vec::new(), next_token: None };
-        let mut bytes = 0;
-        for object in objects {
-            if is_paged && bytes >= PAGE_BYTES {
-                page.next_token = page.objects.last().map(|last| token(last)).filter(|last| *last != token(object));
-                if page.next_token.is_some() {
-                    break;
-                }
-            }
-            let encoded = W::from(object.clone());
-            bytes += encoded.encoded_len();
-            page.encoded.push(encoded);
-            page.objects.push(object);
-        }
-        page
-    }
-}
-
-/// Returns the position after which a page starts, or `None` for the first page.
-fn position<T>(token: Option<&str>, parse: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, Status> {
-    let invalid = || Status::invalid_argument("invalid page token: request the list again from its first page");
-    token.filter(|token| !token.is_empty()).map(|token| parse(token).ok_or_else(invalid)).transpose()
+fn encode<M: Clone, W: From<M>>(object: &M) -> Option<W> {
+    Some(W::from(object.clone()))
 }
 
 fn slot_of(task: &Task) -> (ServiceId, SlotKey) {
     (task.service, task.slot_key())
 }
 
-fn slot_token(task: &Task) -> String {
-    match task.slot_key() {
+/// Returns `SERVICE.SLOT`, followed by `/TASK` if the slot's history may be too large for one page.
+fn task_token(state: &State, task: &Task) -> String {
+    let slot = match task.slot_key() {
         SlotKey::Slot(slot) => format!("{}.{slot}", task.service),
         SlotKey::Node(node) => format!("{}.{node}", task.service),
-    }
+    };
+    let is_long = state.tasks_in_slot(task.service, task.slot_key()).nth(SLOT_TASKS_MAX).is_some();
+    if is_long { format!("{slot}/{}", task.id) } else { slot }
 }
 
-fn parse_slot(token: &str) -> Option<(ServiceId, SlotKey)> {
+fn parse_task_token(token: &str) -> Option<((ServiceId, SlotKey), TaskId)> {
+    let (token, task) = match token.split_once('/') {
+        Some((slot, task)) => (slot, task.parse::<TaskId>().ok()?),
+        None => (token, TaskId::from_random(u128::MAX)),
+    };
+
     let (service, slot) = token.split_once('.')?;
     let slot = slot.parse().map(SlotKey::Node).or_else(|_| slot.parse().map(SlotKey::Slot));
-    Some((service.parse().ok()?, slot.ok()?))
+    Some(((service.parse().ok()?, slot.ok()?), task))
 }
 
 /// Returns whether `wanted` contains `name` or a prefix of `id`.
@@ -93,11 +70,11 @@ pub fn tasks(
     request: &ListTasksRequest,
     delays: impl FnOnce() -> BTreeMap<TaskId, OrphanDelay>,
 ) -> Result<ListTasksResponse, Status> {
-    let after = position(request.page_token.as_deref(), parse_slot)?;
+    let after = position(request.page_token.as_deref(), parse_task_token)?;
     let nodes = request.nodes.iter().map(|id| parse(id)).collect::<Result<BTreeSet<NodeId>, _>>()?;
     let named = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<ServiceId>, _>>()?;
     let mut services = service_ids(state, request.stack.as_deref());
-    services.retain(|id| (named.is_empty() || named.contains(id)) && after.is_none_or(|(first, _)| *id >= first));
+    services.retain(|id| (named.is_empty() || named.contains(id)) && after.is_none_or(|((first, _), _)| *id >= first));
 
     let is_on_nodes = |task: &Task| task.node.or(task.pinned_node).is_some_and(|node| nodes.contains(&node));
     let candidates: Box<dyn Iterator<Item = &Task>> = if nodes.is_empty() {
@@ -109,10 +86,15 @@ pub fn tasks(
         let tasks = slots.into_iter().flat_map(|(service, slot)| state.tasks_in_slot(service, slot));
         Box::new(tasks.filter(|task| request.whole_slots || is_on_nodes(task)))
     };
-    let selected = candidates.skip_while(|task| Some(slot_of(task)) <= after).filter(|task| {
+    let selected = candidates.skip_while(|task| Some((slot_of(task), task.id)) <= after).filter(|task| {
         request.prefix.as_ref().is_none_or(|it| task.name.starts_with(it) || task.id.to_string().starts_with(it))
     });
-    let page = Page::<Task, types::Task>::fill(selected, request.page_token.is_some(), slot_token);
+    let page = Page::<&Task, types::Task>::fill(
+        selected,
+        request.page_token.is_some(),
+        |task| task_token(state, task),
+        encode,
+    );
     let waiting = waiting(state, &page.objects, delays);
     Ok(ListTasksResponse { tasks: page.encoded, waiting, next_page_token: page.next_token })
 }
@@ -138,7 +120,8 @@ pub fn services(state: &State, request: &ListServicesRequest, now: Timestamp) ->
     let ids = service_ids(state, request.stack.as_deref()).into_iter().filter(|id| Some(*id) > after);
     let selected = ids.filter_map(|id| state.services.get(&id));
     let selected = selected.filter(|it| names.is_empty() || is_named(&names, &it.spec.name, &it.id.to_string()));
-    let page = Page::<Service, types::Service>::fill(selected, request.page_token.is_some(), |it| it.id.to_string());
+    let page =
+        Page::<&Service, types::Service>::fill(selected, request.page_token.is_some(), |it| it.id.to_string(), encode);
     let is_running = |task: &Task| task.counts_as_running(task.node.and_then(|id| state.nodes.get(&id)), now);
     let counts = page.objects.iter().filter(|_| request.count_tasks).map(|service| {
         let tasks = Vec::from_iter(state.tasks_of(service.id));
@@ -162,24 +145,34 @@ pub fn nodes(state: &State, request: &GetClusterRequest) -> Result<(Vec<types::N
     };
 
     let selected = selected.into_iter().filter(|node| Some(node.id) > after);
-    let page = Page::<Node, types::Node>::fill(selected, request.page_token.is_some(), |node| node.id.to_string());
+    let page =
+        Page::<&Node, types::Node>::fill(selected, request.page_token.is_some(), |node| node.id.to_string(), encode);
     Ok((page.encoded, page.next_token))
 }
 
-/// Returns the networks of a stack, or all networks.
-pub fn networks(state: &State, request: &ListNetworksRequest) -> ListNetworksResponse {
+/// Returns a page of the networks of a stack, or of all networks.
+pub fn networks(state: &State, request: &ListNetworksRequest) -> Result<ListNetworksResponse, Status> {
+    let after: Option<NetworkId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
     let selected = state.networks.values().filter(|it| request.stack.is_none() || it.spec.stack == request.stack);
-    let encode = |network: &Network| {
-        let Network { id, meta, spec, subnets, leases, claims } = network;
-        let leases = if request.omit_leases { Default::default() } else { leases.clone() };
-        Network { id: *id, meta: *meta, spec: spec.clone(), subnets: subnets.clone(), leases, claims: claims.clone() }
-    };
-    ListNetworksResponse { networks: selected.map(|network| encode(network).into()).collect() }
+    let selected = selected.filter(|it| Some(it.id) > after);
+
+    let encode = |it: &Network| if request.omit_leases { Some(without_leases(it)) } else { encode(it) };
+    let page = Page::<&Network, _>::fill(selected, request.page_token.is_some(), |it| it.id.to_string(), encode);
+    Ok(ListNetworksResponse { networks: page.encoded, next_page_token: page.next_token })
+}
+
+/// Encodes a network without its leases.
+pub fn without_leases(network: &Network) -> types::Network {
+    let Network { id, meta, spec, subnets, leases: _, claims } = network;
+    let leases = Default::default();
+    Network { id: *id, meta: *meta, spec: spec.clone(), subnets: subnets.clone(), leases, claims: claims.clone() }
+        .into()
 }
 
 #[cfg(test)]
 mod tests {
     use api::control::NodeFilter;
+    use api::pages::PAGE_BYTES;
     use model::{NodeDescription, ServiceMode, ServiceSpec};
 
     use super::*;

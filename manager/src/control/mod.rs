@@ -373,7 +373,7 @@ impl Control for ControlApi {
         &self,
         request: Request<ListReleasesRequest>,
     ) -> Result<Response<ListReleasesResponse>, Status> {
-        Ok(Response::new(releases::list(&self.store.snapshot(), &request.into_inner().stack)))
+        self.read(move |state| Ok(releases::list(state, &request.get_ref().stack))).await
     }
 
     async fn get_release(
@@ -478,12 +478,18 @@ impl Control for ControlApi {
         Ok(Response::new(RemoveConfigResponse {}))
     }
 
-    async fn list_secrets(&self, _: Request<ListSecretsRequest>) -> Result<Response<ListSecretsResponse>, Status> {
-        Ok(Response::new(secrets::list_secrets(&self.store.snapshot())))
+    async fn list_secrets(
+        &self,
+        request: Request<ListSecretsRequest>,
+    ) -> Result<Response<ListSecretsResponse>, Status> {
+        self.read(move |state| secrets::list_secrets(state, request.get_ref())).await
     }
 
-    async fn list_configs(&self, _: Request<ListConfigsRequest>) -> Result<Response<ListConfigsResponse>, Status> {
-        Ok(Response::new(secrets::list_configs(&self.store.snapshot())))
+    async fn list_configs(
+        &self,
+        request: Request<ListConfigsRequest>,
+    ) -> Result<Response<ListConfigsResponse>, Status> {
+        self.read(move |state| secrets::list_configs(state, request.get_ref())).await
     }
 
     async fn list_services(
@@ -502,7 +508,7 @@ impl Control for ControlApi {
         &self,
         request: Request<ListNetworksRequest>,
     ) -> Result<Response<ListNetworksResponse>, Status> {
-        self.read(move |state| Ok(lists::networks(state, request.get_ref()))).await
+        self.read(move |state| lists::networks(state, request.get_ref())).await
     }
 
     async fn create_network(

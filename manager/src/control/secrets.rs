@@ -1,12 +1,13 @@
 //! Creates, lists, updates and removes individual secrets and configs.
 
-use std::sync::Arc;
-
 use api::control::{
-    CreateConfigRequest, CreateConfigResponse, CreateSecretRequest, CreateSecretResponse, ListConfigsResponse,
-    ListSecretsResponse, RemoveConfigRequest, RemoveSecretRequest, UpdateConfigRequest, UpdateSecretRequest,
+    CreateConfigRequest, CreateConfigResponse, CreateSecretRequest, CreateSecretResponse, ListConfigsRequest,
+    ListConfigsResponse, ListSecretsRequest, ListSecretsResponse, RemoveConfigRequest, RemoveSecretRequest,
+    UpdateConfigRequest, UpdateSecretRequest,
 };
-use model::{Config, ConfigSpec, Secret, SecretData, SecretSpec};
+use api::pages::{Page, position};
+use api::types;
+use model::{Config, ConfigId, ConfigSpec, Secret, SecretData, SecretId, SecretSpec};
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status};
@@ -63,17 +64,66 @@ pub async fn remove_config(api: &ControlApi, request: RemoveConfigRequest) -> Re
     api.propose(Command::WithdrawConfig { config: parse(&config)?, expected_version }).await.map(|_| ())
 }
 
-/// Lists the secrets without their data, which is never returned to clients.
-pub fn list_secrets(state: &State) -> ListSecretsResponse {
-    let without_data = |secret: &Arc<Secret>| {
+/// Returns a page of secrets without their data, which is never returned to clients.
+pub fn list_secrets(state: &State, request: &ListSecretsRequest) -> Result<ListSecretsResponse, Status> {
+    let after: Option<SecretId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
+    let named = state.secrets.values().map(|it| &**it).filter(|it| !it.superseded && Some(it.id) > after);
+    let without_data = |secret: &Secret| {
         let spec = SecretSpec { data: SecretData::default(), ..secret.spec.clone() };
-        Secret { spec, ..Secret::clone(secret) }
+        Some(types::Secret::from(Secret { spec, ..*secret }))
     };
-    let named = state.secrets.values().filter(|secret| !secret.superseded);
-    ListSecretsResponse { secrets: named.map(|secret| without_data(secret).into()).collect() }
+
+    let page = Page::<&Secret, _>::fill(named, request.page_token.is_some(), |it| it.id.to_string(), without_data);
+    Ok(ListSecretsResponse { secrets: page.encoded, next_page_token: page.next_token })
 }
 
-pub fn list_configs(state: &State) -> ListConfigsResponse {
-    let named = state.configs.values().filter(|config| !config.superseded);
-    ListConfigsResponse { configs: named.map(|config| Config::clone(config).into()).collect() }
+/// Returns a page of configs without their data, or one config with it.
+pub fn list_configs(state: &State, request: &ListConfigsRequest) -> Result<ListConfigsResponse, Status> {
+    if let Some(id) = &request.content_of {
+        let config = state.config(parse(id)?).filter(|config| !config.superseded);
+        let configs = Vec::from_iter(config.cloned().map(types::Config::from));
+        return Ok(ListConfigsResponse { configs, next_page_token: None });
+    }
+
+    let after: Option<ConfigId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
+    let named = state.configs.values().map(|it| &**it).filter(|it| !it.superseded && Some(it.id) > after);
+    let without_data = |config: &Config| {
+        let ConfigSpec { name, labels, stack, data: _, template } = &config.spec;
+        let spec = ConfigSpec {
+            name: name.clone(),
+            labels: labels.clone(),
+            stack: stack.clone(),
+            data: Vec::new(),
+            template: *template,
+        };
+        Some(types::Config::from(Config { spec, ..*config }))
+    };
+
+    let page = Page::<&Config, _>::fill(named, request.page_token.is_some(), |it| it.id.to_string(), without_data);
+    Ok(ListConfigsResponse { configs: page.encoded, next_page_token: page.next_token })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_fixture::{TestCluster, config};
+
+    #[test]
+    fn configs_are_paged_and_have_content_only_on_request() {
+        let mut world = TestCluster::new(1);
+        for number in 0..30 {
+            let labels = [("padding".to_owned(), "x".repeat(60_000))].into();
+            let spec = Box::new(ConfigSpec { labels, stack: None, ..config(&format!("c{number}"), "text") });
+            world.apply([Command::CreateConfig { spec, ids: IdSource::new(number << 64) }]);
+        }
+
+        let list = |page_token, content_of| list_configs(&world.state, &ListConfigsRequest { page_token, content_of });
+        let first = list(Some(String::new()), None).unwrap();
+        let second = list(first.next_page_token, None).unwrap();
+        assert_eq!((first.configs.len(), second.configs.len(), second.next_page_token), (18, 12, None));
+        assert!(first.configs.iter().flat_map(|it| &it.spec).all(|spec| spec.data.is_empty()));
+
+        let one = list(None, Some(first.configs[0].id.clone())).unwrap().configs.remove(0);
+        assert_eq!(one.spec.unwrap().data, b"text");
+    }
 }

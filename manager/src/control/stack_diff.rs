@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use api::control::{ListNetworksRequest, StackDelta, StackState};
+use api::control::{StackDelta, StackState};
+use api::pages::PAGE_BYTES;
 use api::types;
 use model::{Service, ServiceId, Task, TaskId};
 use prost::Message;
 
-use super::lists::{self, PAGE_BYTES};
+use super::lists;
 use super::pending_reason::{self, PendingReason};
 use crate::state::State;
 
@@ -52,8 +53,8 @@ impl StackDiff {
     pub fn advance(&mut self, state: &State) -> usize {
         let (services, networks): (Vec<&Service>, _) = match &self.target {
             WatchTarget::Stack(stack) => {
-                let request = ListNetworksRequest { stack: Some(stack.clone()), omit_leases: true };
-                (state.services_of_stack(stack).collect(), lists::networks(state, &request).networks)
+                let networks = state.networks.values().filter(|it| it.spec.stack.as_ref() == Some(stack));
+                (state.services_of_stack(stack).collect(), Vec::from_iter(networks.map(lists::without_leases)))
             }
             WatchTarget::Services(ids) => (ids.iter().filter_map(|id| state.services.get(id)).collect(), Vec::new()),
         };

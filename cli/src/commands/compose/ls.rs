@@ -49,8 +49,8 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let mut client = Client::connect(host).await?;
     let labels = [PROJECT, CONFIG_HASH].map(|key| (key.to_owned(), String::new())).into();
-    let request = ListContainersRequest { all: args.all, labels, size: false };
-    let containers = client.node.list_containers(request).await?.into_inner().containers;
+    let request = ListContainersRequest { all: args.all, labels, ..Default::default() };
+    let containers = client.node.containers(request).await?;
     let mut projects = projects(&containers);
     projects.retain(|name, _| filters.matches("name", name));
 

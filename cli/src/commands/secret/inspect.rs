@@ -1,6 +1,6 @@
 //! The `orca secret inspect` and `orca config inspect` commands.
 
-use client::secrets::{self, Kind, SecretOrConfig, list_all};
+use client::secrets::{self, Kind, SecretOrConfig, list_named};
 use serde_json::Value as Json;
 
 use crate::client::{Client, DaemonTarget};
@@ -26,7 +26,7 @@ pub struct Args {
 pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
-    let all = list_all(&mut client, kind).await?;
+    let all = list_named(&mut client, kind, &args.names).await?;
     let (found, failed) = find_each(&args.names, |name| Ok(secrets::find(kind, &all, name)?));
 
     if args.pretty {
@@ -41,7 +41,7 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
 
 /// Looks up a secret or config by name or ID and returns its Docker inspect object.
 pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
-    let all = list_all(client, kind).await?;
+    let all = list_named(client, kind, &[name.to_owned()]).await?;
     Ok(secrets::find(kind, &all, name)?.inspect.clone())
 }
 

@@ -49,7 +49,7 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let containers = ListContainersRequest { all: true, size: true, ..Default::default() };
     let volumes = ListVolumesRequest { size: true, ..Default::default() };
-    let mut containers = client.node.list_containers(containers).await?.into_inner().containers;
+    let mut containers = client.node.containers(containers).await?;
 
     // Exclude the image from each container's size, because images are counted separately.
     containers.iter_mut().for_each(|container| container.size_root_fs = None);

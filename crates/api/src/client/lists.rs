@@ -1,4 +1,4 @@
-//! Reads the lists of the control API page by page.
+//! Reads the lists of the API page by page.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,27 @@ use tonic::Status;
 use super::PolicyChannel;
 use crate::control::control_client::ControlClient;
 use crate::control::{
-    self, GetClusterRequest, GetClusterResponse, ListNetworksRequest, ListServicesRequest, ListTasksRequest,
-    NodeFilter, WatchAuditLogRequest,
+    self, GetClusterRequest, GetClusterResponse, ListConfigsRequest, ListNetworksRequest, ListSecretsRequest,
+    ListServicesRequest, ListTasksRequest, NodeFilter, WatchAuditLogRequest,
 };
+use crate::node::node_client::NodeClient;
+use crate::node::{Container, ListContainersRequest};
 use crate::{Error, types};
+
+/// Calls a list RPC for each page, and returns the items of one field of all responses.
+macro_rules! all_pages {
+    ($client:ident.$method:ident($request:expr).$field:ident) => {{
+        let mut next = $request;
+        let mut items = Vec::new();
+        next.page_token = Some(String::new());
+        while next.page_token.is_some() {
+            let page = $client.$method(next.clone()).await?.into_inner();
+            items.extend(page.$field);
+            next.page_token = page.next_page_token;
+        }
+        items
+    }};
+}
 
 /// The result of [`ControlClient::tasks`].
 #[derive(Debug, Default)]
@@ -27,7 +44,10 @@ pub struct TaskList {
 /// # Errors
 /// Fails if a task is invalid.
 pub fn decode_tasks(tasks: Vec<types::Task>) -> Result<Vec<Task>, Error> {
-    let mut decoded: Vec<Task> = Vec::with_capacity(tasks.len());
+    append_tasks(Vec::with_capacity(tasks.len()), tasks)
+}
+
+fn append_tasks(mut decoded: Vec<Task>, tasks: Vec<types::Task>) -> Result<Vec<Task>, Error> {
     for task in tasks {
         let mut task = Task::try_from(task)?;
         if let Some(same) = decoded.iter().rev().take(8).find(|other| other.spec == task.spec) {
@@ -45,7 +65,7 @@ impl ControlClient<PolicyChannel> {
         request.page_token = Some(String::new());
         while request.page_token.is_some() {
             let page = self.list_tasks(request.clone()).await?.into_inner();
-            list.tasks.extend(decode_tasks(page.tasks)?);
+            list.tasks = append_tasks(list.tasks, page.tasks)?;
             list.waiting.extend(page.waiting);
             request.page_token = page.next_page_token;
         }
@@ -80,8 +100,19 @@ impl ControlClient<PolicyChannel> {
 
     /// Returns the cluster's networks without their leases.
     pub async fn networks(&mut self) -> Result<Vec<Network>, Status> {
-        let response = self.list_networks(ListNetworksRequest { stack: None, omit_leases: true }).await?.into_inner();
-        Ok(response.networks.into_iter().map(Network::try_from).collect::<Result<_, Error>>()?)
+        let request = ListNetworksRequest { omit_leases: true, ..Default::default() };
+        let networks: Vec<types::Network> = all_pages!(self.list_networks(request).networks);
+        Ok(networks.into_iter().map(Network::try_from).collect::<Result<_, Error>>()?)
+    }
+
+    /// Returns all secrets, without their payloads.
+    pub async fn secrets(&mut self) -> Result<Vec<types::Secret>, Status> {
+        Ok(all_pages!(self.list_secrets(ListSecretsRequest::default()).secrets))
+    }
+
+    /// Returns all configs, without their payloads.
+    pub async fn configs(&mut self) -> Result<Vec<types::Config>, Status> {
+        Ok(all_pages!(self.list_configs(ListConfigsRequest::default()).configs))
     }
 
     /// Returns the audit events since the time `since`, in Unix nanoseconds, and after the state version `after`.
@@ -127,6 +158,13 @@ impl ControlClient<PolicyChannel> {
             all.next_page_token = page.next_page_token;
         }
         Ok(all)
+    }
+}
+
+impl NodeClient<PolicyChannel> {
+    /// Returns the containers that `request` selects, newest first.
+    pub async fn containers(&mut self, request: ListContainersRequest) -> Result<Vec<Container>, Status> {
+        Ok(all_pages!(self.list_containers(request).containers))
     }
 }
 

@@ -30,8 +30,13 @@ pub async fn describe(client: &mut Connection, container: &Container) -> Result<
 /// # Errors
 /// Returns `NotFound` if the container of a `before` or `since` filter does not exist.
 pub async fn list(client: &mut Connection, selection: &Selection, size: bool) -> Result<Vec<Container>, Status> {
-    let request = ListContainersRequest { all: selection.needs_all(), size, labels: required_labels(selection) };
-    let containers = client.node.list_containers(request).await?.into_inner().containers;
+    let request = ListContainersRequest {
+        all: selection.needs_all(),
+        size,
+        labels: required_labels(selection),
+        page_token: None,
+    };
+    let containers = client.node.containers(request).await?;
     let images = match selection.filters.has("ancestor") {
         true => client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
         false => Vec::new(),

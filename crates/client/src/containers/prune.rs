@@ -60,7 +60,7 @@ pub struct Pruned {
 /// Removes the stopped containers that match `criteria`, except those of swarm services.
 pub async fn prune(client: &mut Connection, criteria: &PruneFilter) -> Result<Pruned, Status> {
     let request = ListContainersRequest { all: true, size: true, ..ListContainersRequest::default() };
-    let containers = client.node.list_containers(request).await?.into_inner().containers;
+    let containers = client.node.containers(request).await?;
     let (standalone, owned): (Vec<_>, Vec<_>) =
         containers.iter().filter(|it| criteria.matches(it)).partition(|it| it.task.is_none());
     let mut warnings = Vec::new();

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::client::Connection;
-use api::control::{
-    CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest, RemoveNetworkRequest,
-};
+use api::control::{CreateNetworkRequest, ListServicesRequest, ListTasksRequest, RemoveNetworkRequest};
 use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
 use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
 use model::{Backend, IpSubnet, NetworkSpec, Service, Task};
@@ -44,14 +42,13 @@ pub async fn subnets(client: &mut Connection) -> BTreeMap<String, String> {
 }
 
 async fn list(client: &mut Connection) -> Result<Vec<Network>> {
-    let networks = match client.control.list_networks(ListNetworksRequest { stack: None, omit_leases: true }).await {
-        Ok(reply) => reply.into_inner().networks,
+    let networks = match client.control.networks().await {
+        Ok(networks) => networks,
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
         Err(status) => return Err(status),
     };
-    let networks: Result<Vec<model::Network>, api::Error> = networks.into_iter().map(TryInto::try_into).collect();
     // Skip the managers' `bridge` network, because each node has a local one.
-    Ok(networks?.into_iter().filter(|network| network.spec.name != "bridge").map(to_node_network).collect())
+    Ok(networks.into_iter().filter(|network| network.spec.name != "bridge").map(to_node_network).collect())
 }
 
 fn to_node_network(network: model::Network) -> Network {

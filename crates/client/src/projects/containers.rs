@@ -10,13 +10,8 @@ use tonic::Status;
 pub async fn list(client: &Connection, project: &str, only: &[String], all: bool) -> Result<Vec<Container>, Status> {
     // Any container of an image that Compose has built has the project label, but not the config hash.
     let labels = [(PROJECT.to_owned(), project.to_owned()), (CONFIG_HASH.to_owned(), String::new())].into();
-    let mut containers = client
-        .node
-        .clone()
-        .list_containers(ListContainersRequest { all, labels, size: false })
-        .await?
-        .into_inner()
-        .containers;
+    let mut containers =
+        client.node.clone().containers(ListContainersRequest { all, labels, ..Default::default() }).await?;
 
     containers.retain(|container| only.is_empty() || only.iter().any(|name| name == service(container)));
     containers.sort_by(|a, b| a.name.cmp(&b.name));

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::{ListConfigsRequest, ListSecretsRequest};
 use model::{Config, Meta, Secret};
 use serde::Serialize;
 
@@ -36,8 +35,8 @@ pub struct SecretRow {
 pub async fn list(app: App) -> Result<Vec<SecretRow>> {
     let mut users = users(app.cluster.snapshot().require()?);
     let mut control = app.client().control;
-    let secrets = control.list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;
-    let configs = control.list_configs(ListConfigsRequest {}).await?.into_inner().configs;
+    let secrets = control.secrets().await?;
+    let configs = control.configs().await?;
     let mut row = |kind: Kind, name: &str, stack: Option<&str>, meta: &Meta| SecretRow {
         kind,
         name: name.to_owned(),

@@ -17,6 +17,8 @@ use serde_json::Value;
 
 /// The maximum size in bytes of a body that is read into memory. A config of 1 MB fits, in base64.
 const BODY_MAX: usize = 2 << 20;
+/// The size in bytes at which a chunk of a JSON array is sent.
+const CHUNK_BYTES: usize = 128 << 10;
 /// How long a client may take to send such a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -83,6 +85,24 @@ fn json_line(value: &impl Serialize, ending: &[u8]) -> Result<Bytes> {
     let mut line = serde_json::to_vec(value).map_err(ApiError::internal)?;
     line.extend_from_slice(ending);
     Ok(line.into())
+}
+
+/// Responds with a JSON array that is encoded while the client reads it, because it can have hundreds of megabytes.
+pub fn json_array<T: Serialize + Send + 'static>(items: impl Stream<Item = Result<T>> + Send + 'static) -> Response {
+    let chunks = futures::stream::try_unfold(Box::pin(items.enumerate().fuse()), |mut items| async move {
+        tokio::task::yield_now().await;
+        let mut chunk: Vec<u8> = Vec::new();
+        while chunk.len() < CHUNK_BYTES
+            && let Some((index, item)) = items.next().await
+        {
+            chunk.extend((index > 0).then_some(b','));
+            serde_json::to_writer(&mut chunk, &item?).map_err(ApiError::internal)?;
+        }
+        Ok::<_, ApiError>((!chunk.is_empty()).then(|| (Bytes::from(chunk), items)))
+    });
+
+    let text = |text: &'static str| futures::stream::iter([Ok::<_, ApiError>(Bytes::from(text))]);
+    streaming("application/json", text("[").chain(chunks).chain(text("]\n")))
 }
 
 /// Responds with one JSON object per line and chunk. The headers are sent before the first item.

@@ -8,7 +8,7 @@ mod query;
 mod router;
 mod version;
 
-pub use body::{Json, json_lines, progress_lines, streaming};
+pub use body::{Json, json_array, json_lines, progress_lines, streaming};
 pub use client::http_error::{ApiError, Result};
 pub use connection::{Link, serve};
 pub use engine::{Caller, Engine};

@@ -1,28 +1,38 @@
 //! `/secrets` and `/configs`, which differ only in their types.
 
 use axum::http::StatusCode;
+use axum::response::Response;
 use client::secrets::{self, Kind, SecretOrConfig};
 use docker_types::parse::swarm::{config_spec, secret_spec};
 use docker_types::types::{SecretRequest, SwarmObjectCreated};
+use futures::StreamExt;
 use serde_json::Value;
 
 use super::state::{self, rejected};
-use crate::http::{Engine, Json, Name, Query, Result};
+use crate::http::{Engine, Json, Name, Query, Result, json_array};
 
 async fn all(engine: &mut Engine, kind: Kind) -> Result<Vec<SecretOrConfig>> {
     state::require_manager(engine).await?;
     Ok(secrets::list_all(engine, kind).await?)
 }
 
-pub async fn list(kind: Kind, mut engine: Engine, query: Query) -> Result<Json<Vec<Value>>> {
+pub async fn list(kind: Kind, mut engine: Engine, query: Query) -> Result<Response> {
     let filters = query.filters(secrets::FILTER_KEYS)?;
     let mut found = all(&mut engine, kind).await?;
     found.retain(|it| it.matches(&filters));
-    Ok(Json(found.into_iter().map(|it| it.inspect).collect()))
+    Ok(json_array(futures::stream::iter(found).filter_map(move |listed| describe(engine.clone(), kind, listed))))
+}
+
+/// Returns the object of a list, which in Docker includes a config's data, or `None` if it was removed meanwhile.
+async fn describe(mut engine: Engine, kind: Kind, listed: SecretOrConfig) -> Option<Result<Value>> {
+    let found = secrets::with_data(&mut engine, kind, listed).await.transpose()?;
+    Some(found.map(|it| it.inspect).map_err(Into::into))
 }
 
 pub async fn inspect(kind: Kind, mut engine: Engine, Name(name): Name) -> Result<Json<Value>> {
-    Ok(Json(secrets::find(kind, &all(&mut engine, kind).await?, &name)?.inspect.clone()))
+    state::require_manager(&mut engine).await?;
+    let found = secrets::list_named(&mut engine, kind, std::slice::from_ref(&name)).await?;
+    Ok(Json(secrets::find(kind, &found, &name)?.inspect.clone()))
 }
 
 pub async fn create(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::control::WatchStackRequest;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
 use client::networks::{self, PREDEFINED};
 use client::services::{generate_name, rollback_request, update_request};
 use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
@@ -12,14 +13,14 @@ use model::{EndpointMode, Network};
 
 use super::image::prepare_image;
 use super::state::{self, find_service, rejected};
-use crate::http::{ApiError, Engine, Json, Name, Query, Result};
+use crate::http::{ApiError, Engine, Json, Name, Query, Result, json_array};
 
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of networks in a request. Each may need a lookup.
 const MAX_NETWORKS: usize = 1024;
 
-pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Service>>> {
+pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
     let mut services = match query.flag("status") {
         true => with_statuses(&mut engine).await?,
@@ -28,8 +29,8 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Service>>
     services
         .retain(|(it, _)| select::service_matches(&filters, it) && filters.any("runtime", |name| name == "container"));
     let networks = state::networks(&mut engine).await?;
-    let show = |(service, service_status)| Service { service_status, ..round_trip::show(&service, &networks) };
-    Ok(Json(services.into_iter().map(show).collect()))
+    let show = move |(service, service_status)| Service { service_status, ..round_trip::show(&service, &networks) };
+    Ok(json_array(futures::stream::iter(services.into_iter().map(show).map(Ok))))
 }
 
 async fn with_statuses(engine: &mut Engine) -> Result<Vec<(model::Service, Option<ServiceStatus>)>> {

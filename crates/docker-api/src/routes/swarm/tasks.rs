@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 
 use api::control::ListTasksRequest;
-use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use client::tasks::TaskFilter;
 use docker_types::types::Task;
 use docker_types::{convert, select};
-use futures::StreamExt;
 use model::{Service, ServiceId};
 
 use super::state;
-use crate::http::{Engine, Json, Name, Query, Result};
+use crate::http::{Engine, Json, Name, Query, Result, json_array};
 
 pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     let filters = query.filters(TaskFilter::KEYS)?;
@@ -37,24 +34,7 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
         let is_gone = service.removing && task.status.state.is_terminal();
         (filter.matches(task, service) && !is_gone).then(|| convert::swarm_task(task, service, &networks))
     };
-    Ok(json_array(tasks.into_iter().filter_map(move |task| describe(&task))))
-}
-
-/// Encodes `tasks` while the client reads them, because the array can have hundreds of megabytes.
-fn json_array(tasks: impl Iterator<Item = Task> + Send + 'static) -> Response {
-    let batches = futures::stream::iter(tasks.enumerate()).chunks(128).then(|batch| async move {
-        tokio::task::yield_now().await;
-        let mut bytes = Vec::new();
-        for (index, task) in batch {
-            bytes.extend((index > 0).then_some(b','));
-            serde_json::to_writer(&mut bytes, &task)?;
-        }
-        Ok::<_, serde_json::Error>(bytes)
-    });
-
-    let text = |text: &str| futures::stream::iter([Ok(text.as_bytes().to_vec())]);
-    let body = Body::from_stream(text("[").chain(batches).chain(text("]\n")));
-    ([(CONTENT_TYPE, "application/json")], body).into_response()
+    Ok(json_array(futures::stream::iter(tasks.into_iter().filter_map(move |task| describe(&task)).map(Ok))))
 }
 
 pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Task>> {

@@ -32,7 +32,7 @@ pub async fn disk_usage(mut engine: Engine, version: ApiVersion, query: Query) -
 
     if wants("container") {
         let request = ListContainersRequest { all: true, size: true, ..Default::default() };
-        let all = engine.node.list_containers(request).await?.into_inner().containers;
+        let all = engine.node.containers(request).await?;
         let now = clock::now();
         usage.containers = Some(all.into_iter().map(|container| container_summary(container, now)).collect());
     }
