@@ -4,13 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::StreamExt;
+use http_body_util::{BodyStream, StreamBody};
 use model::access::{Principal, Role};
 use parking_lot::Mutex;
+use tonic::Status;
+use tonic::body::Body;
 
 /// The maximum number of connections of one user or container. A log viewer opens two for each container.
 const PER_CLIENT_MAX: usize = 512;
 /// How many connections a gRPC connection counts as, because it carries concurrent requests.
 const GRPC_WEIGHT: usize = 32;
+/// How many bytes of a response count as one call.
+const BYTES_PER_CALL: usize = 64 << 10;
 
 /// The open connections by client name. Clones share them.
 #[derive(Clone)]
@@ -47,6 +53,22 @@ impl Admitted {
     /// Counts the connection as a gRPC connection. Returns `None` if that exceeds the quota.
     pub fn for_grpc(self) -> Option<Self> {
         self.grow_to(GRPC_WEIGHT)
+    }
+
+    /// Holds this share until `body` is dropped, and grows it with the largest frame, whose buffers a stream keeps. The
+    /// body fails if that exceeds the quota. A response of any size fits into half of a client's quota.
+    pub fn charge_by_size(self, body: Body) -> Body {
+        let mut held = Some(self);
+        let frames = BodyStream::new(body).map(move |frame| {
+            let frame = frame?;
+            let weight = frame.data_ref().map_or(0, |data| data.len() / BYTES_PER_CALL).min(PER_CLIENT_MAX / 2);
+            held = held.take().and_then(|call| if weight > call.weight { call.grow_to(weight) } else { Some(call) });
+            if held.is_none() {
+                return Err(Status::resource_exhausted("too many large responses are in progress: try again later"));
+            }
+            Ok(frame)
+        });
+        Body::new(StreamBody::new(frames))
     }
 
     fn grow_to(mut self, weight: usize) -> Option<Self> {
@@ -90,5 +112,22 @@ mod tests {
         assert!(admit("root", Role::Admin).and_then(Admitted::for_grpc).is_some());
         drop((rest, grpc));
         assert!(quota.used.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn large_responses_use_up_the_quota_sooner() {
+        use http_body_util::{BodyExt, Full};
+
+        let quota = Quota::for_calls();
+        let data = bytes::Bytes::from(vec![0; 10 << 20]);
+        let mut open = Vec::new();
+        for _ in 0..10 {
+            let call = quota.admit(Principal::new("ann", Role::Viewer)).unwrap();
+            let mut body = call.charge_by_size(Body::new(Full::new(data.clone())));
+            if body.frame().await.unwrap().is_ok() {
+                open.push(body);
+            }
+        }
+        assert_eq!(open.len(), 3);
     }
 }

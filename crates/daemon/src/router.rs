@@ -119,9 +119,15 @@ impl Router {
             }
         }
 
+        let is_for_manager = is_manager_path(request.uri().path());
         let audit = self.audit.clone();
         let response = policy::enforce(&audit, principal, request, |request| self.route(request)).await;
         let Some(call) = call else { return response };
+        // A response with its status in the headers has no body.
+        if is_for_manager && Status::from_header_map(response.headers()).is_none() {
+            return response.map(|body| call.charge_by_size(body));
+        }
+
         // A stream counts until its body is dropped.
         response.map(|body| {
             Body::new(body.map_frame(move |frame| {
