@@ -95,6 +95,28 @@ fn secret_and_config_commands_match_docker() {
 }
 
 #[test]
+fn configs_and_containers_that_need_several_messages_arrive() {
+    let cluster = start_cluster(1);
+    let host = cluster.host(1);
+    for name in ["a", "b"] {
+        create_object(host, "config", &[], name, &name.repeat(500_000));
+    }
+
+    // A listed container has its labels twice, so each of these fills a page.
+    let labels = Vec::from_iter((0..6).map(|key| format!("--container-label=k{key}={}", "x".repeat(100_000))));
+    let mut create = vec!["service", "create", "-q", "--replicas=2", "--network=none", "--config=a", "--config=b"];
+    create.extend(labels.iter().map(String::as_str));
+    create.extend(["--name=web", "--stop-grace-period=0s", "busybox", "sleep", "600"]);
+    host.ok(&create);
+
+    let ids = host.ok(&["ps", "-q"]);
+    assert_eq!(ids.lines().count(), 2);
+    for id in ids.lines() {
+        assert_eq!(host.ok(&["exec", id, "sh", "-c", "cat /a /b | wc -c"]).trim(), "1000000");
+    }
+}
+
+#[test]
 fn changed_secret_file_triggers_rolling_update() {
     let cluster = start_cluster(1);
     let host = cluster.host(1);

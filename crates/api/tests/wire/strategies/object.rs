@@ -161,7 +161,9 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn conditions()(flags in any::<[bool; 7]>(), (stopping, assignments_failed) in any::<(bool, bool)>()) -> NodeConditions {
+    fn conditions()(
+        flags in any::<[bool; 7]>(), (stopping, assignments_failed) in any::<(bool, bool)>(),
+    ) -> NodeConditions {
         let [disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned] = flags;
         NodeConditions {
             disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned,
