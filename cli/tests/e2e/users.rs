@@ -103,6 +103,28 @@ fn revocation_closes_streams_and_outlasts_the_name() {
 }
 
 #[test]
+fn renewal_keeps_connections_open_until_the_overlap_ends() {
+    let node = Node::start_with(&LISTEN).with_busybox();
+    let orca = |bundle: &Path, args: &[&str]| as_user(node.host_command(orca_binary()), bundle, args);
+    let renew = |args: &[&str]| node.files().join(node.ok(&[&["user", "renew", "ann"], args].concat()).trim());
+    let first = create(&node, &["ann", "--role=viewer"]);
+    node.ok(&["run", "-d", "--name=web", "--stop-timeout=0", "busybox", "sh", "-c", "echo up; sleep 9999"]);
+    let mut stream = Stream::open(orca(&first, &["logs", "-f", "web"]));
+    let expiry = node.ok(&["user", "ls", "--format={{.Expires}}"]);
+
+    let second = renew(&["-o", "second"]);
+    run(orca(&first, &["ps"])).unwrap();
+    run(orca(&second, &["ps"])).unwrap();
+    assert_eq!(node.ok(&["user", "ls", "--format={{.Overlap}}"]), expiry);
+    assert!(!stream.is_closed());
+
+    let third = renew(&["-o", "third", "--overlap=0s"]);
+    node.wait_for("the stream is closed", || stream.is_closed());
+    assert_fails(orca(&second, &["ps"]), "ask an admin for a new one");
+    assert_fails(orca(&third, &["stop", "web"]), "ann has the viewer role");
+}
+
+#[test]
 fn audit_log_names_the_user_of_changes_and_denials() {
     let mut node = Node::start_with(&LISTEN).with_busybox();
     let orca = |bundle: &Path, args: &[&str]| run(as_user(node.host_command(orca_binary()), bundle, args));

@@ -1,12 +1,17 @@
 //! Grants and revokes access to the cluster's API.
 
 use api::client::Connection;
-use api::control::{CreateUserRequest, CreateUserResponse, RevokeUserRequest};
+use api::control::{CreateUserRequest, CreateUserResponse, RenewUserRequest, RevokeUserRequest};
 use tonic::Status;
 
 /// Creates a user, and has the managers issue a certificate for its public key.
 pub async fn create(client: &mut Connection, request: CreateUserRequest) -> Result<CreateUserResponse, Status> {
     Ok(client.control.create_user(request).await?.into_inner())
+}
+
+/// Has the managers issue another certificate to a user.
+pub async fn renew(client: &mut Connection, request: RenewUserRequest) -> Result<CreateUserResponse, Status> {
+    Ok(client.control.renew_user(request).await?.into_inner())
 }
 
 /// Revokes the user with this name, or `all` users. Returns their names.

@@ -12,15 +12,32 @@ pub struct ApiUser {
     pub role: Role,
     /// The stacks that a deployer may change. Empty for other roles.
     pub stacks: BTreeSet<String>,
-    /// The only certificate that authenticates this user (PEM).
+    /// The newest certificate of this user (PEM).
     pub certificate: String,
     pub created_at: Timestamp,
+    /// When the newest certificate expires.
+    pub expires_at: Timestamp,
+    /// The certificates that renewals have replaced, oldest first. Each is accepted until its overlap ends.
+    pub previous: Vec<UserCertificate>,
+}
+
+/// A certificate that was issued to a user.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserCertificate {
+    pub pem: String,
+    /// When the managers stop accepting it. A renewal can make this earlier than the time in the certificate.
     pub expires_at: Timestamp,
 }
 
 impl ApiUser {
-    /// Returns whether the user's access has ended at `now`.
+    /// Returns whether all of the user's certificates have expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
-        now >= self.expires_at
+        now >= self.expires_at && self.previous.iter().all(|it| now >= it.expires_at)
+    }
+
+    /// Returns when `certificate` (PEM) expires, or `None` if it is not one of this user's.
+    pub fn expiry_of(&self, certificate: &str) -> Option<Timestamp> {
+        let previous = || self.previous.iter().find(|it| it.pem == certificate).map(|it| it.expires_at);
+        (self.certificate == certificate).then_some(self.expires_at).or_else(previous)
     }
 }

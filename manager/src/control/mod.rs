@@ -54,7 +54,8 @@ use api::control::{
     UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest, WatchStackRequest,
 };
 use api::control::{
-    CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RevokeUserRequest, RevokeUserResponse,
+    CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RenewUserRequest, RevokeUserRequest,
+    RevokeUserResponse,
 };
 use api::control::{
     GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
@@ -301,6 +302,10 @@ impl Control for ControlApi {
 
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {
         users::create(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn renew_user(&self, request: Request<RenewUserRequest>) -> Result<Response<CreateUserResponse>, Status> {
+        users::renew(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_users(&self, request: Request<ListUsersRequest>) -> Result<Response<ListUsersResponse>, Status> {

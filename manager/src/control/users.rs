@@ -1,10 +1,13 @@
-//! Creates, lists and revokes users (ADR 64).
+//! Creates, renews, lists and revokes users (ADR 64).
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use api::control::{CreateUserRequest, CreateUserResponse, ListUsersResponse, RevokeUserRequest, RevokeUserResponse};
-use model::ApiUser;
+use api::control::{
+    CreateUserRequest, CreateUserResponse, ListUsersResponse, RenewUserRequest, RevokeUserRequest, RevokeUserResponse,
+    UserCertificateRequest,
+};
+use model::{ApiUser, UserCertificate};
 use tonic::Status;
 
 use super::{ControlApi, to_status};
@@ -13,11 +16,16 @@ use crate::state::{Command, State, UserCa};
 use crate::store::now;
 
 const TTL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3650 * 24 * 3600);
+/// The shortest overlap when users renew themselves. Their connection must outlast the response.
+const OWN_OVERLAP_MIN: Duration = Duration::from_secs(60);
 
-/// Validates the request and issues the certificate. `apply` validates the rest.
-fn create_command(state: &State, request: CreateUserRequest) -> Result<Command, Status> {
-    let CreateUserRequest { name, role, stacks, ttl, public_key, server_name } = request;
-    let role = role.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))?;
+/// Issues a certificate, and returns it with the CA that the state must have. `apply` validates the user.
+fn issue(
+    state: &State,
+    name: &str,
+    request: Option<UserCertificateRequest>,
+) -> Result<(UserCertificate, Box<UserCa>), Status> {
+    let UserCertificateRequest { ttl, public_key, server_name } = request.unwrap_or_default();
     let ttl = Duration::from_nanos(ttl);
     let now = now();
     if !TTL_RANGE.contains(&ttl) {
@@ -36,20 +44,51 @@ fn create_command(state: &State, request: CreateUserRequest) -> Result<Command, 
     };
     ca.server_names.insert(server_name);
 
-    let certificate = issue_client(&ca, &name, &public_key, now, ttl).map_err(|error| to_status(&error))?;
-    let stacks = stacks.into_iter().collect();
-    let user = ApiUser { name, role, stacks, certificate, created_at: now, expires_at: now.plus(ttl) };
-    Ok(Command::CreateUser { user: Box::new(user), ca: Box::new(ca) })
+    let pem = issue_client(&ca, name, &public_key, now, ttl).map_err(|error| to_status(&error))?;
+    Ok((UserCertificate { pem, expires_at: now.plus(ttl) }, Box::new(ca)))
 }
 
 pub async fn create(api: &ControlApi, request: CreateUserRequest) -> Result<CreateUserResponse, Status> {
+    let CreateUserRequest { name, role, stacks, certificate } = request;
+    let role = role.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))?;
+
     let _guard = api.settings_lock.lock().await;
-    let name = request.name.clone();
-    let applied = api.propose(create_command(&api.store.snapshot(), request)?).await?;
+    let (certificate, ca) = issue(&api.store.snapshot(), &name, certificate)?;
+    let user = ApiUser {
+        name: name.clone(),
+        role,
+        stacks: stacks.into_iter().collect(),
+        certificate: certificate.pem,
+        created_at: now(),
+        expires_at: certificate.expires_at,
+        previous: Vec::new(),
+    };
+    commit(api, &name, Command::CreateUser { user: Box::new(user), ca }).await
+}
+
+pub async fn renew(api: &ControlApi, request: RenewUserRequest) -> Result<CreateUserResponse, Status> {
+    let RenewUserRequest { name, certificate, overlap } = request;
+    let overlap = overlap.map(Duration::from_nanos);
+    if api.request_meta.actor == name && overlap.is_some_and(|overlap| overlap < OWN_OVERLAP_MIN) {
+        return Err(Status::invalid_argument(format!(
+            "cannot renew user {name}: your own connection could close before the new certificate arrives; use an \
+             --overlap of at least {OWN_OVERLAP_MIN:?}"
+        )));
+    }
+
+    let _guard = api.settings_lock.lock().await;
+    let (certificate, ca) = issue(&api.store.snapshot(), &name, certificate)?;
+    let overlap_until = overlap.map(|overlap| now().plus(overlap));
+    commit(api, &name, Command::RenewUser { name: name.clone(), certificate, overlap_until, ca }).await
+}
+
+/// Proposes a command that gives the user `name` a certificate, and returns the user.
+async fn commit(api: &ControlApi, name: &str, command: Command) -> Result<CreateUserResponse, Status> {
+    let applied = api.propose(command).await?;
     // Read the certificate from the state. If this request is a retry, the first attempt stored a different one.
     let users = &applied.after.users;
-    let (Some(user), Some(ca)) = (users.by_name.get(&name), &users.ca) else {
-        return Err(Status::aborted(format!("user {name} was revoked while it was being created")));
+    let (Some(user), Some(ca)) = (users.by_name.get(name), &users.ca) else {
+        return Err(Status::aborted(format!("user {name} was revoked while its certificate was being issued")));
     };
     Ok(CreateUserResponse { user: Some(ApiUser::clone(user).into()), ca: ca.certificate.clone() })
 }

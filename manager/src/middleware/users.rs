@@ -31,17 +31,18 @@ impl AuthProxyLayer {
         self.shared.store.snapshot().users.authenticate(name, certificate, now()).cloned()
     }
 
-    /// Waits until an authenticated user loses access, and returns the reason.
-    pub async fn user_rejected(&self, user: &ApiUser) -> UserRejection {
+    /// Waits until the `certificate` (PEM) of an authenticated user loses access, and returns the reason.
+    pub async fn user_rejected(&self, name: &str, certificate: &str) -> UserRejection {
         let store = &self.shared.store;
         let rejected = async {
             let mut changes = store.watch();
             loop {
-                if let Err(rejection) = store.snapshot().users.authenticate(&user.name, &user.certificate, now()) {
-                    return rejection;
-                }
+                let remaining = match store.snapshot().users.authenticate(name, certificate, now()) {
+                    Ok(user) => user.expiry_of(certificate).map_or(CONFIRM_INTERVAL, |at| at.since(now())),
+                    Err(rejection) => return rejection,
+                };
                 // Limit the wait, because the wall clock may jump past the expiry time.
-                let _ = timeout(user.expires_at.since(now()).min(CONFIRM_INTERVAL), changes.changed()).await;
+                let _ = timeout(remaining.min(CONFIRM_INTERVAL), changes.changed()).await;
             }
         };
 
@@ -49,7 +50,7 @@ impl AuthProxyLayer {
             loop {
                 let since = Instant::now();
                 sleep(CONFIRM_INTERVAL).await;
-                if let Err(rejection) = self.catch_up(&user.name, since).await {
+                if let Err(rejection) = self.catch_up(name, since).await {
                     return rejection;
                 }
             }

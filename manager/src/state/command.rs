@@ -249,7 +249,16 @@ pub enum Command {
         /// The CA that issued the user's certificate. It is stored if the cluster has none yet.
         ca: Box<UserCa>,
     },
-    /// Deletes a user, which invalidates its certificate.
+    /// Gives a user another certificate.
+    RenewUser {
+        name: String,
+        certificate: model::UserCertificate,
+        /// When the earlier certificates stop being accepted, unless they expire sooner.
+        overlap_until: Option<model::Timestamp>,
+        /// The CA that issued the certificate.
+        ca: Box<UserCa>,
+    },
+    /// Deletes a user, which invalidates its certificates.
     RevokeUser { name: String },
     /// Deletes all users and their CA.
     RevokeAllUsers,

@@ -39,14 +39,14 @@ pub enum UserRejection {
 }
 
 impl Users {
-    /// Returns the user `name` if `certificate` (PEM) is exactly the one that was issued to it. A signature by the CA
+    /// Returns the user `name` if `certificate` (PEM) is exactly one that was issued to it. A signature by the CA
     /// is not enough: it may be from an earlier user with that name, or from a former manager that kept the CA's key.
     ///
     /// # Errors
     /// Returns [`UserRejection::Revoked`] or [`UserRejection::Expired`].
     pub fn authenticate(&self, name: &str, certificate: &str, now: Timestamp) -> Result<&Arc<ApiUser>, UserRejection> {
-        let user = self.by_name.get(name).filter(|user| user.certificate == certificate);
-        let user = user.ok_or(UserRejection::Revoked)?;
-        if user.is_expired(now) { Err(UserRejection::Expired) } else { Ok(user) }
+        let user = self.by_name.get(name).ok_or(UserRejection::Revoked)?;
+        let expires_at = user.expiry_of(certificate).ok_or(UserRejection::Revoked)?;
+        if now >= expires_at { Err(UserRejection::Expired) } else { Ok(user) }
     }
 }

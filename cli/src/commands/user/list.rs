@@ -24,7 +24,7 @@ pub struct ListArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.userContext",
-    columns: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Status}}\t{{.Expires}}",
+    columns: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Status}}\t{{.Expires}}\t{{.Overlap}}",
     headers: &[],
 };
 
@@ -40,13 +40,16 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
 
 fn row(user: &ApiUser) -> Value {
     let whole_seconds = |nanos: i64| Timestamp(nanos - nanos % 1_000_000_000).to_rfc3339_trimmed();
+    let now = clock::now().0;
+    let overlap_until = user.previous.iter().map(|it| it.expires_at).max().filter(|at| now < *at);
     let row = json!({
         "Name": user.name,
         "Role": user.role,
         "Stacks": user.stacks.join(","),
-        "Status": if clock::now().0 < user.expires_at { "active" } else { "expired" },
+        "Status": if now < user.expires_at || overlap_until.is_some() { "active" } else { "expired" },
         "Created": whole_seconds(user.created_at),
         "Expires": whole_seconds(user.expires_at),
+        "Overlap": overlap_until.map(whole_seconds).unwrap_or_default(),
     });
     Value::row(&row, Default::default())
 }

@@ -1,7 +1,9 @@
-//! `orca user create|ls|revoke`: manages who can connect to the managers over `tcp://`.
+//! `orca user create|ls|renew|revoke`: manages who can connect to the managers over `tcp://`.
 
+mod bundle;
 mod create;
 mod list;
+mod renew;
 mod revoke;
 
 use clap::Subcommand;
@@ -17,6 +19,8 @@ pub enum UserCommand {
     /// List users
     #[command(alias = "list")]
     Ls(list::ListArgs),
+    /// Write a new key and certificate for a user, while the old ones stay valid
+    Renew(renew::RenewArgs),
     /// Revoke users and close their connections
     #[command(alias = "rm")]
     Revoke(revoke::RevokeArgs),
@@ -27,6 +31,7 @@ pub async fn run(host: &DaemonTarget, command: UserCommand) -> Result<()> {
     match command {
         UserCommand::Create(args) => create::create(host, args).await,
         UserCommand::Ls(args) => list::list(host, args).await,
+        UserCommand::Renew(args) => renew::renew(host, args).await,
         UserCommand::Revoke(args) => revoke::revoke(host, args).await,
     }
 }

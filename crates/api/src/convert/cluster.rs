@@ -101,7 +101,17 @@ messages! {
 
     RaftMember as "raft_member" { raft, address }
 
-    ApiUser as "ApiUser" { name, role: Text, stacks: List<Same>, certificate, created_at: Time, expires_at: Time }
+    ApiUser as "ApiUser" {
+        name,
+        role: Text,
+        stacks: List<Same>,
+        certificate,
+        created_at: Time,
+        expires_at: Time,
+        previous: List<Message>,
+    }
+
+    UserCertificate as "user_certificate" { pem, expires_at: Time }
 }
 
 /// The data path port. The default port is sent as 0.

@@ -61,6 +61,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/MoveVolume", ADMIN),
     ("/orca.control.v1.Control/CancelVolumeMove", ADMIN),
     ("/orca.control.v1.Control/CreateUser", ADMIN),
+    ("/orca.control.v1.Control/RenewUser", ADMIN),
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
     ("/orca.control.v1.Control/UpdateAcme", ADMIN),

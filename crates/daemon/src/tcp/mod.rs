@@ -96,7 +96,7 @@ impl Authenticator {
         let certificate = client.certificates().first().filter(|it| api::identity::is_from_user_ca(it));
         let certificate = certificate.map(api::identity::to_pem);
         match self.find_user(&name, certificate).await {
-            Ok((manager, user)) => self.serve_user(client, &manager, &user).await,
+            Ok((manager, user, certificate)) => self.serve_user(client, &manager, &user, &certificate).await,
             Err(status) => {
                 let reason = format!("from {}: {}", client.slot().peer().ip(), status.message());
                 self.audit.denial(&name, "connect", &reason);
@@ -109,21 +109,21 @@ impl Authenticator {
         &self,
         name: &str,
         certificate: Option<String>,
-    ) -> Result<(AuthProxyLayer, Arc<ApiUser>), Status> {
+    ) -> Result<(AuthProxyLayer, Arc<ApiUser>, String), Status> {
         let certificate = certificate.ok_or_else(|| {
             Status::permission_denied("the certificate is not that of a user: create one with `orca user create`")
         })?;
         let manager = self.manager.borrow().clone().ok_or(UserRejection::Unconfirmed)?;
         let user = manager.authenticate_user(name, &certificate).await?;
-        Ok((manager, user))
+        Ok((manager, user, certificate))
     }
 
-    /// Serves a user, and closes the connection as soon as the user loses access.
-    async fn serve_user(&self, client: Client, manager: &AuthProxyLayer, user: &ApiUser) {
+    /// Serves a user, and closes the connection as soon as its certificate loses access.
+    async fn serve_user(&self, client: Client, manager: &AuthProxyLayer, user: &ApiUser, certificate: &str) {
         let Ok(socket) = client.as_fd().try_clone_to_owned() else { return };
         let slot = client.slot().clone();
         self.admit(client, Principal { name: user.name.clone(), role: user.role, stacks: user.stacks.clone() });
-        let rejection = manager.user_rejected(user).await;
+        let rejection = manager.user_rejected(&user.name, certificate).await;
         self.audit.denial(&user.name, "connection", &format!("from {}: {rejection}", slot.peer().ip()));
         // Closing the slot fails all further I/O, also of data that has already arrived. The shutdown reaches the
         // client, and a handler that is not doing I/O. It fails only if the client has gone.

@@ -215,6 +215,9 @@ impl Draft<'_> {
             Command::SetLevel { level } => self.set_level(*level),
             Command::SetAgentKey { node, key } => self.set_agent_key(*node, key),
             Command::CreateUser { user, ca } => self.create_user(user, ca),
+            Command::RenewUser { name, certificate, overlap_until, ca } => {
+                self.renew_user(name, certificate, *overlap_until, ca)
+            }
             Command::RevokeUser { name } => self.revoke_user(name),
             Command::RevokeAllUsers => self.revoke_all_users(),
             Command::ChangeCertificates(change) => self.change_certificates(change),

@@ -1,10 +1,10 @@
-//! Creates and revokes users.
+//! Creates, renews and revokes users.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::access::Role;
-use model::{ApiUser, AuditEvent};
+use model::{ApiUser, AuditEvent, Timestamp, UserCertificate};
 
 use super::{ApplyError, Draft};
 use crate::state::{Event, UserCa, Users};
@@ -12,6 +12,8 @@ use crate::state::{Event, UserCa, Users};
 const KIND: &str = "user";
 const USERS_MAX: usize = 1000;
 const STACKS_MAX: usize = 32;
+/// The maximum number of valid certificates of one user.
+const CERTIFICATES_MAX: usize = 8;
 const SERVER_NAMES_MAX: usize = 64;
 /// The maximum length of a common name in bytes (RFC 5280, `ub-common-name`).
 const NAME_MAX: usize = 64;
@@ -26,6 +28,9 @@ fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
         _ if users.by_name.len() >= USERS_MAX && !users.by_name.contains_key(&user.name) => {
             format!("the cluster already has {USERS_MAX} users: revoke some, such as the expired ones")
         }
+        _ if user.previous.len() >= CERTIFICATES_MAX => {
+            format!("it already has {CERTIFICATES_MAX} valid certificates: pass --overlap, which ends the oldest now")
+        }
         _ if ca.server_names.len() > SERVER_NAMES_MAX => {
             format!("bundles already name {SERVER_NAMES_MAX} different hosts: pass one of them to --address")
         }
@@ -34,6 +39,22 @@ fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+/// Returns the certificates of `user` that stay valid after a renewal at `now`.
+fn overlapping(user: &ApiUser, overlap_until: Option<Timestamp>, now: Timestamp) -> Vec<UserCertificate> {
+    let mut kept = user.previous.clone();
+    kept.push(UserCertificate { pem: user.certificate.clone(), expires_at: user.expires_at });
+    for certificate in &mut kept {
+        certificate.expires_at = overlap_until.unwrap_or(certificate.expires_at).min(certificate.expires_at);
+    }
+    kept.retain(|certificate| certificate.expires_at > now);
+
+    // Otherwise, a user at the limit could be renewed only by ending the certificate that it uses.
+    if overlap_until.is_some() && kept.len() >= CERTIFICATES_MAX {
+        kept.remove(0);
+    }
+    kept
 }
 
 impl Draft<'_> {
@@ -53,6 +74,31 @@ impl Draft<'_> {
         users.by_name.insert(name, Arc::new(user.clone()));
         let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
         self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}", user.role))].into());
+        Ok(())
+    }
+
+    pub(super) fn renew_user(
+        &mut self,
+        name: &str,
+        certificate: &UserCertificate,
+        overlap_until: Option<Timestamp>,
+        ca: &UserCa,
+    ) -> Result<(), ApplyError> {
+        let users = &mut self.state.users;
+        let old = users.by_name.get(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+        let user = ApiUser {
+            certificate: certificate.pem.clone(),
+            expires_at: certificate.expires_at,
+            previous: overlapping(old, overlap_until, self.now),
+            ..ApiUser::clone(old)
+        };
+        if let Some(reason) = problem(users, &user, ca) {
+            return Err(ApplyError::Invalid { kind: KIND, name: name.into(), reason });
+        }
+
+        users.ca = Some(Arc::new(ca.clone()));
+        users.by_name.insert(name.into(), Arc::new(user));
+        self.audit_user("renew", name, BTreeMap::new());
         Ok(())
     }
 
@@ -92,7 +138,7 @@ impl Draft<'_> {
 
 #[cfg(test)]
 mod tests {
-    use model::{SecretData, Timestamp};
+    use model::SecretData;
 
     use super::*;
     use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state};
@@ -106,6 +152,7 @@ mod tests {
             certificate: certificate.into(),
             created_at: Timestamp(1),
             expires_at: Timestamp(10),
+            previous: Vec::new(),
         }
     }
 
@@ -135,6 +182,49 @@ mod tests {
         assert_eq!(rejection(&state, "second", 9), None);
         assert_eq!(rejection(&state, "second", 10), Some(UserRejection::Expired));
         run(&mut state, 10, create(ann("third"), "ca")).unwrap();
+    }
+
+    fn renew(pem: &str, overlap_until: Option<i64>) -> Command {
+        Command::RenewUser {
+            name: "ann".into(),
+            certificate: UserCertificate { pem: pem.into(), expires_at: Timestamp(100) },
+            overlap_until: overlap_until.map(Timestamp),
+            ca: Box::new(UserCa { certificate: "ca".into(), ..UserCa::default() }),
+        }
+    }
+
+    fn accepted(state: &State, now: i64) -> Vec<&'static str> {
+        let all = ["first", "second", "third"].into_iter();
+        all.filter(|pem| state.users.authenticate("ann", pem, Timestamp(now)).is_ok()).collect()
+    }
+
+    #[test]
+    fn renewal_keeps_earlier_certificates_until_the_overlap_or_a_revocation_ends_them() {
+        let mut state = State::default();
+        run(&mut state, 1, create(ann("first"), "ca")).unwrap();
+        run(&mut state, 2, renew("second", None)).unwrap();
+        assert_eq!(accepted(&state, 9), ["first", "second"]);
+
+        run(&mut state, 3, renew("third", Some(20))).unwrap();
+        assert_eq!(accepted(&state, 10), ["second", "third"], "an overlap extends no certificate");
+        assert_eq!(accepted(&state, 20), ["third"]);
+
+        run(&mut state, 4, Command::RevokeUser { name: "ann".into() }).unwrap();
+        assert_eq!(run(&mut state, 5, renew("third", None)).unwrap_err(), "no such user: ann");
+        assert!(accepted(&state, 5).is_empty());
+    }
+
+    #[test]
+    fn certificates_of_a_user_are_bounded() {
+        let mut state = State::default();
+        run(&mut state, 1, create(ann("first"), "ca")).unwrap();
+        for _ in 1..CERTIFICATES_MAX {
+            run(&mut state, 2, renew("second", None)).unwrap();
+        }
+
+        assert!(run(&mut state, 3, renew("third", None)).unwrap_err().contains("--overlap"));
+        run(&mut state, 3, renew("third", Some(20))).unwrap();
+        assert_eq!(accepted(&state, 3), ["second", "third"]);
     }
 
     #[test]

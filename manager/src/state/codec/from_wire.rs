@@ -203,6 +203,12 @@ impl Command {
                 user: Box::new(required(user, "user")?),
                 ca: Box::new(required_field(ca, "ca")?.into()),
             },
+            Wire::RenewUser(wire::RenewUser { name, certificate, overlap_until, ca }) => Self::RenewUser {
+                name,
+                certificate: required(certificate, "certificate")?,
+                overlap_until: overlap_until.map(model::Timestamp),
+                ca: Box::new(required_field(ca, "ca")?.into()),
+            },
             Wire::RevokeUser(name) => Self::RevokeUser { name },
             Wire::RevokeAllUsers(_) => Self::RevokeAllUsers,
             Wire::ChangeCertificates(change) => Self::ChangeCertificates(change.try_into()?),

@@ -117,6 +117,12 @@ impl Command {
             Command::CreateUser { user, ca } => {
                 Wire::CreateUser(wire::CreateUser { user: Some((*user).into()), ca: Some((*ca).into()) })
             }
+            Command::RenewUser { name, certificate, overlap_until, ca } => Wire::RenewUser(wire::RenewUser {
+                name,
+                certificate: Some(certificate.into()),
+                overlap_until: overlap_until.map(|at| at.0),
+                ca: Some((*ca).into()),
+            }),
             Command::RevokeUser { name } => Wire::RevokeUser(name),
             Command::RevokeAllUsers => Wire::RevokeAllUsers(true),
             Command::ChangeCertificates(change) => Wire::ChangeCertificates(change.into()),

@@ -496,8 +496,10 @@ prop_compose! {
     pub fn api_user()(
         name in text(), role in one_of(&[access::Role::Viewer, access::Role::Deployer, access::Role::Admin]),
         stacks in texts(), certificate in text(), created_at in timestamp(), expires_at in timestamp(),
+        previous in btree_map(text(), timestamp(), 0..3),
     ) -> ApiUser {
-        ApiUser { name, role, stacks: stacks.into_iter().collect(), certificate, created_at, expires_at }
+        let previous = previous.into_iter().map(|(pem, expires_at)| model::UserCertificate { pem, expires_at }).collect();
+        ApiUser { name, role, stacks: stacks.into_iter().collect(), certificate, created_at, expires_at, previous }
     }
 }
 

@@ -1,0 +1,118 @@
+//! Obtains a certificate and writes a user's bundle, for `orca user create` and `orca user renew`.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::client::{Endpoint, TLS_PORT};
+use api::control::{CreateUserResponse, UserCertificateRequest};
+use api::daemon::GetDaemonRequest;
+use api::identity::NodeKey;
+
+use crate::client::{Client, DaemonTarget};
+use crate::context::archive;
+use crate::context::store::{Context, Tls};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// The flags that describe a bundle.
+#[derive(Debug, clap::Args)]
+pub struct BundleArgs {
+    /// Validity period of the certificate, such as 8h or 30d
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = model::duration::parse_with_days)]
+    ttl: Duration,
+    /// Address at which the user reaches a manager (default: the daemon's tcp:// address)
+    #[arg(long, value_name = "HOST[:PORT]")]
+    address: Option<String>,
+    /// Directory to create for the bundle (default: ./NAME)
+    #[arg(short, long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+/// Validates the name of a user, which is also the default directory.
+pub fn parse_name(name: &str) -> std::result::Result<String, model::NameError> {
+    model::check_object_name("user", name).map(|()| name.to_owned())
+}
+
+/// Converts a duration to the nanoseconds of a request.
+pub fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// A bundle that only lacks its certificate. The private key never leaves this machine.
+pub struct Bundle {
+    name: String,
+    dir: PathBuf,
+    context: Context,
+    key: String,
+    operator_ca: String,
+}
+
+impl Bundle {
+    /// Generates a key and creates the directory, so that an unusable path does not leave a certificate without a key.
+    pub async fn prepare(
+        client: &mut Client,
+        host: &DaemonTarget,
+        name: &str,
+        args: BundleArgs,
+    ) -> Result<(Self, UserCertificateRequest)> {
+        let BundleArgs { ttl, address, output } = args;
+        let daemon = client.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
+        let address = address.unwrap_or_else(|| default_address(host, daemon.tcp_address));
+        let url = if address.contains("://") { address.clone() } else { format!("tcp://{address}") };
+        let Endpoint::Tcp { host: server_name, port } = Endpoint::parse(&url)? else {
+            return Err(Error::Flag { flag: "--address", value: address, reason: "expected HOST[:PORT]".into() });
+        };
+
+        // Always include the port, because Docker's default for a context is 2375.
+        let context = Context::new(name, &format!("tcp://{}:{port}", crate::output::human::bracketed(&server_name)));
+        let key = NodeKey::generate()?;
+        let request = UserCertificateRequest { ttl: nanos(ttl), public_key: key.public, server_name };
+
+        let dir = output.unwrap_or_else(|| name.into());
+        let created = std::fs::DirBuilder::new().mode(0o700).create(&dir);
+        created.map_err(|source| Error::File { action: "create the bundle directory", path: dir.clone(), source })?;
+        Ok((Self { name: name.into(), dir, context, key: key.pem, operator_ca: daemon.tcp_ca }, request))
+    }
+
+    /// Writes the files, with the certificate in `reply`.
+    pub fn write(&mut self, reply: CreateUserResponse) -> Result<()> {
+        let user = reply.user.ok_or(api::Error::Missing("user"))?;
+        self.context.description = format!("{} ({})", user.name, user.role);
+        self.context.tls =
+            Some(Tls { ca: reply.ca + &self.operator_ca, cert: user.certificate, key: self.key.clone() });
+
+        archive::write_bundle(&self.context, &self.dir).map_err(|source| {
+            self.discard();
+            Error::File { action: "write the bundle to", path: self.dir.clone(), source }
+        })
+    }
+
+    /// Removes the directory after a failure.
+    pub fn discard(&self) {
+        // Report the original error even if the cleanup fails.
+        let _ = std::fs::remove_dir_all(&self.dir);
+    }
+
+    /// Prints the bundle's path, and how to use it. `action` is what happened to the user, such as `Created`.
+    pub fn print(&self, action: &str) -> Result<()> {
+        let name = &self.name;
+        let dir = self.dir.display();
+        let address = &self.context.host;
+        eprintln!("{action} user {name}. The bundle contains a private key. Use it with one of:");
+        eprintln!("  orca context import {name} {dir}");
+        eprintln!("  export DOCKER_HOST={address} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir}");
+        format::write(&format!("{dir}\n"))
+    }
+}
+
+fn default_address(host: &DaemonTarget, listener: String) -> String {
+    if host.address.starts_with("tcp://") {
+        return host.address.clone();
+    }
+    if listener.is_empty() {
+        eprintln!("WARNING: this daemon does not listen for users: start it with `-H tcp://0.0.0.0 --tlsverify`");
+        return format!("127.0.0.1:{TLS_PORT}");
+    }
+    listener
+}

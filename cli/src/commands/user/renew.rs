@@ -1,0 +1,33 @@
+//! `orca user renew`.
+
+use std::time::Duration;
+
+use api::control::RenewUserRequest;
+
+use super::bundle::{Bundle, BundleArgs, nanos, parse_name};
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+
+/// Arguments of `orca user renew`.
+#[derive(Debug, clap::Args)]
+pub struct RenewArgs {
+    /// Name of the user
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// How long the earlier certificates stay valid, such as 0s or 1d (default: until they expire)
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse_with_days)]
+    overlap: Option<Duration>,
+    #[command(flatten)]
+    bundle: BundleArgs,
+}
+
+/// Writes a bundle with a new key and certificate, and prints its path.
+pub async fn renew(host: &DaemonTarget, RenewArgs { name, overlap, bundle }: RenewArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let (mut bundle, certificate) = Bundle::prepare(&mut client, host, &name, bundle).await?;
+
+    let request = RenewUserRequest { name, certificate: Some(certificate), overlap: overlap.map(nanos) };
+    let reply = client::users::renew(&mut client, request).await.inspect_err(|_| bundle.discard())?;
+    bundle.write(reply)?;
+    bundle.print("Renewed")
+}
