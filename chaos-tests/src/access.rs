@@ -46,6 +46,7 @@ pub fn run(run: RunConfig) -> Result<(), String> {
                     name,
                     role: Role::Viewer,
                     stacks: [].into(),
+                    read_all: false,
                     certificate,
                     created_at,
                     expires_at,

@@ -381,6 +381,22 @@ impl ContainerManager {
         state.find_link(text).map_or_else(|| state.resolve(text), |link| Ok(link.target))
     }
 
+    /// Resolves a name, ID or ID prefix as if only the containers that `accepts` returns true for existed.
+    pub(crate) fn resolve_among(&self, text: &str, accepts: impl Fn(&ContainerRecord) -> bool) -> Result<ContainerId> {
+        self.shared.state.lock().resolve_among(text, accepts)
+    }
+
+    /// Keeps the `ids` of the containers that `accepts` returns true for.
+    pub(crate) fn filter(
+        &self,
+        mut ids: Vec<ContainerId>,
+        accepts: impl Fn(&ContainerRecord) -> bool,
+    ) -> Vec<ContainerId> {
+        let state = self.shared.state.lock();
+        ids.retain(|id| state.entries.get(id).is_some_and(|entry| accepts(&entry.record)));
+        ids
+    }
+
     /// Subscribes to future container changes.
     pub fn subscribe(&self) -> broadcast::Receiver<ContainerEvent> {
         self.shared.events.subscribe()

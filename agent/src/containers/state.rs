@@ -192,20 +192,28 @@ impl State {
 
     /// Resolves a full ID, a name or an ID prefix to a container, in that order of precedence, as in Docker.
     pub fn resolve(&self, text: &str) -> Result<ContainerId> {
+        self.resolve_among(text, |_| true)
+    }
+
+    /// Like [`resolve`](Self::resolve), as if only the containers that `accepts` returns true for existed.
+    pub fn resolve_among(&self, text: &str, accepts: impl Fn(&ContainerRecord) -> bool) -> Result<ContainerId> {
+        let exists = |id: &ContainerId| self.entries.get(id).is_some_and(|entry| accepts(&entry.record));
         let name = text.strip_prefix('/').unwrap_or(text);
         if let Ok(id) = text.parse()
-            && self.entries.contains_key(&id)
+            && exists(&id)
         {
             return Ok(id);
         }
 
-        if let Some(id) = self.by_name(name) {
+        if let Some(id) = self.by_name(name)
+            && exists(&id)
+        {
             return Ok(id);
         }
 
         let hex = !text.is_empty() && text.bytes().all(|b| b.is_ascii_hexdigit());
         let has_prefix = |id: &&ContainerId| hex && id.to_string().starts_with(&text.to_ascii_lowercase());
-        let mut matches = self.entries.keys().filter(has_prefix);
+        let mut matches = self.entries.keys().filter(|id| has_prefix(id) && exists(id));
         match (matches.next(), matches.count()) {
             (Some(id), 0) => Ok(*id),
             (Some(_), more) => Err(Error::AmbiguousContainer { prefix: text.into(), count: more + 1 }),

@@ -6,6 +6,7 @@
 pub mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use model::Timestamp;
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
 use crate::clock;
-use crate::record::{BUILD_LABEL, ContainerRecord};
+use crate::record::{BUILD_LABEL, ContainerRecord, Owner};
 
 /// The maximum number of events in the history.
 const MAX_HISTORY_EVENTS: usize = 4096;
@@ -23,6 +24,21 @@ const MAX_HISTORY_EVENTS: usize = 4096;
 const MAX_HISTORY_BYTES: usize = 16 << 20;
 /// The number of events that a slow subscriber can lag behind before it loses some.
 const BACKLOG: usize = 4096;
+
+/// An event, and the owner of its container. The attributes prove no owner, because an image can set them.
+#[derive(Debug)]
+pub struct LoggedEvent {
+    event: NodeEvent,
+    pub owner: Option<Owner>,
+}
+
+impl Deref for LoggedEvent {
+    type Target = NodeEvent;
+
+    fn deref(&self) -> &NodeEvent {
+        &self.event
+    }
+}
 
 /// Estimates the memory that an event occupies, in bytes.
 fn event_size(event: &NodeEvent) -> usize {
@@ -33,12 +49,12 @@ fn event_size(event: &NodeEvent) -> usize {
 /// The most recent events, bounded in number and in bytes.
 #[derive(Debug, Default)]
 struct History {
-    events: VecDeque<Arc<NodeEvent>>,
+    events: VecDeque<Arc<LoggedEvent>>,
     bytes: usize,
 }
 
 impl History {
-    fn push(&mut self, event: Arc<NodeEvent>) {
+    fn push(&mut self, event: Arc<LoggedEvent>) {
         self.bytes += event_size(&event);
         self.events.push_back(event);
         while (self.events.len() > MAX_HISTORY_EVENTS || self.bytes > MAX_HISTORY_BYTES)
@@ -53,7 +69,7 @@ impl History {
 #[derive(Debug)]
 pub struct Events {
     history: Mutex<History>,
-    sender: broadcast::Sender<Arc<NodeEvent>>,
+    sender: broadcast::Sender<Arc<LoggedEvent>>,
 }
 
 impl Default for Events {
@@ -66,7 +82,7 @@ impl Events {
     /// Records an event with the current time.
     pub fn record(&self, kind: EventType, action: impl Into<String>, id: impl Into<String>, extra: &[(&str, String)]) {
         let attributes = extra.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-        self.publish(kind, action.into(), id.into(), attributes);
+        self.publish(kind, action.into(), id.into(), attributes, None);
     }
 
     /// Records an image pull or push. As in Docker, these events identify the image by name, unlike other image events.
@@ -83,13 +99,22 @@ impl Events {
         attributes.insert("image".into(), record.spec.image.clone());
         attributes.insert("name".into(), record.name.clone());
         attributes.extend(extra.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-        self.publish(EventType::Container, action.into(), record.id.to_string(), attributes);
+        let owner = Owner::of(record.task, &record.spec);
+        self.publish(EventType::Container, action.into(), record.id.to_string(), attributes, owner);
     }
 
-    fn publish(&self, kind: EventType, action: String, id: String, attributes: BTreeMap<String, String>) {
+    fn publish(
+        &self,
+        kind: EventType,
+        action: String,
+        id: String,
+        attributes: BTreeMap<String, String>,
+        owner: Option<Owner>,
+    ) {
         let mut history = self.history.lock();
         // Read the clock under the lock, so that events are ordered by time.
-        let event = Arc::new(NodeEvent { at: clock::wall(), kind, action, id, attributes });
+        let event =
+            Arc::new(LoggedEvent { event: NodeEvent { at: clock::wall(), kind, action, id, attributes }, owner });
         history.push(event.clone());
         // It is fine if there are no subscribers.
         let _ = self.sender.send(event);
@@ -97,7 +122,7 @@ impl Events {
 
     /// Returns the past events since `since` (none if it is `None`) and a receiver for future events. No event is lost
     /// between the two.
-    pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<NodeEvent>>, broadcast::Receiver<Arc<NodeEvent>>) {
+    pub fn follow(&self, since: Option<Timestamp>) -> (Vec<Arc<LoggedEvent>>, broadcast::Receiver<Arc<LoggedEvent>>) {
         let history = self.history.lock();
         let past = since.map(|since| history.events.iter().filter(|event| event.at >= since).cloned().collect());
         (past.unwrap_or_default(), self.sender.subscribe())

@@ -99,7 +99,13 @@ impl NetworkController {
     /// Returns [`Error::NoSuchNetwork`] if nothing matches, or [`Error::AmbiguousNetwork`] if the prefix matches
     /// several networks.
     pub fn find(&self, text: &str) -> Result<NetworkView> {
-        let list = self.list();
+        self.find_among(text, |_| true)
+    }
+
+    /// Like [`find`](Self::find), as if only the networks that `accepts` returns true for existed.
+    pub(crate) fn find_among(&self, text: &str, accepts: impl Fn(&NetworkView) -> bool) -> Result<NetworkView> {
+        let mut list = self.list();
+        list.retain(accepts);
         let exact = |view: &&NetworkView| view.network.name == text || view.network.id.to_string() == text;
         if let Some(view) = list.iter().find(exact) {
             return Ok(view.clone());

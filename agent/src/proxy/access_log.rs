@@ -1,5 +1,6 @@
 //! Reads the two files that the proxy writes in turn. Their contents are untrusted. All functions block.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -28,14 +29,16 @@ struct Cursor {
 pub struct AccessLogReader {
     cursors: [Cursor; 2],
     host: String,
+    /// The IDs of the services whose lines are returned, or `None` for all lines.
+    pub services: Option<BTreeSet<String>>,
     lines_to_skip: usize,
 }
 
 impl AccessLogReader {
     /// Opens the log at its last `tail` lines for `host`, which may be a wildcard, or empty for all hosts.
-    pub fn open(dir: &Path, host: &str, tail: Option<usize>) -> io::Result<Self> {
+    pub fn open(dir: &Path, host: &str, services: Option<BTreeSet<String>>, tail: Option<usize>) -> io::Result<Self> {
         let cursors = ACCESS_LOGS.map(|name| Cursor { path: dir.join(name), offset: 0, prefix: Vec::new(), end: 0 });
-        let mut reader = Self { cursors, host: host.to_owned(), lines_to_skip: 0 };
+        let mut reader = Self { cursors, host: host.to_owned(), services, lines_to_skip: 0 };
         reader.refresh()?;
         if let Some(tail) = tail {
             let mut counter = reader.clone();
@@ -67,7 +70,8 @@ impl AccessLogReader {
         while let Some(cursor) = self.cursors.iter_mut().find(|cursor| cursor.offset < cursor.end) {
             let chunk = cursor.read()?;
             let text = String::from_utf8_lossy(&chunk);
-            let mut lines = text.lines().filter(|line| self.host.is_empty() || is_for_host(line, &self.host));
+            let lines = text.lines().filter(|line| self.host.is_empty() || is_for_host(line, &self.host));
+            let mut lines = lines.filter(|line| self.services.as_ref().is_none_or(|ids| is_for_service(line, ids)));
             self.lines_to_skip -= lines.by_ref().take(self.lines_to_skip).count();
             let lines: Vec<String> = lines.map(str::to_owned).collect();
             if !lines.is_empty() {
@@ -116,6 +120,14 @@ fn read_at(file: &File, offset: u64, length: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+fn is_for_service(line: &str, ids: &BTreeSet<String>) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Entry<'a> {
+        service_id: &'a str,
+    }
+    serde_json::from_str::<Entry<'_>>(line).is_ok_and(|entry| ids.contains(entry.service_id))
+}
+
 fn is_for_host(line: &str, wanted: &str) -> bool {
     #[derive(serde::Deserialize)]
     struct Entry<'a> {
@@ -139,7 +151,7 @@ mod tests {
         let write = |index: usize, text: &str| std::fs::write(dir.path().join(ACCESS_LOGS[index]), text).unwrap();
         write(1, &("x".repeat(ACCESS_LOG_BYTES as usize) + "\nold\n"));
         write(0, "new\nunfin");
-        let mut reader = AccessLogReader::open(dir.path(), "", Some(2)).unwrap();
+        let mut reader = AccessLogReader::open(dir.path(), "", None, Some(2)).unwrap();
         assert_eq!([(); 3].map(|()| reader.read().unwrap().concat()), ["old", "new", ""]);
 
         for (contents, line) in
@@ -149,6 +161,16 @@ mod tests {
             reader.refresh().unwrap();
             assert_eq!(reader.read().unwrap(), [line]);
         }
+    }
+
+    #[test]
+    fn tail_counts_only_the_lines_of_visible_services() {
+        let dir = tempfile::tempdir().unwrap();
+        let lines = [r#"{"service_id":"own"}"#, r#"{"service_id":"other"}"#, r#"{"status":404}"#];
+        std::fs::write(dir.path().join(ACCESS_LOGS[0]), lines.join("\n") + "\n").unwrap();
+
+        let mut reader = AccessLogReader::open(dir.path(), "", Some(["own".into()].into()), Some(1)).unwrap();
+        assert_eq!(reader.read().unwrap(), [lines[0]]);
     }
 
     #[test]

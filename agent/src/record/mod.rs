@@ -5,6 +5,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::compose_label::{self, ONE_OFF, PROJECT, SERVICE};
+use model::confinement::CONFINED_LABEL;
 use model::{
     AttachConfig, Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, NetworkMode, PortSpec,
     RunRequest, STACK_LABEL, ServiceId, Task, TaskId, TaskStatus, Timestamp,
@@ -68,6 +69,22 @@ pub struct ContainerRecord {
 /// Returns the name of the project or stack that a container with this spec belongs to.
 pub fn project_or_stack(spec: &ContainerSpec) -> Option<&str> {
     spec.labels.get(PROJECT).or(spec.labels.get(STACK_LABEL)).map(String::as_str)
+}
+
+/// What decides who may read a task's container. The labels of the image have no effect on it.
+#[derive(Debug, Clone)]
+pub struct Owner {
+    pub service: ServiceId,
+    /// The stack that the labels of the spec name. The leader checks the labels of a deployer.
+    pub stack: Option<String>,
+}
+
+impl Owner {
+    /// Returns the owner of a container, or `None` for a standalone container.
+    pub fn of(task: Option<TaskRef>, spec: &ContainerSpec) -> Option<Self> {
+        let stack = spec.labels.get(CONFINED_LABEL).or(spec.labels.get(STACK_LABEL));
+        Some(Self { service: task?.service, stack: stack.cloned() })
+    }
 }
 
 impl ContainerRecord {

@@ -1,7 +1,7 @@
 //! The `AccessLogs` RPC.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use api::node::{AccessLogBatch, AccessLogsRequest};
@@ -20,24 +20,34 @@ pub async fn access_logs(
     service: &NodeService,
     request: AccessLogsRequest,
 ) -> Result<ResponseStream<AccessLogBatch>, Status> {
-    let dir = service.node().proxy.log_dir().to_owned();
+    let service = service.clone();
     let (sender, batches) = mpsc::channel(1);
     tokio::spawn(async move {
-        if let Err(error) = stream(dir, request, &sender).await {
+        if let Err(error) = stream(&service, request, &sender).await {
             let _ = sender.send(Err(Status::internal(format!("cannot read the access log: {error}")))).await;
         }
     });
     Ok(batches.into())
 }
 
-async fn stream(dir: PathBuf, request: AccessLogsRequest, sender: &Sender) -> io::Result<()> {
+/// Returns the IDs of the services whose requests the client may read, or `None` for all requests.
+fn visible_services(service: &NodeService) -> Option<BTreeSet<String>> {
+    let visible = service.visible();
+    (!visible.is_all()).then(|| visible.services().map(|it| it.service.to_string()).collect())
+}
+
+async fn stream(service: &NodeService, request: AccessLogsRequest, sender: &Sender) -> io::Result<()> {
     let AccessLogsRequest { host, tail, follow } = request;
     let tail = tail.and_then(|tail| usize::try_from(tail).ok());
-    let mut reader = spawn_blocking(move || AccessLogReader::open(&dir, &host, tail)).await??;
+    let dir = service.node().proxy.log_dir().to_owned();
+    let services = visible_services(service);
+
+    let mut reader = spawn_blocking(move || AccessLogReader::open(&dir, &host, services, tail)).await??;
     reader = send_lines(reader, sender).await?;
     let _ = sender.send(Ok(AccessLogBatch::default())).await;
     while follow && !sender.is_closed() {
         tokio::time::sleep(POLL_INTERVAL).await;
+        reader.services = visible_services(service);
         reader = spawn_blocking(move || reader.refresh().map(|()| reader)).await??;
         reader = send_lines(reader, sender).await?;
     }

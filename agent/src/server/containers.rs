@@ -191,7 +191,7 @@ pub async fn list_containers(
     service: &NodeService,
     request: wire::ListContainersRequest,
 ) -> Result<wire::ListContainersResponse, Status> {
-    let Page { encoded: containers, next_token, .. } = container_page(service.containers(), &request)?;
+    let Page { encoded: containers, next_token, .. } = container_page(service, &request)?;
     let containers = if request.size { disk_usage::measure(service, containers).await? } else { containers };
     Ok(wire::ListContainersResponse { containers, next_page_token: next_token })
 }
@@ -200,7 +200,7 @@ pub async fn list_containers(
 type ListKey = (Timestamp, ContainerId);
 
 fn container_page(
-    containers: &ContainerManager,
+    service: &NodeService,
     request: &wire::ListContainersRequest,
 ) -> Result<Page<ListKey, wire::Container>, Status> {
     let token = |(created_at, id): ListKey| format!("{}.{id}", created_at.0);
@@ -209,11 +209,13 @@ fn container_page(
         Some((Timestamp(created_at.parse().ok()?), id.parse().ok()?))
     })?;
 
+    let containers = service.containers();
+    let visible = service.visible();
     let encode = |(_, id): ListKey| {
         let mut view = containers.get(id).ok().filter(|view| !view.labels.contains_key(BUILD_LABEL))?;
         view.attach.verbatim.clear();
         let is_selected = (request.all || view.is_up()) && has_labels(&view.labels, &request.labels);
-        is_selected.then(|| convert::container(view))
+        (is_selected && visible.has_container(&view)).then(|| convert::container(view))
     };
 
     let keys = containers.newest_first().into_iter().filter(|key| after.is_none_or(|after| *key < after));

@@ -1,5 +1,7 @@
 //! The `ReadCounters` RPC. Unlike `Stats`, it holds no tunnel open, so a client can poll every node of a cluster.
 
+use std::collections::BTreeSet;
+
 use api::node as wire;
 use model::proxy::RouteStats;
 use model::{ContainerId, Limits};
@@ -16,14 +18,23 @@ pub async fn read_counters(
     service: &NodeService,
     _: wire::ReadCountersRequest,
 ) -> Result<wire::ReadCountersResponse, Status> {
-    let proxy = service.node().proxy.route_stats().await;
+    let mut proxy = service.node().proxy.route_stats().await;
+    let visible = service.visible();
+    if let Some((_, routes)) = proxy.as_mut().filter(|_| !visible.is_all()) {
+        // A project's service can have the same name, but not the same host.
+        let own = visible.services().flat_map(|it| it.routes.iter().map(|route| (it.name.clone(), route.host.clone())));
+        let own = BTreeSet::from_iter(own);
+        routes.retain(|it| own.contains(&(it.service.clone(), it.host.clone())));
+    }
+
     let proxy = proxy.map(|(pid, routes)| wire::ProxyCounters { pid, routes: routes.into_iter().map(route).collect() });
     let manager = service.containers().clone();
     blocking("reading counters", move || {
         let mut reader = Reader::default();
         let uptime = u64::try_from(crate::clock::now().monotonic.as_nanos()).unwrap_or(u64::MAX);
         let host = reader.host();
-        let containers = manager.ids(false).into_iter().filter_map(|id| container(&manager, &mut reader, id)).collect();
+        let ids = visible.among(manager.ids(false));
+        let containers = ids.into_iter().filter_map(|id| container(&manager, &mut reader, id)).collect();
         Ok(wire::ReadCountersResponse { uptime, cpus: host.cpus, memory: host.memory, containers, proxy })
     })
     .await

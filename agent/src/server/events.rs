@@ -11,6 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{NodeService, ResponseStream};
+use crate::events::LoggedEvent;
 use crate::{Error, clock};
 
 /// Number of messages buffered for a slow client. A client that falls further behind than this buffer and the event
@@ -33,8 +34,11 @@ pub async fn events(
     // As in Docker, `until` alone starts at the oldest event.
     let (past, live) = service.node().events.follow(since.or(until.map(|_| Timestamp(0))));
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    let service = service.clone();
+    let is_wanted =
+        move |event: &LoggedEvent| filters.matches(event) && service.visible().has_owner(event.owner.as_ref());
     tokio::spawn(async move {
-        if let Err(status) = serve(past, live, until, &filters, &sender).await {
+        if let Err(status) = serve(past, live, until, is_wanted, &sender).await {
             // The client may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
@@ -44,14 +48,14 @@ pub async fn events(
 
 /// Sends the `past` and `live` events up to `until`, however long the client takes to read them.
 async fn serve(
-    past: Vec<Arc<NodeEvent>>,
-    mut live: broadcast::Receiver<Arc<NodeEvent>>,
+    past: Vec<Arc<LoggedEvent>>,
+    mut live: broadcast::Receiver<Arc<LoggedEvent>>,
     until: Option<Timestamp>,
-    filters: &Filters,
+    is_wanted: impl Fn(&LoggedEvent) -> bool,
     sender: &mpsc::Sender<Result<wire::Event, Status>>,
 ) -> Result<(), Status> {
     let is_late = |event: &NodeEvent| until.is_some_and(|until| event.at > until);
-    for event in past.iter().filter(|event| !is_late(event) && filters.matches(event)) {
+    for event in past.iter().filter(|event| !is_late(event) && is_wanted(event)) {
         if sender.send(Ok(message(event))).await.is_err() {
             return Ok(());
         }
@@ -69,7 +73,7 @@ async fn serve(
 
         match event {
             Ok(event) if is_late(&event) => return Ok(()),
-            Ok(event) if filters.matches(&event) => {
+            Ok(event) if is_wanted(&event) => {
                 if sender.send(Ok(message(&event))).await.is_err() {
                     return Ok(());
                 }
@@ -113,7 +117,7 @@ mod tests {
 
         let until = Some(clock::wall());
         let (sender, mut receiver) = mpsc::channel(1);
-        tokio::spawn(async move { serve(past, live, until, &Filters::default(), &sender).await });
+        tokio::spawn(async move { serve(past, live, until, |_: &LoggedEvent| true, &sender).await });
         let mut count = 0;
         while receiver.recv().await.is_some() {
             count += 1;

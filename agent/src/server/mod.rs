@@ -6,6 +6,7 @@
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`volume_backup`]: snapshots, exports and imports of volumes.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
+//! - [`visible`]: the objects that a client may read.
 //! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
 mod access_logs;
@@ -29,6 +30,7 @@ mod stats;
 pub mod status;
 mod stdio;
 pub mod upload;
+mod visible;
 mod volume_backup;
 mod volumes;
 mod wait;
@@ -43,10 +45,12 @@ use api::files::files_server::FilesServer;
 use api::node as wire;
 use api::node::node_server::{self, NodeServer};
 use model::ContainerId;
+use model::access::ReadScope;
 use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use self::visible::Visible;
 use crate::containers::ContainerManager;
 use crate::node::Node;
 use crate::offload::blocking;
@@ -77,11 +81,17 @@ pub struct NodeService {
     parts: Arc<NodeParts>,
     execs: Arc<exec::ActiveExecs>,
     pipe_broker: Arc<PipeBroker>,
+    scope: Arc<ReadScope>,
 }
 
 impl NodeService {
     pub fn new(parts: NodeParts) -> Self {
-        Self { parts: Arc::new(parts), execs: Arc::default(), pipe_broker: Arc::default() }
+        Self {
+            parts: Arc::new(parts),
+            execs: Arc::default(),
+            pipe_broker: Arc::default(),
+            scope: Arc::new(ReadScope::All),
+        }
     }
 
     /// Returns the broker that hands out pipes, through which local clients exchange data directly with an exec
@@ -108,9 +118,18 @@ impl NodeService {
         &self.parts.node.containers
     }
 
-    /// Resolves a container name, ID or ID prefix.
+    /// Returns a copy of the service that shows only what the client of `request` may read.
+    fn for_request<T>(&self, request: &Request<T>) -> Self {
+        Self { scope: Arc::new(api::read_scope::of(request)), ..self.clone() }
+    }
+
+    fn visible(&self) -> Visible {
+        Visible::new(self.node(), &self.scope)
+    }
+
+    /// Resolves a name, ID or ID prefix among the containers that the client may read.
     fn resolve(&self, text: &str) -> Result<ContainerId, Status> {
-        Ok(self.containers().resolve(text)?)
+        Ok(self.visible().resolve(text)?)
     }
 }
 
@@ -147,7 +166,8 @@ macro_rules! delegate {
             }
 
             $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
-                $module::$name(self, request.into_inner()).await.map(Response::new)
+                let service = self.for_request(&request);
+                $module::$name(&service, request.into_inner()).await.map(Response::new)
             })+
         }
     };

@@ -19,7 +19,9 @@ impl NodeService {
     }
 
     fn view(&self, view: NetworkView) -> wire::Network {
-        let endpoints = self.containers().endpoints(&view);
+        let visible = self.visible();
+        let mut endpoints = self.containers().endpoints(&view);
+        endpoints.retain(|container| visible.has_container(container));
         let endpoints = endpoints.iter().map(|container| endpoint(container, &view)).collect();
         let stack = view.assigned.then(String::new);
         let NetworkView { network, driver, .. } = view;
@@ -64,17 +66,21 @@ impl Networks for NodeService {
         Ok(Response::new(wire::CheckResponse { rejected }))
     }
 
-    async fn list_networks(&self, _: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
-        let networks = self.node().networks.list().into_iter().map(|view| self.view(view)).collect();
+    async fn list_networks(&self, request: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
+        let service = self.for_request(&request);
+        let networks = self.node().networks.list().into_iter().filter(service.visible().networks());
+        let networks = networks.map(|view| service.view(view)).collect();
         Ok(Response::new(wire::ListResponse { networks }))
     }
 
     async fn inspect_network(&self, request: Request<wire::InspectRequest>) -> RpcResult<wire::Network> {
-        let view = self.node().networks.find(&request.into_inner().network)?;
-        let assigned = self.node().networks.assignments();
+        let service = self.for_request(&request);
+        let visible = service.visible();
+        let view = self.node().networks.find_among(&request.into_inner().network, visible.networks())?;
+
         let is_on = |endpoint: &&ServiceEndpoint| endpoint.networks.iter().any(|on| on.network == view.network.id);
-        let services = assigned.endpoints.values().filter(is_on).cloned().map(Into::into).collect();
-        Ok(Response::new(wire::Network { services, ..self.view(view) }))
+        let services = visible.services().filter(is_on).cloned().map(Into::into).collect();
+        Ok(Response::new(wire::Network { services, ..service.view(view) }))
     }
 
     async fn remove_network(&self, request: Request<wire::RemoveRequest>) -> RpcResult<wire::RemoveResponse> {

@@ -6,16 +6,18 @@ use api::node as wire;
 use model::ContainerPhase;
 use tonic::Status;
 
+use super::images::VisibleImages;
 use super::{NodeService, blocking};
 use crate::bundle::HostInfo;
 use crate::record::BUILD_LABEL;
 
 pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
     let parts = &service.parts;
-    let mut containers = parts.node.containers.list();
+    let mut containers = service.visible().containers();
     containers.retain(|view| !view.labels.contains_key(BUILD_LABEL));
     let store = parts.node.images.clone();
-    let images = blocking("listing images", move || Ok(store.list()?.len())).await?;
+    let visible = VisibleImages::new(&parts.node, &service.scope);
+    let images = blocking("listing images", move || Ok(visible.among(store.list()?).len())).await?;
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

@@ -31,10 +31,10 @@ pub async fn stats(
         service.resolve(name)?;
     }
 
-    let containers = service.containers().clone();
+    let service = service.clone();
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
-        let done = serve(&containers, &request, &sender).await;
+        let done = serve(&service, &request, &sender).await;
         if let Err(status) = done {
             // The client may have disconnected.
             let _ = sender.send(Err(status)).await;
@@ -44,7 +44,7 @@ pub async fn stats(
 }
 
 async fn serve(
-    containers: &ContainerManager,
+    service: &NodeService,
     request: &wire::StatsRequest,
     sender: &mpsc::Sender<Result<wire::StatsResponse, Status>>,
 ) -> Result<(), Status> {
@@ -58,8 +58,8 @@ async fn serve(
             _ = ticks.tick() => {}
             () = sender.closed() => return Ok(()),
         }
-        let wanted = selected_containers(containers, request);
-        let own = containers.clone();
+        let wanted = selected_containers(service, request);
+        let own = service.containers().clone();
         let details = request.details;
         let state = (before, reader);
         let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, details, state))).await?;
@@ -74,13 +74,14 @@ async fn serve(
 
 /// Returns the requested containers that still exist. If none were requested, returns the running containers, or all
 /// containers if `all` is set.
-fn selected_containers(containers: &ContainerManager, request: &wire::StatsRequest) -> Vec<ContainerId> {
+fn selected_containers(service: &NodeService, request: &wire::StatsRequest) -> Vec<ContainerId> {
+    let visible = service.visible();
     if request.containers.is_empty() {
-        return containers.ids(request.all);
+        return visible.among(service.containers().ids(request.all));
     }
     // A client must not multiply the work by repeating a name.
     let mut seen = BTreeSet::new();
-    request.containers.iter().filter_map(|name| containers.resolve(name).ok()).filter(|id| seen.insert(*id)).collect()
+    request.containers.iter().filter_map(|name| visible.resolve(name).ok()).filter(|id| seen.insert(*id)).collect()
 }
 
 fn read(

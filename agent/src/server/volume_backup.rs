@@ -67,10 +67,12 @@ pub async fn list_volume_snapshots(
     service: &NodeService,
     request: wire::ListVolumeSnapshotsRequest,
 ) -> Result<wire::ListVolumeSnapshotsResponse, Status> {
+    let visible = service.visible();
     run(service, move |node| {
+        let is_visible = |volume: &VolumeRecord| visible.has_volume(volume);
         let volumes = match request.volume {
-            Some(name) => vec![node.volumes.get(&name).ok_or(Error::NoSuchVolume(name))?],
-            None => node.volumes.list(),
+            Some(name) => vec![node.volumes.get(&name).filter(is_visible).ok_or(Error::NoSuchVolume(name))?],
+            None => node.volumes.list().into_iter().filter(is_visible).collect(),
         };
         let of_volume = |volume: VolumeRecord| {
             node.volumes.snapshots(&volume.name).into_iter().map(move |it| describe(&volume.name, it))

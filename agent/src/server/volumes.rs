@@ -19,9 +19,10 @@ pub async fn list_volumes(
 ) -> Result<wire::ListVolumesResponse, Status> {
     let node = service.node();
     let mut records = node.volumes.list();
-    records.retain(|record| has_labels(&record.spec.labels, &request.labels));
+    let visible = service.visible();
+    records.retain(|record| visible.has_volume(record) && has_labels(&record.spec.labels, &request.labels));
     records.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut volumes: Vec<wire::Volume> = records.into_iter().map(|record| volume(node, record)).collect();
+    let mut volumes: Vec<wire::Volume> = records.into_iter().map(|record| volume(service, record)).collect();
     if request.size {
         let counted = node.volumes.clone();
         volumes = blocking("measuring volumes", move || {
@@ -42,7 +43,7 @@ pub async fn create_volume(service: &NodeService, request: wire::CreateVolumeReq
     let record = service.containers().create_volume(name, spec).await?;
 
     let warnings = announce_changes(service.node(), &before).await;
-    Ok(wire::Volume { warnings, ..volume(service.node(), record) })
+    Ok(wire::Volume { warnings, ..volume(service, record) })
 }
 
 pub async fn recreate_volume(
@@ -58,9 +59,9 @@ pub async fn inspect_volume(
     service: &NodeService,
     request: wire::InspectVolumeRequest,
 ) -> Result<wire::Volume, Status> {
-    let found = service.node().volumes.get(&request.volume);
+    let found = service.node().volumes.get(&request.volume).filter(|record| service.visible().has_volume(record));
     let record = found.ok_or(Error::NoSuchVolume(request.volume))?;
-    Ok(volume(service.node(), record))
+    Ok(volume(service, record))
 }
 
 pub async fn remove_volume(
@@ -161,7 +162,9 @@ pub async fn prune_volumes(
     Ok(reply)
 }
 
-fn volume(node: &Node, record: VolumeRecord) -> wire::Volume {
+fn volume(service: &NodeService, record: VolumeRecord) -> wire::Volume {
+    let node = service.node();
+    let users = service.visible().among(node.containers.users_of_volume(&record.name));
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
     // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
     let model::VolumeSpec { labels, driver_opts, external: _ } = spec;
@@ -172,7 +175,7 @@ fn volume(node: &Node, record: VolumeRecord) -> wire::Volume {
         labels,
         options: driver_opts,
         anonymous,
-        used_by: node.containers.users_of_volume(&name).iter().map(ToString::to_string).collect(),
+        used_by: users.iter().map(ToString::to_string).collect(),
         name,
         size: None,
         warnings: Vec::new(),

@@ -207,7 +207,12 @@ fn deployer_cannot_change_a_project_with_the_name_of_its_stack() {
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
     node.file("compose.yml", "name: shop\nservices: {db: {image: busybox, command: sleep 600, stop_signal: KILL}}");
     node.ok(&["up", "-d"]);
-    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop", "--read-all"]);
+    let ann = create(&node, &["ann", "--role=viewer", "--stack=shop"]);
+    for command in [&["ps", "--all"][..], &["compose", "ls"][..]] {
+        let text = run(as_user(node.host_command(orca_binary()), &ann, command)).unwrap();
+        assert!(!text.contains("shop-db") && !text.contains("running"), "{text}");
+    }
 
     assert_fails(as_user(node.host_command(orca_binary()), &ci, &["down", "-p", "shop"]), "RemoveStack requires");
     node.ok(&["exec", "shop-db-1", "true"]);

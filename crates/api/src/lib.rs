@@ -10,6 +10,7 @@
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
 //! - [`diff_parts`]: the transfer of a large diff of assignments in several messages
 //! - [`held_task`]: the tasks that a node reports when it connects
+//! - [`read_scope`]: the stacks to which the handler of a request must limit its response
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`scope`]: the header with the stacks of a forwarded request
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
@@ -39,6 +40,7 @@ pub mod missing;
 mod network_requests;
 pub mod overload;
 pub mod pages;
+pub mod read_scope;
 pub mod reconnect;
 pub mod rejected_setting;
 pub mod remote;

@@ -11,7 +11,7 @@ use api::missing::Missing;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use manager::middleware::{self, Actor, AuthProxyLayer};
-use model::access::{Principal, Role};
+use model::access::{Principal, ReadScope, Role};
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -113,9 +113,14 @@ impl Router {
             && let Some(projects) = self.projects.take().filter(|projects| projects.borrow().is_some())
         {
             self.manager = projects;
-            // A deployer's stacks are in the swarm. A project with the same name is not one of them.
+            // A user's stacks are in the swarm. A project with the same name is not one of them.
             if principal.role == Role::Deployer {
-                principal = Principal::new(principal.name, Role::Viewer);
+                principal = Principal { reads: principal.reads, ..Principal::new(principal.name, Role::Viewer) };
+            }
+            if is_manager_path(request.uri().path())
+                && let ReadScope::Stacks(stacks) = &mut principal.reads
+            {
+                stacks.clear();
             }
         }
 

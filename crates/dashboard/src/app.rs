@@ -54,7 +54,7 @@ impl App {
         let caller = daemon.caller.ok_or(Error::OldDaemon)?;
         // A newer daemon may have more roles.
         let role = caller.role.parse().unwrap_or(Role::Viewer);
-        let principal = Principal { name: caller.name, role, stacks: caller.stacks.into_iter().collect() };
+        let principal = Principal { stacks: caller.stacks.into_iter().collect(), ..Principal::new(caller.name, role) };
         Ok(Self::new(connection, context, principal))
     }
 

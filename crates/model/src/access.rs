@@ -43,6 +43,30 @@ impl std::str::FromStr for Role {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Scope(pub BTreeSet<String>);
 
+/// The objects that a client may read (ADR 93).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReadScope {
+    /// Every object, including those that belong to no stack.
+    All,
+    /// The objects of these stacks.
+    Stacks(BTreeSet<String>),
+}
+
+impl ReadScope {
+    /// Returns whether the scope includes an object of `stack`, or of no stack.
+    pub fn includes(&self, stack: Option<&str>) -> bool {
+        self.any(|own| Some(own) == stack)
+    }
+
+    /// Returns whether the scope is unlimited, or has a stack that `accepts` returns true for.
+    pub fn any(&self, accepts: impl Fn(&str) -> bool) -> bool {
+        match self {
+            Self::All => true,
+            Self::Stacks(stacks) => stacks.iter().map(String::as_str).any(accepts),
+        }
+    }
+}
+
 /// An authenticated API client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
@@ -51,11 +75,17 @@ pub struct Principal {
     pub role: Role,
     /// The stacks that a deployer may change.
     pub stacks: BTreeSet<String>,
+    pub reads: ReadScope,
 }
 
 impl Principal {
-    /// Creates a principal that has no stacks.
+    /// Creates a principal that has no stacks, and reads all objects.
     pub fn new(name: impl Into<String>, role: Role) -> Self {
-        Self { name: name.into(), role, stacks: BTreeSet::new() }
+        Self { name: name.into(), role, stacks: BTreeSet::new(), reads: ReadScope::All }
+    }
+
+    /// Returns whether the client may read an object of `stack`, or of no stack.
+    pub fn may_read(&self, stack: Option<&str>) -> bool {
+        self.reads.includes(stack)
     }
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use crate::Timestamp;
-use crate::access::Role;
+use crate::access::{Principal, ReadScope, Role};
 
 /// A client of the `tcp://` listener, created by `orca user create`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiUser {
     pub name: String,
     pub role: Role,
-    /// The stacks that a deployer may change. Empty for other roles.
+    /// The stacks that the user reads, and that a deployer may change. A user without stacks reads all objects.
     pub stacks: BTreeSet<String>,
+    /// Whether a deployer also reads the objects outside its stacks.
+    pub read_all: bool,
     /// The newest certificate of this user (PEM).
     pub certificate: String,
     pub created_at: Timestamp,
@@ -30,6 +32,17 @@ pub struct UserCertificate {
 }
 
 impl ApiUser {
+    /// Returns the identity and permissions of this user's connections.
+    pub fn principal(&self) -> Principal {
+        let reads_all = self.read_all || self.stacks.is_empty();
+        Principal {
+            name: self.name.clone(),
+            role: self.role,
+            stacks: if self.role == Role::Deployer { self.stacks.clone() } else { BTreeSet::new() },
+            reads: if reads_all { ReadScope::All } else { ReadScope::Stacks(self.stacks.clone()) },
+        }
+    }
+
     /// Returns whether all of the user's certificates have expired at `now`.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         now >= self.expires_at && self.previous.iter().all(|it| now >= it.expires_at)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::access::ReadScope;
 use crate::{NetworkSpec, ServiceSpec, Timestamp};
 
 /// An audit log entry that records a change or event in the cluster.
@@ -25,6 +26,15 @@ pub struct AuditEvent {
     /// Details of the change: Docker's event attributes (`image.old`, `image.new`), and the changed keys under
     /// `changed`. Never contains secrets.
     pub attributes: BTreeMap<String, String>,
+    /// The stack that the object belonged to.
+    pub stack: Option<String>,
+}
+
+impl AuditEvent {
+    /// Returns whether a client with this scope may read the event. Every client reads the events of nodes.
+    pub fn is_in(&self, scope: &ReadScope) -> bool {
+        self.kind == "node" || scope.includes(self.stack.as_deref())
+    }
 }
 
 /// One deployed revision of a stack.

@@ -1,5 +1,7 @@
 //! Definitions that managers and nodes share to keep the services of a deployer inside their stack (ADR 65).
 
+use std::collections::BTreeMap;
+
 use crate::IpSubnet;
 
 /// The label that managers set on a service that a deployer has written, and copy to the containers of its new tasks.
@@ -9,6 +11,27 @@ pub const CONFINED_LABEL: &str = "io.orca.confined";
 /// The label of a network, secret or config that lists, separated by commas, the other stacks whose deployers may use
 /// the object.
 pub const SHARED_WITH_LABEL: &str = "io.orca.shared-with";
+
+/// Returns whether a repository, in its familiar form and without a tag, is `STACK_*` or `registry.orca/STACK/*`.
+pub fn is_own_image(stack: &str, familiar_repository: &str) -> bool {
+    let rest = match familiar_repository.split_once('/') {
+        Some(("registry.orca", path)) => path.strip_prefix(stack).and_then(|rest| rest.strip_prefix('/')),
+        Some(_) => None,
+        None => familiar_repository.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')),
+    };
+    rest.is_some_and(|rest| !rest.is_empty())
+}
+
+/// Returns the stacks with which an object that has these labels is shared.
+pub fn shared_with(labels: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
+    let stacks = labels.get(SHARED_WITH_LABEL).into_iter().flat_map(|list| list.split(','));
+    stacks.map(str::trim).filter(|stack| !stack.is_empty())
+}
+
+/// Returns whether the [`SHARED_WITH_LABEL`] among an object's `labels` lists `stack`.
+pub fn is_shared_with(labels: &BTreeMap<String, String>, stack: &str) -> bool {
+    shared_with(labels).any(|it| it == stack)
+}
 
 /// Returns the prefixes at which cloud providers serve instance metadata, including credentials.
 ///

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use crate::cluster::string_enum;
-use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use crate::confinement::CONFINED_LABEL;
 use crate::{Constraint, IpSubnet, Node, PortRange, RouteSpec, RouteTls, Service, format_cpus, host_covers};
 
-/// What an admin has granted to a stack. The grant for a network is its [`SHARED_WITH_LABEL`].
+/// What an admin has granted to a stack. The grant for a network is its label `io.orca.shared-with`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Grants {
     /// Host ports, for all protocols.
@@ -258,12 +258,6 @@ pub struct GrantChange {
     pub add: Vec<Grant>,
     /// See [`Quota::with`].
     pub limits: BTreeMap<Resource, u64>,
-}
-
-/// Returns the stacks with which an object that has these labels is shared.
-pub fn shared_with(labels: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
-    let stacks = labels.get(SHARED_WITH_LABEL).into_iter().flat_map(|list| list.split(','));
-    stacks.map(str::trim).filter(|stack| !stack.is_empty())
 }
 
 impl Service {

@@ -30,6 +30,9 @@ pub struct Entry<'a> {
     pub duration_ms: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<&'a str>,
+    /// Decides who may read the line. A name would not, because another stack can take it later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]

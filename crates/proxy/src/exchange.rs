@@ -143,6 +143,7 @@ impl Exchange {
             bytes: self.sent_bytes,
             duration_ms: (now - self.started).as_micros() as f64 / 1000.0,
             service: self.route.as_ref().map(|route| route.service.as_str()),
+            service_id: self.route.as_ref().map(|route| route.service_id.as_str()),
             task: self.lease.as_ref().map(|lease| lease.backend.name.as_str()),
             error: self.error.map(|error| error.to_string()),
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::control::ClusterUpdate;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use model::access::ReadScope;
 use model::{AuditEvent, CertificateStatus, NetworkId, NodeId, ServiceId, TaskId};
 use prost::Message;
 
@@ -47,6 +48,11 @@ impl ClusterDiff {
         self.unsent.is_empty()
     }
 
+    /// Returns the part of `state` that is in `scope`. Reuses the previous view if the state has not changed.
+    pub fn view(&self, state: Arc<State>, scope: &ReadScope) -> Arc<State> {
+        if std::ptr::eq(self.state.whole(), Arc::as_ptr(&state)) { self.state.clone() } else { state.view(scope) }
+    }
+
     /// Queues what differs in `state`. `delays` explains why tasks on down nodes have not been rescheduled.
     pub fn advance(&mut self, state: Arc<State>, delays: BTreeMap<TaskId, String>) {
         let old = std::mem::replace(&mut self.state, state);
@@ -70,7 +76,7 @@ impl ClusterDiff {
         // The status of a certificate from secrets is expensive, because it validates the key.
         if services.iter().any(|id| routes(old, id) != routes(new, id))
             || old.certificates != new.certificates
-            || !old.secrets.ptr_eq(&new.secrets)
+            || !old.whole().secrets.ptr_eq(&new.whole().secrets)
         {
             let statuses = new.route_hosts().filter_map(|host| Some((host.to_owned(), new.certificate_status(host)?)));
             unsent.extend(replace_map(&mut self.certificates, statuses.collect()).into_iter().map(Change::Certificate));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::control::ClusterUpdate;
 use futures::Stream;
+use model::access::ReadScope;
 use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
@@ -32,12 +33,14 @@ struct Watcher {
     nodes: Arc<NodeMonitor>,
     changes: Receiver<u64>,
     diff: ClusterDiff,
+    scope: ReadScope,
     updated_at: Option<Instant>,
 }
 
 /// Streams updates for as long as this manager leads a quorum.
-pub fn watch(store: Arc<Store>, nodes: Arc<NodeMonitor>) -> ClusterStream {
-    let watcher = Watcher { changes: store.watch(), store, nodes, diff: ClusterDiff::default(), updated_at: None };
+pub fn watch(store: Arc<Store>, nodes: Arc<NodeMonitor>, scope: ReadScope) -> ClusterStream {
+    let watcher =
+        Watcher { changes: store.watch(), store, nodes, scope, diff: ClusterDiff::default(), updated_at: None };
     Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
         let next = watcher.next().await;
         next.map(|update| Some((update, watcher)))
@@ -52,7 +55,9 @@ impl Watcher {
             let state = self.store.snapshot();
             let nodes = self.nodes.clone();
             let mut diff = std::mem::take(&mut self.diff);
+            let scope = self.scope.clone();
             let advance = move || {
+                let state = diff.view(state, &scope);
                 let delays = nodes.orphan_delays(&state);
                 diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
                 diff

@@ -14,17 +14,18 @@ use crate::state::{Command, State};
 pub async fn change(api: &ControlApi, change: GrantChange) -> Result<Response<StackGrants>, Status> {
     let stack = change.stack.clone();
     api.propose(Command::ChangeGrants(Box::new(change))).await?;
-    api.read(move |state| Ok(describe(state, &stack))).await
+    api.read(tonic::Request::new(stack), |state, stack| Ok(describe(state, &stack))).await
 }
 
 /// Lists the grants of `stack`, or of every stack that has grants or a deployer.
-pub fn list(state: &State, stack: Option<&String>) -> ListGrantsResponse {
+pub fn list(state: &State, scope: &model::access::ReadScope, stack: Option<&String>) -> ListGrantsResponse {
     let deployers = state.users.by_name.values().filter(|user| user.role == model::access::Role::Deployer);
     let stacks = match stack {
         Some(stack) => BTreeSet::from([stack]),
         None => state.grants.keys().chain(deployers.flat_map(|user| &user.stacks)).collect(),
     };
-    ListGrantsResponse { stacks: stacks.into_iter().map(|stack| describe(state, stack)).collect() }
+    let visible = stacks.into_iter().filter(|stack| scope.includes(Some(stack)));
+    ListGrantsResponse { stacks: visible.map(|stack| describe(state, stack)).collect() }
 }
 
 fn describe(state: &State, stack: &str) -> StackGrants {

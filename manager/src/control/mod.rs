@@ -64,13 +64,14 @@ use api::control::{
 use api::control::{ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
+use api::read_scope;
 use model::{ServiceId, TaskId};
 use tokio::sync::{Mutex, RwLock, Semaphore};
 use tonic::{Request, Response, Status};
 use tracing::Instrument;
 
 use crate::ca::external::OptionalSigner;
-use crate::deployer::Scope;
+use crate::deployer::{Scope, ScopeChecks};
 use crate::dispatcher::AckTracker;
 use crate::error::Error;
 use crate::leader::NodeMonitor;
@@ -154,13 +155,20 @@ impl ControlApi {
         self.propose_all(vec![command]).await
     }
 
-    /// Builds a response from the current state, on a thread that may block.
-    async fn read<T: Send + 'static>(
+    /// Builds a response from the part of the current state that the caller may read, on a thread that may block.
+    async fn read<M: Send + 'static, T: Send + 'static>(
         &self,
-        build: impl FnOnce(&State) -> Result<T, Status> + Send + 'static,
+        request: Request<M>,
+        build: impl FnOnce(&State, M) -> Result<T, Status> + Send + 'static,
     ) -> Result<Response<T>, Status> {
         let store = self.store.clone();
-        blocking::run(move || build(&store.snapshot())).await?.map(Response::new)
+        let scope = read_scope::of(&request);
+        blocking::run(move || build(&store.snapshot().view(&scope), request.into_inner())).await?.map(Response::new)
+    }
+
+    /// Fails if the caller is a deployer of other stacks. It must precede any error that describes `stack`.
+    fn check_stack(&self, stack: &str) -> Result<(), Status> {
+        self.scope.as_ref().map_or(Ok(()), |scope| scope.check_stack(stack).map_err(Status::from))
     }
 
     /// Returns whether this request is a retry of one that was already applied, but whose response was lost.
@@ -215,14 +223,14 @@ impl Control for ControlApi {
 
     async fn get_cluster(&self, request: Request<GetClusterRequest>) -> Result<Response<GetClusterResponse>, Status> {
         let api = self.clone();
-        self.read(move |state| nodes::cluster(&api, state, request.get_ref())).await
+        self.read(request, move |state, request| nodes::cluster(&api, state, &request)).await
     }
 
     async fn locate_container(
         &self,
         request: Request<LocateContainerRequest>,
     ) -> Result<Response<LocateContainerResponse>, Status> {
-        self.read(move |state| locate::locate(state, &request.get_ref().name)).await
+        self.read(request, move |state, request| locate::locate(state, &request.name)).await
     }
 
     async fn join_token(&self, request: Request<JoinTokenRequest>) -> Result<Response<JoinTokenResponse>, Status> {
@@ -259,14 +267,14 @@ impl Control for ControlApi {
         if request.get_ref().wait_for_proxies {
             routes::wait_for_proxies(self).await;
         }
-        self.read(move |state| Ok(routes::list(state, request.into_inner()))).await
+        self.read(request, move |state, request| Ok(routes::list(state, request))).await
     }
 
     async fn list_cluster_volumes(
         &self,
-        _: Request<ListClusterVolumesRequest>,
+        request: Request<ListClusterVolumesRequest>,
     ) -> Result<Response<ListClusterVolumesResponse>, Status> {
-        self.read(|state| Ok(volumes::list(state))).await
+        self.read(request, |state, _| Ok(volumes::list(state))).await
     }
 
     async fn abandon_volume(
@@ -297,7 +305,8 @@ impl Control for ControlApi {
     }
 
     async fn list_grants(&self, request: Request<ListGrantsRequest>) -> Result<Response<ListGrantsResponse>, Status> {
-        self.read(move |state| Ok(grants::list(state, request.get_ref().stack.as_ref()))).await
+        let scope = read_scope::of(&request);
+        self.read(request, move |state, request| Ok(grants::list(state.whole(), &scope, request.stack.as_ref()))).await
     }
 
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {
@@ -334,7 +343,7 @@ impl Control for ControlApi {
         &self,
         request: Request<GetCertificateRequest>,
     ) -> Result<Response<GetCertificateResponse>, Status> {
-        certificates::get(&self.store.snapshot(), &request.get_ref().host).map(Response::new)
+        self.read(request, |state, request| certificates::get(state, &request.host)).await
     }
 
     async fn get_local_ca(&self, _: Request<GetLocalCaRequest>) -> Result<Response<GetLocalCaResponse>, Status> {
@@ -371,22 +380,21 @@ impl Control for ControlApi {
         &self,
         request: Request<WatchAuditLogRequest>,
     ) -> Result<Response<Self::WatchAuditLogStream>, Status> {
-        Ok(Response::new(audit::read(self.store.clone(), request.into_inner())))
+        Ok(Response::new(audit::read(self.store.clone(), read_scope::of(&request), request.into_inner())))
     }
 
     async fn list_releases(
         &self,
         request: Request<ListReleasesRequest>,
     ) -> Result<Response<ListReleasesResponse>, Status> {
-        self.read(move |state| Ok(releases::list(state, &request.get_ref().stack))).await
+        self.read(request, |state, request| Ok(releases::list(state, &request.stack))).await
     }
 
     async fn get_release(
         &self,
         request: Request<api::control::GetReleaseRequest>,
     ) -> Result<Response<api::types::Release>, Status> {
-        let request = request.into_inner();
-        Ok(Response::new(releases::get(&self.store.snapshot(), &request.stack, request.number)?.into()))
+        self.read(request, |state, request| Ok(releases::get(state, &request.stack, request.number)?.into())).await
     }
 
     async fn rollback_stack(
@@ -434,7 +442,8 @@ impl Control for ControlApi {
     }
 
     async fn rebalance(&self, request: Request<RebalanceRequest>) -> Result<Response<RebalanceResponse>, Status> {
-        rebalance::rebalance(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+        let scope = read_scope::of(&request);
+        rebalance::rebalance(&self.for_request(&request), scope, request.into_inner()).await.map(Response::new)
     }
 
     async fn create_secret(
@@ -487,33 +496,33 @@ impl Control for ControlApi {
         &self,
         request: Request<ListSecretsRequest>,
     ) -> Result<Response<ListSecretsResponse>, Status> {
-        self.read(move |state| secrets::list_secrets(state, request.get_ref())).await
+        self.read(request, |state, request| secrets::list_secrets(state, &request)).await
     }
 
     async fn list_configs(
         &self,
         request: Request<ListConfigsRequest>,
     ) -> Result<Response<ListConfigsResponse>, Status> {
-        self.read(move |state| secrets::list_configs(state, request.get_ref())).await
+        self.read(request, |state, request| secrets::list_configs(state, &request)).await
     }
 
     async fn list_services(
         &self,
         request: Request<ListServicesRequest>,
     ) -> Result<Response<ListServicesResponse>, Status> {
-        self.read(move |state| lists::services(state, request.get_ref(), crate::store::now())).await
+        self.read(request, move |state, request| lists::services(state, &request, crate::store::now())).await
     }
 
     async fn list_tasks(&self, request: Request<ListTasksRequest>) -> Result<Response<ListTasksResponse>, Status> {
         let nodes = self.nodes.clone();
-        self.read(move |state| lists::tasks(state, request.get_ref(), || nodes.orphan_delays(state))).await
+        self.read(request, move |state, request| lists::tasks(state, &request, || nodes.orphan_delays(state))).await
     }
 
     async fn list_networks(
         &self,
         request: Request<ListNetworksRequest>,
     ) -> Result<Response<ListNetworksResponse>, Status> {
-        self.read(move |state| lists::networks(state, request.get_ref())).await
+        self.read(request, |state, request| lists::networks(state, &request)).await
     }
 
     async fn create_network(
@@ -533,21 +542,22 @@ impl Control for ControlApi {
 
     async fn watch_cluster(
         &self,
-        _: Request<WatchClusterRequest>,
+        request: Request<WatchClusterRequest>,
     ) -> Result<Response<Self::WatchClusterStream>, Status> {
-        Ok(Response::new(cluster_watch::watch(self.store.clone(), self.nodes.clone())))
+        Ok(Response::new(cluster_watch::watch(self.store.clone(), self.nodes.clone(), read_scope::of(&request))))
     }
 
     async fn watch_stack(
         &self,
         request: Request<WatchStackRequest>,
     ) -> Result<Response<Self::WatchStackStream>, Status> {
+        let scope = read_scope::of(&request);
         let WatchStackRequest { stack, services } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         if !services.is_empty() {
-            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services))));
+            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services), scope)));
         }
         model::check_project_name(&stack).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack))))
+        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack), scope)))
     }
 }

@@ -33,6 +33,7 @@ pub fn lost(state: &State, task: &Task) -> Option<PendingReason> {
 
 /// Explains why the pending ones among `tasks` have not started. Runs the scheduler only if one of them has no node.
 pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<TaskId, PendingReason> {
+    let state = state.whole();
     let refused = LazyCell::new(|| schedule(state).unschedulable);
     let mut dependencies = BTreeMap::new();
     let mut holds = BTreeMap::new();

@@ -63,6 +63,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         Change::UpdateService(request) => (String::new(), services::update_command(request)?),
         Change::RunJob(request) => (String::new(), Command::RunJob { service: parse(&request.service)?, request: 0 }),
         Change::RollbackStack(request) => {
+            api.check_stack(&request.stack)?;
             let release =
                 if request.release == 0 { releases::last_good(&state, &request.stack)? } else { request.release };
             let ids = id_source().map_err(|error| to_status(&error))?;

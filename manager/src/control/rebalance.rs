@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::control::{RebalanceRequest, RebalanceResponse, TaskMove};
+use model::access::ReadScope;
 use model::{NodeId, ServiceId};
 use tonic::Status;
 
@@ -10,11 +11,16 @@ use super::{ControlApi, parse};
 use crate::scheduler::rebalance::{Move, plan_moves};
 use crate::state::{Command, State};
 
-pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<RebalanceResponse, Status> {
+pub async fn rebalance(
+    api: &ControlApi,
+    scope: ReadScope,
+    request: RebalanceRequest,
+) -> Result<RebalanceResponse, Status> {
     let named = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<ServiceId>, Status>>()?;
     let state = api.store.snapshot();
     let is_selected = |id: &ServiceId| named.is_empty() || named.contains(id);
     let selected = state.services.values().filter(|service| is_selected(&service.id) && !service.removing);
+    let selected = selected.filter(|service| scope.includes(service.spec.owning_stack()));
     let (stay, movable): (Vec<_>, Vec<_>) = selected.partition(|service| service.spec.rebalance_blocker().is_some());
     let snapshot = state.clone();
     let ids = Vec::from_iter(movable.iter().map(|service| service.id));

@@ -90,6 +90,8 @@ pub fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
 /// Rolls a stack back to the given release, or to the last good one if `release` is 0.
 pub async fn rollback(api: &ControlApi, request: RollbackStackRequest) -> Result<RollbackStackResponse, Status> {
     let RollbackStackRequest { stack, mut release } = request;
+    api.check_stack(&stack)?;
+
     // Do not pick a target again when retrying a request that was already applied.
     if release == 0 && !api.is_already_applied() {
         release = last_good(&api.store.snapshot(), &stack)?;

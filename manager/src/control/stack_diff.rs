@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::control::{StackDelta, StackState};
 use api::pages::PAGE_BYTES;
 use api::types;
+use model::access::ReadScope;
 use model::{Service, ServiceId, Task, TaskId};
 use prost::Message;
 
@@ -24,6 +25,7 @@ pub enum WatchTarget {
 /// The state that one client will have once it has received the unsent changes.
 pub struct StackDiff {
     target: WatchTarget,
+    scope: ReadScope,
     /// The version of the latest state, or `None` before the first.
     version: Option<u64>,
     services: Vec<Service>,
@@ -41,7 +43,21 @@ impl StackDiff {
             ids.retain(|id| seen.insert(*id));
         }
         let (services, networks, tasks, unsent_tasks) = Default::default();
-        Self { target, version: None, services, networks, tasks, unsent_tasks, has_unsent_services: false }
+        Self {
+            target,
+            scope: ReadScope::All,
+            version: None,
+            services,
+            networks,
+            tasks,
+            unsent_tasks,
+            has_unsent_services: false,
+        }
+    }
+
+    /// Omits the stacks outside `scope`. This is cheaper than a [view](State::view) of every state.
+    pub fn within(self, scope: ReadScope) -> Self {
+        Self { scope, ..self }
     }
 
     /// Returns whether [`next_message`](Self::next_message) has returned every change.
@@ -51,13 +67,15 @@ impl StackDiff {
 
     /// Queues what differs in `state`. Returns the number of tasks and nodes that it had to examine.
     pub fn advance(&mut self, state: &State) -> usize {
-        let (services, networks): (Vec<&Service>, _) = match &self.target {
+        let (mut services, networks): (Vec<&Service>, _) = match &self.target {
+            WatchTarget::Stack(stack) if !self.scope.includes(Some(stack.as_str())) => (Vec::new(), Vec::new()),
             WatchTarget::Stack(stack) => {
                 let networks = state.networks.values().filter(|it| it.spec.stack.as_ref() == Some(stack));
                 (state.services_of_stack(stack).collect(), Vec::from_iter(networks.map(lists::without_leases)))
             }
             WatchTarget::Services(ids) => (ids.iter().filter_map(|id| state.services.get(id)).collect(), Vec::new()),
         };
+        services.retain(|service| self.scope.includes(service.spec.owning_stack()));
 
         let tasks = Vec::from_iter(services.iter().flat_map(|service| state.tasks_of(service.id)));
         let is_first = self.version.replace(state.version).is_none();
@@ -142,6 +160,17 @@ mod tests {
         let mut diff = StackDiff::new(WatchTarget::Services(vec![world.service("web").id; 2]));
         assert_eq!(sizes(&mut diff, &world), [[1, 1, 0, 0]]);
         assert!(sizes(&mut diff, &world).is_empty());
+    }
+
+    #[test]
+    fn stack_outside_the_scope_looks_empty() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([rolling("web", |_| ())])).unwrap();
+        for target in [WatchTarget::Stack(STACK.into()), WatchTarget::Services(vec![world.service("web").id])] {
+            let mut diff = StackDiff::new(target).within(ReadScope::Stacks(["blog".into()].into()));
+            assert_eq!(sizes(&mut diff, &world), [[0; 4]]);
+            assert!(diff.networks.is_empty());
+        }
     }
 
     #[test]

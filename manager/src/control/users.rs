@@ -49,7 +49,7 @@ fn issue(
 }
 
 pub async fn create(api: &ControlApi, request: CreateUserRequest) -> Result<CreateUserResponse, Status> {
-    let CreateUserRequest { name, role, stacks, certificate } = request;
+    let CreateUserRequest { name, role, stacks, read_all, certificate } = request;
     let role = role.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))?;
 
     let _guard = api.settings_lock.lock().await;
@@ -58,6 +58,7 @@ pub async fn create(api: &ControlApi, request: CreateUserRequest) -> Result<Crea
         name: name.clone(),
         role,
         stacks: stacks.into_iter().collect(),
+        read_all,
         certificate: certificate.pem,
         created_at: now(),
         expires_at: certificate.expires_at,

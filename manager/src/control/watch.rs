@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::control::StackState;
 use futures::Stream;
+use model::access::ReadScope;
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 use tonic::Status;
@@ -33,8 +34,8 @@ struct Watcher {
 }
 
 /// Streams the state of the watched stack or services whenever it changes. Omits what has not changed.
-pub fn watch(store: Arc<Store>, target: WatchTarget) -> StackStream {
-    let watcher = Watcher { changes: store.watch(), store, diff: StackDiff::new(target), due: None };
+pub fn watch(store: Arc<Store>, target: WatchTarget, scope: ReadScope) -> StackStream {
+    let watcher = Watcher { changes: store.watch(), store, diff: StackDiff::new(target).within(scope), due: None };
     Box::pin(futures::stream::unfold(watcher, |mut watcher| async move {
         loop {
             watcher.wait().await?;

@@ -20,7 +20,8 @@ use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
 use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 
-use self::ownership::{Object, ScopeChecks, check_name};
+pub(crate) use self::ownership::ScopeChecks;
+use self::ownership::{Object, check_name};
 pub use self::quota::usage;
 use crate::state::{ApplyError, Command, Entry, Event, State, next_state};
 

@@ -28,7 +28,7 @@ pub trait Object: PartialEq {
     }
 
     fn is_shared_with(&self, stack: &str) -> bool {
-        model::grants::shared_with(self.labels()).any(|it| it == stack)
+        model::confinement::is_shared_with(self.labels(), stack)
     }
 
     /// Checks that the services of `stack` may use this object.

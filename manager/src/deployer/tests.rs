@@ -282,6 +282,7 @@ fn names_are_reserved_for_a_stack_that_only_has_a_deployer() {
         name: "eu".into(),
         role: model::access::Role::Deployer,
         stacks: ["shop_eu".into()].into(),
+        read_all: false,
         certificate: String::new(),
         created_at: world.now,
         expires_at: world.now,

@@ -224,7 +224,9 @@ impl NodeMonitor {
     /// Returns why each task on a down node has not been orphaned yet. Only the leader has this information.
     pub fn orphan_delays(&self, state: &State) -> BTreeMap<TaskId, OrphanDelay> {
         let inner = self.inner.lock();
-        orphaned::orphan_tasks(state, &inner.liveness, self.start.elapsed()).waiting
+        let mut delays = orphaned::orphan_tasks(state.whole(), &inner.liveness, self.start.elapsed()).waiting;
+        delays.retain(|task, _| state.tasks.contains_key(task));
+        delays
     }
 
     async fn next_deadline(&self) {

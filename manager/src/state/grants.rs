@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use model::grants::{Grants, RouteGrant, shared_with};
+use model::confinement::is_shared_with;
+use model::grants::{Grants, RouteGrant};
 use model::{Constraint, Network, PortRange, RouteSpec, Service};
 
 use super::State;
@@ -21,7 +22,7 @@ impl State {
 
     /// Returns the networks whose label shares them with `stack`.
     pub fn networks_shared_with(&self, stack: &str) -> impl Iterator<Item = &Network> {
-        self.networks.values().filter(move |network| shared_with(&network.spec.labels).any(|it| it == stack))
+        self.networks.values().filter(move |network| is_shared_with(&network.spec.labels, stack))
     }
 
     /// Returns whether one of `ports` is granted to a stack other than `stack`.

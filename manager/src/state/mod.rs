@@ -23,6 +23,7 @@ pub mod size;
 pub(crate) mod succession;
 mod tasks;
 mod users;
+mod view;
 mod volumes;
 
 use std::sync::Arc;
@@ -80,6 +81,8 @@ pub struct State {
     pub users: Users,
     pub certificates: certificates::Certificates,
     index: Index,
+    /// For the result of [`State::view`], the state that it was taken from.
+    whole: Option<Arc<State>>,
 }
 
 /// Identifies an object that a log entry has changed.
@@ -440,14 +443,15 @@ impl State {
         }
     }
 
-    fn put_secret(&mut self, secret: Secret) {
+    fn put_secret(&mut self, secret: impl Into<Arc<Secret>>) {
+        let secret: Arc<Secret> = secret.into();
         let name = NameKey::new(&secret.spec.name);
         if !secret.superseded {
             self.index.secrets_by_name.insert(name, secret.id);
         } else if self.index.secrets_by_name.get(&name) == Some(&secret.id) {
             self.index.secrets_by_name.remove(&name);
         }
-        self.secrets.insert(secret.id, Arc::new(secret));
+        self.secrets.insert(secret.id, secret);
     }
 
     fn drop_secret(&mut self, id: SecretId) {
@@ -456,14 +460,15 @@ impl State {
         }
     }
 
-    fn put_config(&mut self, config: Config) {
+    fn put_config(&mut self, config: impl Into<Arc<Config>>) {
+        let config: Arc<Config> = config.into();
         let name = NameKey::new(&config.spec.name);
         if !config.superseded {
             self.index.configs_by_name.insert(name, config.id);
         } else if self.index.configs_by_name.get(&name) == Some(&config.id) {
             self.index.configs_by_name.remove(&name);
         }
-        self.configs.insert(config.id, Arc::new(config));
+        self.configs.insert(config.id, config);
     }
 
     fn drop_config(&mut self, id: ConfigId) {

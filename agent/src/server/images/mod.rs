@@ -7,6 +7,7 @@ mod registry_tunnel;
 mod remote;
 mod save;
 mod server;
+mod visible;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -25,10 +26,10 @@ use tonic::{Status, Streaming};
 
 pub use registry::credentials;
 pub use server::ImagesService;
+pub use visible::VisibleImages;
 
 use super::upload;
 use super::{NodeService, blocking};
-use crate::containers::ContainerManager;
 use crate::images::is_cluster_image;
 use crate::{Error, Result, clock};
 
@@ -123,14 +124,16 @@ pub async fn list_images(
 ) -> Result<wire::ListImagesResponse, Status> {
     let wanted = request.reference.filter(|text| !text.is_empty());
     let wanted = wanted.map(|text| text.parse::<Reference>()).transpose().map_err(Error::from)?;
-    let users = container_counts(service.containers());
+    let users = container_counts(service);
+    let visible = VisibleImages::new(service.node(), &service.scope);
     let store = service.node().images.clone();
     let mut images = blocking("listing images", move || {
         let is_match = |names: &[String]| {
             wanted.as_ref().is_none_or(|wanted| names.iter().any(|name| matches_reference(name, wanted)))
         };
-        let listed = store.list()?.into_iter().filter(|summary| is_match(&summary.repo_tags));
-        let read = |id: &oci::Digest| describe(&store, &store.get(&id.to_string())?, &users);
+        let listed = visible.among(store.list()?).into_iter().filter(|summary| is_match(&summary.repo_tags));
+        let read =
+            |id: &oci::Digest| describe(&store, &store.get(&id.to_string())?, &users).map(|it| visible.hide_names(it));
         listed.filter_map(|summary| store.unless_removed(&summary.id, read(&summary.id))).collect::<Result<Vec<_>>>()
     })
     .await?;
@@ -146,13 +149,15 @@ fn matches_reference(name: &str, wanted: &Reference) -> bool {
 }
 
 pub async fn inspect_image(service: &NodeService, request: wire::InspectImageRequest) -> Result<wire::Image, Status> {
-    let users = container_counts(service.containers());
+    let users = container_counts(service);
+    let visible = VisibleImages::new(service.node(), &service.scope);
     let store = service.node().images.clone();
     let read = move || {
-        let image = store.get(&request.image)?;
+        let name = visible.resolve(&store, request.image)?;
+        let image = store.get(&name)?;
         let layer_dirs = store.lower_dirs(&image).iter().map(|dir| dir.display().to_string()).collect();
-        let digest = store.root_digest(&request.image)?.to_string();
-        Ok(wire::Image { layer_dirs, digest, ..describe(&store, &image, &users)? })
+        let digest = store.root_digest(&name)?.to_string();
+        Ok(wire::Image { layer_dirs, digest, ..visible.hide_names(describe(&store, &image, &users)?) })
     };
     Ok(blocking("reading an image", read).await?)
 }
@@ -194,10 +199,10 @@ pub async fn missing_images(
     Ok(wire::MissingImagesResponse { images })
 }
 
-/// Counts the containers that use each image.
-fn container_counts(containers: &ContainerManager) -> BTreeMap<String, u32> {
+/// Counts the visible containers that use each image.
+fn container_counts(service: &NodeService) -> BTreeMap<String, u32> {
     let mut users = BTreeMap::new();
-    for container in containers.list() {
+    for container in service.visible().containers() {
         *users.entry(container.image_id).or_default() += 1;
     }
     users

@@ -29,11 +29,16 @@ pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<w
 pub async fn history(service: &ImagesService, request: wire::HistoryRequest) -> Result<wire::HistoryResponse, Status> {
     let wanted = platform(request.platform.as_deref())?;
     let store = service.node().images.clone();
+    let visible = service.visible();
     let steps = blocking("reading an image's history", move || {
+        let name = visible.resolve(&store, request.image)?;
         if let Some(wanted) = wanted {
-            store.check_platform(&request.image, &wanted)?;
+            store.check_platform(&name, &wanted)?;
         }
-        Ok(store.history(&request.image)?)
+
+        let mut steps = store.history(&name)?;
+        steps.iter_mut().for_each(|step| step.tags.retain(|tag| visible.has_name(tag)));
+        Ok(steps)
     })
     .await?;
     Ok(wire::HistoryResponse { steps: steps.into_iter().map(step).collect() })

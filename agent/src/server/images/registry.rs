@@ -119,7 +119,9 @@ pub async fn get_registries(
 
 /// Lists the image pulls that this node's tasks are waiting for.
 pub async fn list_pulls(service: &ImagesService, _: wire::ListPullsRequest) -> Result<wire::ListPullsResponse, Status> {
-    let pulls = service.node().image_sources.pulls().list().into_iter().map(|pull| {
+    let visible = service.visible();
+    let pulls = service.node().image_sources.pulls().list().into_iter();
+    let pulls = pulls.filter(|pull| visible.has_name(&pull.image)).map(|pull| {
         let (current, total) = pull.bytes();
         wire::ImagePull { image: pull.image, current, total, from: pull.from, retry_reason: pull.retry_reason }
     });

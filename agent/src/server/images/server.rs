@@ -7,9 +7,11 @@ use ::registry::{Registries, Requester};
 use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
+use model::access::ReadScope;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::visible::VisibleImages;
 use super::{names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
 
@@ -23,13 +25,14 @@ pub struct ImagesService {
     copies: Arc<LocalServer>,
     /// The client of the call in progress. Each call has its own copy of the service.
     requester: Requester,
+    scope: Arc<ReadScope>,
 }
 
 impl ImagesService {
     /// Creates the service for the image store of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let copies = Arc::new(LocalServer::new(Arc::clone(&node.images)));
-        Self { node, copies, requester: Requester::Operator }
+        Self { node, copies, requester: Requester::Operator, scope: Arc::new(ReadScope::All) }
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -40,6 +43,19 @@ impl ImagesService {
     /// Returns the components of the node that this service runs on.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
+    }
+
+    /// Returns a copy of the service that acts for the client of `request`.
+    fn for_request<T>(&self, request: &Request<T>) -> Self {
+        Self {
+            requester: Requester::of_call(request.extensions()),
+            scope: Arc::new(api::read_scope::of(request)),
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn visible(&self) -> VisibleImages {
+        VisibleImages::new(&self.node, &self.scope)
     }
 
     pub(super) fn copies(&self) -> &Arc<LocalServer> {
@@ -66,7 +82,7 @@ macro_rules! delegate {
             type PushStream = ResponseStream<wire::Progress>;
 
             $(async fn $name(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
-                let service = ImagesService { requester: Requester::of_call(request.extensions()), ..self.clone() };
+                let service = self.for_request(&request);
                 $module::$name(&service, request.into_inner()).await.map(Response::new)
             })+
         }

@@ -1,4 +1,4 @@
-//! A user's certificate is accepted until it expires, is revoked, is replaced or its overlap ends, and never after that.
+//! A user's certificate is accepted until it expires, is revoked or replaced, or its overlap ends, and never later.
 
 use manager::state::Command;
 use model::{ApiUser, Timestamp, UserCertificate};

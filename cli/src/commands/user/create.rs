@@ -15,20 +15,23 @@ pub struct CreateArgs {
     /// Role of the user
     #[arg(long, value_parser = ["viewer", "deployer", "admin"])]
     role: String,
-    /// Stack that a deployer may change (repeatable)
+    /// Stack that the user reads, and that a deployer may change (repeatable)
     #[arg(long = "stack", value_name = "NAME")]
     stacks: Vec<String>,
+    /// Let a deployer also read the objects outside its stacks
+    #[arg(long)]
+    read_all: bool,
     #[command(flatten)]
     bundle: BundleArgs,
 }
 
 /// Creates a user, writes its bundle and prints the bundle's path.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
-    let CreateArgs { name, role, stacks, bundle } = args;
+    let CreateArgs { name, role, stacks, read_all, bundle } = args;
     let mut client = Client::connect(host).await?;
     let (mut bundle, certificate) = Bundle::prepare(&mut client, host, &name, bundle).await?;
 
-    let request = CreateUserRequest { name: name.clone(), role, stacks, certificate: Some(certificate) };
+    let request = CreateUserRequest { name: name.clone(), role, stacks, read_all, certificate: Some(certificate) };
     let reply = client::users::create(&mut client, request).await.inspect_err(|_| bundle.discard())?;
     if let Err(error) = bundle.write(reply) {
         // Report the original error even if the cleanup fails.

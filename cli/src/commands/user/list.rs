@@ -24,7 +24,7 @@ pub struct ListArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.userContext",
-    columns: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Status}}\t{{.Expires}}\t{{.Overlap}}",
+    columns: "{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.Reads}}\t{{.Status}}\t{{.Expires}}\t{{.Overlap}}",
     headers: &[],
 };
 
@@ -46,6 +46,7 @@ fn row(user: &ApiUser) -> Value {
         "Name": user.name,
         "Role": user.role,
         "Stacks": user.stacks.join(","),
+        "Reads": if user.read_all || user.stacks.is_empty() { "all" } else { "stacks" },
         "Status": if now < user.expires_at || overlap_until.is_some() { "active" } else { "expired" },
         "Created": whole_seconds(user.created_at),
         "Expires": whole_seconds(user.expires_at),

@@ -161,13 +161,90 @@ fn refusal_names_the_line_and_the_grant_that_allows_it() {
 }
 
 #[test]
+fn user_with_stacks_reads_no_other_objects() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let orca = |line: &str| {
+        let mut command = as_user(node.host_command(orca_binary()), &ci, &words(line));
+        command.current_dir(node.files());
+        run(command)
+    };
+    orca("stack deploy --detach -c stack.yaml shop").unwrap();
+    node.ok(&words("stack deploy --detach -c stack.yaml bank"));
+    node.ok(&words("config create bank_page stack.yaml"));
+    node.ok(&words("secret create bank_key stack.yaml"));
+    node.ok(&words("tag busybox bank_base"));
+
+    // This service's image claims to be part of the user's stack, and its task is on the user's network.
+    node.ok(&words("create --name=bank_seed --label com.docker.stack.namespace=shop busybox true"));
+    node.ok(&words("commit bank_seed bank_image"));
+    node.ok(&words(
+        "service create -d --name bank_db --network shop_default --stop-grace-period 0s bank_image sleep 9999",
+    ));
+    node.wait_for("the tasks run", || node.ok(&words("ps -q")).lines().count() == 3);
+    node.wait_for("the user reads its logs", || orca("service logs shop_web").is_ok_and(|text| text.contains("ready")));
+    orca("why shop_web").unwrap();
+
+    for (command, own) in [
+        ("service ls", "shop_web"),
+        ("node ps", "shop_web"),
+        ("ps --all", "shop_web"),
+        ("stats --no-stream", "shop_web"),
+        ("events --since 1h --until 0s", "shop_web"),
+        ("system audit --since 1h", "shop_web"),
+        ("network ls", "shop_default"),
+        ("network inspect --verbose shop_default", "shop_web"),
+        ("volume ls", "shop_data"),
+        ("volume ls --cluster", "shop_data"),
+        ("image ls", "busybox"),
+        ("image inspect busybox", "busybox"),
+        ("config ls", "NAME"),
+        ("secret ls", "NAME"),
+    ] {
+        assert!(node.ok(&words(command)).contains("bank_"), "{command}");
+        let text = orca(command).unwrap();
+        assert!(text.contains(own), "{command}: {text}");
+        assert!(!text.contains("bank_"), "{command}: {text}");
+    }
+    for path in words("/services /tasks /nodes /networks /volumes /images/json /containers/json /system/df") {
+        let text = run(curl(&node, &ci, path, &[])).unwrap();
+        assert!(!text.contains("bank_"), "{path}: {text}");
+    }
+
+    for command in [
+        "logs bank_db.1",
+        "logs bank_seed",
+        "wait bank_seed",
+        "history bank_base",
+        "volume inspect bank_data",
+        "network inspect bank_default",
+        "service logs bank_web",
+    ] {
+        let missing = orca(&command.replace("bank_", "void_")).unwrap_err();
+        assert_eq!(orca(command).unwrap_err().replace("bank_", "void_"), missing);
+    }
+}
+
+#[test]
 fn roles_apply_to_forwarded_requests() {
     let mut cluster = Cluster::empty(Path::new(orca_binary()), None);
     (0..2).for_each(|_| cluster.add(&LISTEN));
     cluster.form(2, 0);
     let dir = tempfile::tempdir().unwrap();
     let ci = dir.path().join("ci");
-    cluster.host(1).ok(&["user", "create", "ci", "--role=deployer", "--stack=shop", "-o", ci.to_str().unwrap()]);
+    cluster.host(1).ok(&[
+        "user",
+        "create",
+        "ci",
+        "--role=deployer",
+        "--stack=shop",
+        "--read-all",
+        "-o",
+        ci.to_str().unwrap(),
+    ]);
+    let ann = dir.path().join("ann");
+    cluster.host(1).ok(&["user", "create", "ann", "--role=viewer", "--stack=shop", "-o", ann.to_str().unwrap()]);
+    cluster.host(1).ok(&words("volume create bank_data"));
     cluster.host(1).ok(&["import", busybox(dir.path()).to_str().unwrap(), "busybox"]);
 
     let flags = "--detach --name db --constraint node.hostname==host1 --stop-grace-period 0s -e PASSWORD=hunter2";
@@ -181,5 +258,14 @@ fn roles_apply_to_forwarded_requests() {
         for (command, reason) in [("service rm db", "outside the stacks"), ("exec db.1 env", "admin role")] {
             cluster.wait_for(reason, || orca(command).unwrap_err().contains(reason));
         }
+
+        let limited = |line: &str| run(as_user(cluster.host(host).command(orca_binary()), &ann, &words(line)));
+        cluster.wait_for("no service is listed", || limited("service ls -q").is_ok_and(|text| text.is_empty()));
+        cluster.wait_for("the volume is listed", || {
+            orca("volume ls --cluster").is_ok_and(|text| text.contains("bank_data"))
+        });
+        cluster.wait_for("the volume is hidden", || {
+            limited("volume ls --cluster").is_ok_and(|text| !text.contains("bank_data"))
+        });
     }
 }

@@ -4,7 +4,7 @@ use super::encoding::{Encoding, List, Message, Time, messages};
 use crate::{Error, types};
 
 messages! {
-    AuditEvent as "audit_event" { version, at: Time, actor, kind, action, id, name, attributes }
+    AuditEvent as "audit_event" { version, at: Time, actor, kind, action, id, name, attributes, stack }
 
     Release as "release" {
         stack,

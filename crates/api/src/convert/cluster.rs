@@ -105,6 +105,7 @@ messages! {
         name,
         role: Text,
         stacks: List<Same>,
+        read_all,
         certificate,
         created_at: Time,
         expires_at: Time,

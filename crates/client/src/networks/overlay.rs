@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{CreateNetworkRequest, ListServicesRequest, ListTasksRequest, RemoveNetworkRequest};
+use api::daemon::GetDaemonRequest;
 use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
 use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
+use model::access::Role;
 use model::{Backend, IpSubnet, NetworkSpec, Service, Task};
 use tonic::{Code, Status};
 
@@ -161,7 +163,8 @@ pub async fn create_overlay(client: &mut Connection, spec: NetworkSpec) -> Resul
     let attachable = spec.attachable;
     let request = CreateNetworkRequest { spec: Some(spec.into()) };
     let id = client.control.create_network(request).await?.into_inner().id;
-    if attachable {
+    // Only admins run standalone containers, and a node may not show the network to others.
+    if attachable && is_admin(client).await {
         wait_for_node(client, &id, true).await;
     }
     Ok(id)
@@ -172,6 +175,11 @@ pub async fn remove_overlay(client: &mut Connection, id: &str) -> Result<()> {
     client.control.remove_network(RemoveNetworkRequest { network: id.into(), wait: true }).await?;
     wait_for_node(client, id, false).await;
     Ok(())
+}
+
+async fn is_admin(client: &mut Connection) -> bool {
+    let daemon = client.daemon.get_daemon(GetDaemonRequest {}).await.ok();
+    daemon.and_then(|reply| reply.into_inner().caller).is_none_or(|caller| caller.role == Role::Admin.to_string())
 }
 
 async fn wait_for_node(client: &mut Connection, id: &str, exists: bool) {

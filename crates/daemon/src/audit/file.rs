@@ -49,7 +49,7 @@ impl From<Record> for AuditEvent {
     fn from(Record { at, actor, kind, action, name, id, detail, target, result }: Record) -> Self {
         let attributes = [("detail", detail), ("target", target), ("result", result)].into_iter();
         let attributes = attributes.filter(|(_, value)| !value.is_empty()).map(|(key, value)| (key.into(), value));
-        Self { version: 0, at, actor, kind, action, id, name, attributes: attributes.collect() }
+        Self { version: 0, at, actor, kind, action, id, name, attributes: attributes.collect(), stack: None }
     }
 }
 

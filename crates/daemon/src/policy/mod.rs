@@ -2,9 +2,10 @@
 //!
 //! [`table`] has a rule for every RPC and Engine API route, and anything else is denied. The Engine API's handlers call
 //! RPCs with their client's role, so [`redact`] and [`restrict`] cover both protocols. The leader decides which changes
-//! a deployer may make: see [`manager::deployer`].
+//! a deployer may make: see [`manager::deployer`]. [`reads`] limits a user to the objects of its stacks.
 
 mod messages;
+mod reads;
 mod redact;
 mod restrict;
 mod rule;
@@ -105,6 +106,8 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
     if principal.role == Role::Admin {
         return Ok((rule, request));
     }
+
+    reads::limit(principal, &mut request)?;
 
     // The scope also keeps a request to another node from using the tunnels that are reserved for admins.
     if rule.role == Role::Deployer || request.headers().contains_key(api::tunnel::NODE_HEADER) {

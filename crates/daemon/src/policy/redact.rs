@@ -50,12 +50,6 @@ redact_fields! {
     types::Release: services;
 }
 
-impl Redact for control::ListGrantsResponse {
-    fn redact(&mut self, reader: &Principal) {
-        self.stacks.retain(|it| reader.stacks.is_empty() || reader.stacks.contains(&it.stack));
-    }
-}
-
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {
     reader.role == Role::Deployer && stack.is_some_and(|stack| reader.stacks.contains(stack))
 }
@@ -256,7 +250,9 @@ impl Redact for image::HistoryResponse {
 }
 
 impl Redact for image::ListBuildCacheResponse {
-    fn redact(&mut self, _: &Principal) {
+    /// The build cache belongs to no stack.
+    fn redact(&mut self, reader: &Principal) {
+        self.entries.retain(|_| reader.may_read(None));
         self.entries.iter_mut().for_each(|entry| hide(&mut entry.description));
     }
 }

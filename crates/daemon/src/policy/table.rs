@@ -54,7 +54,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/UpdateCluster", ADMIN),
     ("/orca.control.v1.Control/SetFirewallRule", ADMIN),
     ("/orca.control.v1.Control/ChangeGrants", ADMIN),
-    ("/orca.control.v1.Control/ListGrants", VIEWER.redact::<control::ListGrantsResponse>()),
+    ("/orca.control.v1.Control/ListGrants", VIEWER),
     ("/orca.control.v1.Control/UpdateNode", ADMIN),
     ("/orca.control.v1.Control/RemoveNode", ADMIN),
     ("/orca.control.v1.Control/AbandonVolume", ADMIN),

@@ -122,7 +122,7 @@ impl Authenticator {
     async fn serve_user(&self, client: Client, manager: &AuthProxyLayer, user: &ApiUser, certificate: &str) {
         let Ok(socket) = client.as_fd().try_clone_to_owned() else { return };
         let slot = client.slot().clone();
-        self.admit(client, Principal { name: user.name.clone(), role: user.role, stacks: user.stacks.clone() });
+        self.admit(client, user.principal());
         let rejection = manager.user_rejected(&user.name, certificate).await;
         self.audit.denial(&user.name, "connection", &format!("from {}: {rejection}", slot.peer().ip()));
         // Closing the slot fails all further I/O, also of data that has already arrived. The shutdown reaches the

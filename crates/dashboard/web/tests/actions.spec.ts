@@ -278,7 +278,7 @@ for (const role of ["viewer", "deployer"] as const) {
 }
 
 test.describe("deployer", () => {
-  test.use({ role: "deployer" });
+  test.use({ role: "tenant" });
 
   test("scales a service of its own stack", async ({ page, cluster, unique }) => {
     const name = unique("sandbox_web");

@@ -92,6 +92,7 @@ impl Builder<'_> {
         let route = Route {
             spec: spec.clone(),
             service: service.name.clone(),
+            service_id: service.id.to_string(),
             prefix: Prefix::new(&spec.path),
             users: basic_auth.and_then(|secret| {
                 let users = self.users(&spec.host, secret);

@@ -64,6 +64,7 @@ pub struct Host {
 pub struct Route {
     pub spec: RouteSpec,
     pub service: String,
+    pub service_id: String,
     pub prefix: Prefix,
     /// `None` without basic authentication, or if the file is unusable.
     pub users: Option<Arc<Users>>,

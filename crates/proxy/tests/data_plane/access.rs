@@ -82,6 +82,7 @@ async fn access_log_omits_query_and_credentials() {
         "time": line["time"], "client": "127.0.0.1", "scheme": "http", "protocol": "HTTP/1.1", "method": "GET",
         "host": "a.test", "path": "/a\"b", "status": 200, "bytes": reply.body.len(),
         "duration_ms": line["duration_ms"], "service": "web0", "task": task(1).task.to_string(),
+        "service_id": model::ServiceId::from_random(0).to_string(),
     });
     assert_eq!(line, expected);
     model::rfc3339::parse(line["time"].as_str().unwrap().as_bytes()).unwrap();

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::confinement::SHARED_WITH_LABEL;
-use model::grants::{Grant, GrantChange, Grants, shared_with};
+use model::confinement::{SHARED_WITH_LABEL, shared_with};
+use model::grants::{Grant, GrantChange, Grants};
 
 use super::{ApplyError, BRIDGE, Draft};
 

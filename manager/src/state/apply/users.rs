@@ -22,7 +22,8 @@ const NAME_MAX: usize = 64;
 fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
     Some(match (user.role, user.stacks.len()) {
         (Role::Deployer, 0) => "a deployer needs at least one stack: add --stack".into(),
-        (Role::Viewer | Role::Admin, 1..) => "only a deployer can be limited to stacks: remove --stack".into(),
+        (Role::Admin, 1..) => "an admin cannot be limited to stacks: remove --stack".into(),
+        (Role::Viewer | Role::Admin, _) if user.read_all => "--read-all applies only to a deployer: remove it".into(),
         (_, stacks) if stacks > STACKS_MAX => format!("at most {STACKS_MAX} stacks are allowed"),
         _ if user.name.len() > NAME_MAX => format!("the name is longer than {NAME_MAX} characters"),
         _ if users.by_name.len() >= USERS_MAX && !users.by_name.contains_key(&user.name) => {
@@ -73,7 +74,8 @@ impl Draft<'_> {
         users.ca = Some(Arc::new(ca.clone()));
         users.by_name.insert(name, Arc::new(user.clone()));
         let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
-        self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}", user.role))].into());
+        let reads = if user.read_all { " (reads all)" } else { "" };
+        self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}{reads}", user.role))].into());
         Ok(())
     }
 
@@ -132,6 +134,7 @@ impl Draft<'_> {
             id: name.into(),
             name: name.into(),
             attributes,
+            stack: None,
         });
     }
 }
@@ -149,6 +152,7 @@ mod tests {
             name: "ann".into(),
             role: Role::Deployer,
             stacks: ["shop".into()].into(),
+            read_all: false,
             certificate: certificate.into(),
             created_at: Timestamp(1),
             expires_at: Timestamp(10),
@@ -244,6 +248,7 @@ mod tests {
             (ApiUser { stacks: [].into(), ..ann("") }, "add --stack"),
             (ApiUser { stacks: ["*".into()].into(), ..ann("") }, "not a valid project name"),
             (ApiUser { role: Role::Admin, ..ann("") }, "remove --stack"),
+            (ApiUser { role: Role::Viewer, read_all: true, ..ann("") }, "only to a deployer"),
         ] {
             let error = run(&mut State::default(), 1, create(user, "ca")).unwrap_err();
             assert!(error.contains(expected), "{error}");

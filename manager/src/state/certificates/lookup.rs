@@ -41,7 +41,7 @@ impl State {
         let route = self.tls_route(host)?;
         let mut status = CertificateStatus { source: CertificateSource::of(route)?, ..CertificateStatus::default() };
         if let RouteTls::Secrets { certificate, key } = &route.tls {
-            match self.user_certificate(certificate, key).and_then(|pair| inspect(&pair, host)) {
+            match self.whole().user_certificate(certificate, key).and_then(|pair| inspect(&pair, host)) {
                 Ok(found) => (status.issuer, status.expires_at) = found,
                 Err(error) => status.error = error.to_string(),
             }

@@ -435,11 +435,11 @@ impl TryFrom<wire::State> for State {
         }
 
         for secret in secrets {
-            state.put_secret(secret.try_into()?);
+            state.put_secret(model::Secret::try_from(secret)?);
         }
 
         for config in configs {
-            state.put_config(config.try_into()?);
+            state.put_config(model::Config::try_from(config)?);
         }
 
         for volume_move in moves {

@@ -340,6 +340,7 @@ impl From<State> for wire::State {
             users,
             certificates,
             index: _,
+            whole: _,
         } = state;
 
         let mut specs = RevisionSpecs::default();

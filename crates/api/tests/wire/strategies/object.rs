@@ -487,8 +487,9 @@ prop_compose! {
     pub fn note()(
         version in any::<u64>(), at in timestamp(), (actor, kind, action) in (text(), text(), text()),
         (id, name) in (text(), text()), attributes in btree_map(text(), text(), 0..3),
+        stack in proptest::option::of(text()),
     ) -> AuditEvent {
-        AuditEvent { version, at, actor, kind, action, id, name, attributes }
+        AuditEvent { version, at, actor, kind, action, id, name, attributes, stack }
     }
 }
 
@@ -496,10 +497,12 @@ prop_compose! {
     pub fn api_user()(
         name in text(), role in one_of(&[access::Role::Viewer, access::Role::Deployer, access::Role::Admin]),
         stacks in texts(), certificate in text(), created_at in timestamp(), expires_at in timestamp(),
-        previous in btree_map(text(), timestamp(), 0..3),
+        previous in btree_map(text(), timestamp(), 0..3), read_all in any::<bool>(),
     ) -> ApiUser {
-        let previous = previous.into_iter().map(|(pem, expires_at)| model::UserCertificate { pem, expires_at }).collect();
-        ApiUser { name, role, stacks: stacks.into_iter().collect(), certificate, created_at, expires_at, previous }
+        let previous = previous.into_iter().map(|(pem, expires_at)| model::UserCertificate { pem, expires_at });
+        let previous = previous.collect();
+        let stacks = stacks.into_iter().collect();
+        ApiUser { name, role, stacks, read_all, certificate, created_at, expires_at, previous }
     }
 }
 

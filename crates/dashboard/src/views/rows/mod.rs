@@ -58,7 +58,7 @@ pub struct EventRow {
 impl From<&AuditEvent> for EventRow {
     fn from(event: &AuditEvent) -> Self {
         let detail = explain::audit_changes(event).replace(" -> ", " → ").replace("updatestate ", "rollout ");
-        let AuditEvent { version, at, actor, kind, action, id, name, attributes: _ } = event.clone();
+        let AuditEvent { version, at, actor, kind, action, id, name, attributes: _, stack: _ } = event.clone();
         Self { version, at: millis(Timestamp(at)), actor, kind, action, id, name, detail }
     }
 }

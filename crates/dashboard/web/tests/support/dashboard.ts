@@ -9,7 +9,8 @@ import { clientEnvironment, orcaBinary } from "./environment";
 import type { Host } from "./host";
 import { hasExited, waitForExit, waitUntil } from "./process";
 
-export type Role = "admin" | "deployer" | "viewer";
+/** A tenant is a deployer that reads only the stack `sandbox`. */
+export type Role = "admin" | "deployer" | "tenant" | "viewer";
 
 export interface DashboardOptions {
   role?: Role;

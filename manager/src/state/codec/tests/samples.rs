@@ -546,6 +546,7 @@ pub fn audit_log_state() -> State {
         id: SERVICE.to_string(),
         name: "shop_web".into(),
         attributes: std::collections::BTreeMap::clone(&attributes),
+        stack: None,
     };
 
     state.audit_log.add(note("root@host1"));

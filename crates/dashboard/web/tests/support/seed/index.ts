@@ -32,7 +32,8 @@ async function createUsers(cluster: Cluster): Promise<void> {
   const create = (name: string, role: string, ...flags: string[]) =>
     cluster.orca("user", "create", name, "--role", role, "-o", join(cluster.dir, role), ...flags);
   await create("ann", "viewer");
-  await create("ci", "deployer", "--stack=shop", "--stack=sandbox");
+  await create("ci", "deployer", "--stack=shop", "--stack=sandbox", "--read-all");
+  await cluster.orca("user", "create", "tom", "--role=deployer", "--stack=sandbox", "-o", join(cluster.dir, "tenant"));
 }
 
 /** Creates all images from BusyBox, so that no registry is needed. */
