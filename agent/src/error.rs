@@ -1,6 +1,7 @@
 //! The agent's error type. Each message is written for the user who has to act on it.
 
 pub(crate) mod shim_client;
+mod text;
 
 use std::io;
 use std::path::{Path, PathBuf};

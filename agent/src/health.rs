@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use model::{Health, HealthTest, Healthcheck, Timestamp};
+use model::{ErrorText, Health, HealthTest, Healthcheck, Timestamp};
 
 use crate::clock::Now;
 
@@ -15,10 +15,6 @@ use crate::clock::Now;
 pub const LOG_LEN: usize = 5;
 /// The maximum number of bytes of a probe's output that are retained.
 pub const OUTPUT_MAX: usize = 4096;
-/// The text that precedes a probe's output in an error. The daemon looks for it to hide the output from viewers.
-pub const FAILURE_PREFIX: &str = "its health check fails";
-/// The text that precedes a hook's exit status and output in an error, for the same purpose.
-pub const HOOK_EXIT: &str = "exited with status";
 /// The maximum number of characters of a probe's output that are reported to managers.
 const MAX_REPORTED_CHARS: usize = 200;
 
@@ -135,10 +131,10 @@ impl Monitor {
     }
 
     /// Returns a message that says the health check is failing, followed by the last line of the latest probe's output.
-    pub fn failure_message(&self) -> String {
+    pub fn failure_message(&self) -> ErrorText {
         let last_line = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
-        let colon = if last_line.is_empty() { "" } else { ": " };
-        format!("{FAILURE_PREFIX}{colon}{}", last_line.chars().take(MAX_REPORTED_CHARS).collect::<String>())
+        let detail: String = last_line.chars().take(MAX_REPORTED_CHARS).collect();
+        ErrorText::with_detail("its health check fails", &detail)
     }
 
     /// Returns the time at which [`begin`](Self::begin) should next be called.

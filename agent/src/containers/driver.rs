@@ -160,7 +160,7 @@ impl ContainerManagerInner {
             Action::Prepare => {
                 let event = match self.prepare(id).await {
                     Ok(()) => Event::Prepared,
-                    Err(error) => Event::PrepareFailed(error.to_string()),
+                    Err(error) => Event::PrepareFailed(error.text()),
                 };
                 self.dispatch(id, event);
             }
@@ -436,7 +436,7 @@ impl ContainerManagerInner {
 
         let event = match removed.await {
             Ok(()) => Event::Removed,
-            Err(error) => Event::RemoveFailed(error.to_string()),
+            Err(error) => Event::RemoveFailed(error.text()),
         };
         self.dispatch(id, event);
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::shim::ExecRequest;
-use model::{ContainerId, ContainerSpec, Hook};
+use model::{ContainerId, ContainerSpec, ErrorText, Hook};
 
 use super::ContainerManagerInner;
-use crate::health::{HOOK_EXIT, truncate_output};
+use crate::health::truncate_output;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::{Event, HookPhase, HookResult};
 use crate::{Error, Result, random};
@@ -26,7 +26,7 @@ impl ContainerManagerInner {
         }
 
         let result = match get_hook(&record.spec, phase, index) {
-            Some(_) if let Err(error) = self.check_quarantine(id) => HookResult::Failed(error.to_string()),
+            Some(_) if let Err(error) = self.check_quarantine(id) => HookResult::Failed(error.text()),
             Some(hook) => self.run_hook(id, phase, index, hook).await,
             None => {
                 self.drain(&record).await;
@@ -45,22 +45,21 @@ impl ContainerManagerInner {
         self.db.checkpoint().await;
         let limit = self.hook_timeout(id, phase);
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
-            return HookResult::Failed(format!("{what} timed out after {limit:?}"));
+            return HookResult::Failed(ErrorText::public(format!("{what} timed out after {limit:?}")));
         };
 
         match ended {
             Ok((0, _)) => HookResult::Passed,
-            Ok((KILLED, _)) => HookResult::Killed(format!("{what} was killed")),
+            Ok((KILLED, _)) => HookResult::Killed(ErrorText::public(format!("{what} was killed"))),
             Ok((code, output)) => {
                 let output = truncate_output(&output);
-                let detail = output.trim_end();
-                let colon = if detail.is_empty() { "" } else { ": " };
-                HookResult::Failed(format!("{what} {HOOK_EXIT} {code}{colon}{detail}"))
+                let summary = format!("{what} exited with status {code}");
+                HookResult::Failed(ErrorText::with_detail(&summary, output.trim_end()))
             }
             Err(Error::ShimClient(error @ (ShimClientError::NotRunning { .. } | ShimClientError::Lost { .. }))) => {
-                HookResult::Killed(format!("{what} was interrupted: {error}"))
+                HookResult::Killed(ErrorText::with_detail(&format!("{what} was interrupted"), &error.to_string()))
             }
-            Err(error) => HookResult::Failed(format!("{what} failed to run: {error}")),
+            Err(error) => HookResult::Failed(error.text().quote(|error| format!("{what} failed to run: {error}"))),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{ContainerId, NetworkMode, TaskId, TaskStatus};
+use model::{ContainerId, ErrorText, NetworkMode, TaskId, TaskStatus};
 use tokio::sync::watch;
 
 use super::index::{ContainerIndex, IndexKey};
@@ -66,7 +66,7 @@ pub struct Progress {
     /// The number of failed starts, preparations and removals.
     pub failures: u64,
     /// Docker's exit code and the error message of the last failure.
-    pub failure: Option<(i32, String)>,
+    pub failure: Option<(i32, ErrorText)>,
     /// The number of failed removals.
     pub remove_failures: u64,
     /// The number of runs that have exited, including failed starts.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus, TemplateContext, VolumeClaims};
+use model::{Assignments, ContainerId, ErrorText, Task, TaskId, TaskState, TaskStatus, TemplateContext, VolumeClaims};
 
 use super::index::IndexKey;
 use super::state::Entry;
@@ -164,9 +164,7 @@ impl ContainerManagerInner {
                     self.dispatch(container, Event::Tick);
                 }
             }
-            Err(error) => {
-                self.report(task, TaskState::Rejected, "the task could not be accepted", Some(error.to_string()))
-            }
+            Err(error) => self.report(task, TaskState::Rejected, "the task could not be accepted", Some(error.text())),
         }
     }
 
@@ -234,7 +232,7 @@ impl ContainerManagerInner {
         self.dispatch(container, Event::SetDesiredState(worker::desired_state_of(task, self.lease.is_held())));
     }
 
-    fn report(&self, task: &Task, state: TaskState, message: &str, error: Option<String>) {
+    fn report(&self, task: &Task, state: TaskState, message: &str, error: Option<ErrorText>) {
         let now = clock::now();
         let status = TaskStatus {
             state,

@@ -53,7 +53,7 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
         attach: record.attach.clone(),
         args: record.args.clone(),
         log_path: paths.log(record.id),
-        error: machine.error().or(machine.passive_reason()).map(Into::into),
+        error: machine.error().cloned().or(machine.passive_reason().map(Into::into)),
         attachments: attachments.collect(),
         mounts: mounts(record, paths),
         stopped_by_user: machine.is_stopped(),

@@ -1,5 +1,6 @@
 //! Waits for container state changes.
 
+use model::ErrorText;
 use tokio::sync::watch;
 
 use super::state::Progress;
@@ -24,7 +25,7 @@ pub struct WaitResult {
     /// The exit code of the last run, or 0 if the container has never run.
     pub exit_code: i32,
     /// The error message, if the container failed to start or could not be removed.
-    pub error: Option<String>,
+    pub error: Option<ErrorText>,
 }
 
 /// Waits until `condition` is met. A removed container meets every condition.
@@ -66,9 +67,9 @@ pub async fn started(mut progress: watch::Receiver<Progress>, before: &Progress)
     }
 
     let failure = if has_failed(&last) { last.failure } else { None };
-    let stopped_error = || (125, "the container was stopped or removed before it could start".to_owned());
+    let stopped_error = || (125, ErrorText::public("the container was stopped or removed before it could start"));
     let (code, message) = failure.unwrap_or_else(stopped_error);
-    Err(Error::Start { code, message })
+    Err(Error::Start { code, message: message.to_string() })
 }
 
 /// Waits until the container is neither running nor about to run.
@@ -88,7 +89,7 @@ pub async fn removed(mut progress: watch::Receiver<Progress>, before: u64) -> Re
     let decided = |now: &Progress| now.removed || now.remove_failures > before;
     let last = wait_for_state(&mut progress, decided).await;
     match last.failure {
-        Some((_, message)) if !last.removed => Err(Error::ShimRefused(message)),
+        Some((_, message)) if !last.removed => Err(Error::ShimRefused(message.to_string())),
         _ => Ok(()),
     }
 }

@@ -195,6 +195,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
         interrupted,
         user_signaled: stop_signaled,
     } = lifecycle;
+    let (error, public_error) = error.map(model::ErrorText::into_parts).unzip();
 
     wire::LifecycleState {
         goal: Some(match desired_state {
@@ -228,6 +229,7 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
             finished_at: finished_at.0,
         }),
         error,
+        public_error,
         health: match health {
             Health::None => api::types::Health::None,
             Health::Starting => api::types::Health::Starting,
@@ -275,7 +277,9 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
             started_at: Timestamp(exit.started_at),
             finished_at: Timestamp(exit.finished_at),
         }),
-        error: lifecycle.error,
+        error: lifecycle
+            .error
+            .map(|full| model::ErrorText::from_parts(full, lifecycle.public_error.unwrap_or_default())),
         health: match api::types::Health::try_from(lifecycle.health) {
             Ok(api::types::Health::None) => Health::None,
             Ok(api::types::Health::Starting) => Health::Starting,

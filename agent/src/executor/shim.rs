@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use model::shim::{EXIT_FILE, ExitRecord, LOCK_FILE, Report};
-use model::{ContainerId, Timestamp};
+use model::{ContainerId, ErrorText, Timestamp};
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
@@ -37,17 +37,12 @@ pub struct StartedRun {
 pub struct StartFailure {
     /// The exit code that the container records: 126, 127 or 128.
     pub code: i32,
-    pub message: String,
+    pub message: ErrorText,
 }
 
 impl From<Error> for StartFailure {
     fn from(error: Error) -> Self {
-        error.to_string().into()
-    }
-}
-
-impl From<String> for StartFailure {
-    fn from(message: String) -> Self {
+        let message = error.text();
         Self { code: model::start_failure::container_exit_code(&message), message }
     }
 }
@@ -144,7 +139,7 @@ impl Executor {
                 Error::Shim { container: id.short(), what: "started the container without a start request".into() }
                     .into()
             }
-            Ok(Report::Failed(failure)) => failure.message.into(),
+            Ok(Report::Failed(failure)) => Error::from(shim_client::ShimClientError::Refused(failure)).into(),
             Err(error) => error.into(),
         };
 

@@ -58,8 +58,8 @@ pub fn render(
     Ok(rendered.into_bytes())
 }
 
-/// Cuts an error off where it quotes one of `values`, because viewers can read it. Very short values are ignored,
-/// because they occur in any message.
+/// Cuts an error off where it quotes one of `values`, because the API never reveals a secret. Very short values are
+/// ignored, because they occur in any message.
 fn cut_at_values(mut error: String, values: &BTreeSet<String>) -> String {
     if let Some(start) = values.iter().filter(|value| value.len() > 3).filter_map(|value| error.find(value)).min() {
         error.replace_range(start.., "<redacted>");

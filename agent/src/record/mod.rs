@@ -298,7 +298,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         revision: 0,
         at: Timestamp::NEVER,
         message,
-        error: machine.error().map(Into::into),
+        error: machine.error().cloned(),
         container: Some(container),
         volumes: BTreeMap::new(),
         has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use model::{
-    AttachConfig, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, MacAddress, NetworkId, NetworkMode,
-    PortSpec, Timestamp,
+    AttachConfig, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, ErrorText, MacAddress, NetworkId,
+    NetworkMode, PortSpec, Timestamp,
 };
 use net::plan::SubnetPlan;
 
@@ -42,7 +42,7 @@ pub struct ContainerView {
     /// The path of the current log file.
     pub log_path: PathBuf,
     /// The error from the last start, if it failed.
-    pub error: Option<String>,
+    pub error: Option<ErrorText>,
     /// The container's network attachments.
     pub attachments: Vec<AttachmentView>,
     pub mounts: Vec<MountView>,

@@ -33,6 +33,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         health_log,
         failing_streak,
     } = view;
+    let (error, public_error) = error.map(model::ErrorText::into_parts).unzip();
 
     wire::Container {
         id: id.to_string(),
@@ -51,6 +52,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         args,
         log_path: log_path.display().to_string(),
         error,
+        public_error,
         attachments: attachments.into_iter().map(attachment).collect(),
         mounts: mounts.into_iter().map(mount).collect(),
         stopped_by_user,

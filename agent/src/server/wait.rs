@@ -58,5 +58,6 @@ fn condition(request: &wire::WaitContainerRequest) -> WaitCondition {
 
 fn response(waited: Result<WaitResult>) -> Result<wire::WaitContainerResponse, Status> {
     let WaitResult { exit_code, error } = waited?;
-    Ok(wire::WaitContainerResponse { exit_code, error })
+    let (error, public_error) = error.map(model::ErrorText::into_parts).unzip();
+    Ok(wire::WaitContainerResponse { exit_code, error, public_error })
 }

@@ -17,7 +17,7 @@ pub fn batches(reports: Vec<TaskReport>) -> Vec<Statuses> {
     let mut used = 0;
     for mut report in reports {
         if let Some(status) = &mut report.status {
-            status.error.iter_mut().chain([&mut status.message]).for_each(truncate);
+            status.error.iter_mut().chain(&mut status.public_error).chain([&mut status.message]).for_each(truncate);
         }
 
         let size = report.encoded_len();
@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn long_errors_and_many_volumes_fit_the_message_limit() {
-        let status = model::TaskStatus { error: Some("é".repeat(1 << 16)), ..Default::default() };
+        let status =
+            model::TaskStatus { error: Some(model::ErrorText::public("é".repeat(1 << 16))), ..Default::default() };
         let sent = batches(vec![TaskReport { task: "t".into(), status: Some(status.into()) }; 300]);
         assert!(sent.iter().all(|batch| batch.encoded_len() < AGENT_MESSAGE_MAX));
         assert_eq!(sent.iter().map(|batch| batch.reports.len()).sum::<usize>(), 300);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{RunRequest, Timestamp};
+use model::{ErrorText, RunRequest, Timestamp};
 
 use super::{DesiredState, Exit, HookPhase, HookResult};
 use crate::health::{Check, Probe};
@@ -45,7 +45,7 @@ pub enum Event {
     /// The container is ready to start.
     Prepared,
     /// Preparing the container failed with this error.
-    PrepareFailed(String),
+    PrepareFailed(ErrorText),
     /// A run of the container has started.
     Started {
         /// The number of the run.
@@ -60,7 +60,7 @@ pub enum Event {
         generation: u64,
         /// The exit code that the container records: 126, 127 or 128.
         code: i32,
-        error: String,
+        error: ErrorText,
     },
     /// A run of the container has exited.
     Exited {
@@ -89,7 +89,7 @@ pub enum Event {
     /// The container's files have been removed.
     Removed,
     /// Removing the container's files failed with this error.
-    RemoveFailed(String),
+    RemoveFailed(ErrorText),
     /// A timer event that lets the machine act on expired deadlines.
     Tick,
 }

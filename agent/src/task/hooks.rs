@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use model::ErrorText;
+
 use super::{Action, ContainerState, StateMachine};
 use crate::clock::Now;
 use crate::health::Monitor;
@@ -40,9 +42,9 @@ pub enum HookResult {
     /// The hook exited with code 0.
     Passed,
     /// The hook failed with this error.
-    Failed(String),
+    Failed(ErrorText),
     /// The hook was killed, for example because the container exited.
-    Killed(String),
+    Killed(ErrorText),
 }
 
 /// The number of hooks that a container has in each phase.

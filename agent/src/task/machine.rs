@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Health, TaskState, Timestamp};
+use model::{ErrorText, Health, TaskState, Timestamp};
 
 use super::interrupt::Interruption;
 use super::policy::BACKOFF_RESET_AFTER;
@@ -68,7 +68,7 @@ pub struct StateMachine {
     pub(super) restarts_requested: u64,
     pub(super) restarts_done: u64,
     pub(super) last_exit: Option<Exit>,
-    pub(super) error: Option<String>,
+    pub(super) error: Option<ErrorText>,
     pub(super) monitor: Option<Monitor>,
     /// Set while the current run gets no traffic because it does not listen yet.
     pub(super) listen_wait: Option<super::readiness::ListenWait>,
@@ -426,7 +426,7 @@ impl StateMachine {
         monitor.finish(probe, now);
     }
 
-    fn start_failed(&mut self, code: i32, error: String, now: Now) {
+    fn start_failed(&mut self, code: i32, error: ErrorText, now: Now) {
         if self.state != ContainerState::Starting {
             return;
         }
@@ -520,9 +520,9 @@ impl StateMachine {
             self.error = self.error.take().or_else(|| match (self.stopped_unhealthy, post_start_done) {
                 (true, _) => Some("the container failed its health check".into()),
                 (false, true) => None,
-                (false, false) => {
-                    Some(format!("the container exited with code {code} before its post_start hooks had passed"))
-                }
+                (false, false) => Some(ErrorText::public(format!(
+                    "the container exited with code {code} before its post_start hooks had passed"
+                ))),
             });
             self.advance(if !failed && post_start_done { TaskState::Complete } else { TaskState::Failed });
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerId, Health, TaskState, Timestamp};
+use model::{ContainerId, ErrorText, Health, TaskState, Timestamp};
 
 /// The state that a container should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -106,7 +106,7 @@ pub struct PersistedState {
     /// The exit status of the last run.
     pub last_exit: Option<Exit>,
     /// The most recent error.
-    pub error: Option<String>,
+    pub error: Option<ErrorText>,
     /// The health status after the last probe.
     pub health: Health,
     /// The number of `post_start` hooks of the current run that have passed.

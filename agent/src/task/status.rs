@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Health, TaskState, Timestamp};
+use model::{ContainerPhase, ErrorText, Health, TaskState, Timestamp};
 
 use super::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
 use crate::health::Monitor;
@@ -181,8 +181,8 @@ impl StateMachine {
     }
 
     /// Returns the most recent error.
-    pub fn error(&self) -> Option<&str> {
-        self.error.as_deref()
+    pub fn error(&self) -> Option<&ErrorText> {
+        self.error.as_ref()
     }
 
     /// Replaces the container's policy. The new policy applies from the next [`step`](Self::step).

@@ -105,7 +105,7 @@ fn prepare_failure_rejects_task_and_start_failure_fails_task() {
     harness.step(Event::Tick);
     assert_eq!(harness.step(Event::PrepareFailed("no such image: x".into())), []);
     assert_eq!(harness.machine.task_state(), TaskState::Rejected);
-    assert_eq!(harness.machine.error(), Some("no such image: x"));
+    assert_eq!(harness.machine.error(), Some(&"no such image: x".into()));
 
     let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
     harness.step(Event::Tick);
@@ -486,7 +486,7 @@ fn failed_post_start_hook_fails_task_permanently() {
     assert_eq!(harness.exited(137), []);
     assert_eq!(
         (harness.machine.state(), harness.machine.error()),
-        (ContainerState::Exited, Some("exited with status 3"))
+        (ContainerState::Exited, Some(&"exited with status 3".into()))
     );
     assert_eq!((harness.machine.task_state(), harness.machine.restarts_done()), (TaskState::Failed, 0));
 

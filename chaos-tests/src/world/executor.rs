@@ -79,7 +79,7 @@ impl World {
 
     fn start(&mut self, node: usize, id: ContainerId, generation: u64) {
         if self.inject_failure(3) || self.nodes[node].fails_starts || !self.mount_volumes(node, id) {
-            let error = "the container cannot start".to_owned();
+            let error = "the container cannot start".into();
             self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
             return;
         }
@@ -90,7 +90,7 @@ impl World {
         let end = leased.map(|record| agent.lease + agent.clock.to_real(record.spec.stop_grace()));
         if end.is_some_and(|end| end <= now) && self.mutant != Some(Mutant::OutlivesLease) {
             self.hold_without_lease(node, id);
-            let error = "no lease".to_owned();
+            let error = "no lease".into();
             return self.emit_later(node, id, 1, 5, TaskEvent::StartFailed { generation, code: 125, error });
         }
 

@@ -208,7 +208,7 @@ fn status(id: ContainerId, machine: &StateMachine) -> TaskStatus {
         attachments: Vec::new(),
     };
 
-    let error = machine.error().map(Into::into);
+    let error = machine.error().cloned();
     TaskStatus { state: machine.task_state(), error, container: Some(container), ..TaskStatus::default() }
 }
 

@@ -150,7 +150,7 @@ pub async fn wait_for_tasks(
             users().any(|it| (it.service, it.slot) == (task.service, task.slot) && has_arrived(it, failing))
         };
         let Some(task) = users().find(|task| !is_served(task)) else { return Ok(()) };
-        let reason = task.status.error.as_ref().or(waiting.get(&task.id.to_string()));
+        let reason = task.status.error.as_deref().or(waiting.get(&task.id.to_string()).map(String::as_str));
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
         let line = format!("Starting{reason}");
 

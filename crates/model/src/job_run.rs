@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Service, Timestamp, Timetable};
+use crate::{ErrorText, Service, Timestamp, Timetable};
 
 /// The state of a job's schedule. Changes to it do not change the service's version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,12 +59,12 @@ pub struct RunStatus {
     /// The exit code of the first task that failed, or 0 after a success.
     pub exit_code: Option<i32>,
     /// Why the run did not succeed, if the exit code does not explain it.
-    pub message: String,
+    pub message: ErrorText,
 }
 
 impl RunStatus {
     /// Creates a status without an exit code.
-    pub fn new(state: RunState, message: impl Into<String>) -> Self {
+    pub fn new(state: RunState, message: impl Into<ErrorText>) -> Self {
         Self { state, exit_code: None, message: message.into() }
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Attachment, ContainerId, ContainerSpec, EndpointMode, Health, Meta, NetworkMode, NodeId, PortSpec, ServiceId,
-    ServiceSpec, TaskId, Timestamp, VolumeClaims, VolumeId,
+    Attachment, ContainerId, ContainerSpec, EndpointMode, ErrorText, Health, Meta, NetworkMode, NodeId, PortSpec,
+    ServiceId, ServiceSpec, TaskId, Timestamp, VolumeClaims, VolumeId,
 };
 
 /// The lifecycle state of a task. It only moves forward. The numbers are those of SwarmKit's `TaskState` and leave gaps
@@ -247,10 +247,11 @@ pub struct TaskStatus {
     pub revision: u64,
     /// The time of the report.
     pub at: Timestamp,
-    /// A human-readable progress message, such as `pulling image` or `waiting for db to be healthy`.
+    /// A human-readable progress message, such as `pulling image` or `waiting for db to be healthy`. Viewers read
+    /// it, so it must not quote an error.
     pub message: String,
     /// The error message, if the task encountered an error.
-    pub error: Option<String>,
+    pub error: Option<ErrorText>,
     /// The container's status, once the container exists.
     pub container: Option<ContainerStatus>,
     /// The IDs of the local volumes that the container mounts, by name.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
 use crate::cluster::string_enum;
+use crate::{ErrorText, Timestamp};
 
 /// The settings of a rolling update or rollback.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,9 +85,9 @@ pub struct UpdateStatus {
     pub started_at: Timestamp,
     pub completed_at: Timestamp,
     /// A human-readable explanation of the state.
-    pub message: String,
+    pub message: ErrorText,
     /// What a running update waits for, or the failure that caused a running or completed rollback.
-    pub reason: Option<String>,
+    pub reason: Option<ErrorText>,
     /// The canary release with which the update began. A rollback of the canary keeps it as evidence.
     pub canary: Option<Box<crate::CanaryStatus>>,
 }
@@ -107,9 +107,9 @@ impl UpdateStatus {
     }
 
     /// Sets the reason of a running update or rollback, and shows it in the message.
-    pub fn with_reason(self, reason: &str) -> Self {
+    pub fn with_reason(self, reason: ErrorText) -> Self {
         let what = if self.state.is_rollback() { "rollback" } else { "update" };
-        Self { message: format!("{what} in progress: {reason}"), reason: Some(reason.into()), ..self }
+        Self { message: reason.quote(|reason| format!("{what} in progress: {reason}")), reason: Some(reason), ..self }
     }
 }
 

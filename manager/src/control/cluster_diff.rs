@@ -8,7 +8,7 @@ use api::control::ClusterUpdate;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use model::access::ReadScope;
-use model::{AuditEvent, CertificateStatus, NetworkId, NodeId, ServiceId, TaskId};
+use model::{AuditEvent, CertificateStatus, ErrorText, NetworkId, NodeId, ServiceId, TaskId};
 use prost::Message;
 
 use super::{nodes, pending_reason};
@@ -35,7 +35,7 @@ pub struct ClusterDiff {
     /// The tasks that have not started.
     pending: BTreeSet<TaskId>,
     /// Why pending tasks have not started.
-    reasons: BTreeMap<TaskId, String>,
+    reasons: BTreeMap<TaskId, ErrorText>,
     /// Why tasks on down nodes have not been rescheduled.
     delays: BTreeMap<TaskId, String>,
     certificates: BTreeMap<String, CertificateStatus>,
@@ -129,10 +129,12 @@ impl ClusterDiff {
             Change::Service(id) => put(id, state.services.get(&id), &mut update.services, &mut update.removed_services),
             Change::Network(id) => put(id, state.networks.get(&id), &mut update.networks, &mut update.removed_networks),
             Change::Task(id) => {
-                let reason = self.delays.get(&id).or(self.reasons.get(&id));
-                update.waiting.extend(reason.map(|reason| (id.to_string(), reason.clone())));
+                let delay = self.delays.get(&id).map(ErrorText::public);
+                let reason_bytes = delay.as_ref().or(self.reasons.get(&id)).map_or(0, |reason| {
+                    pending_reason::write(id, reason, &mut update.waiting, &mut update.public_waiting)
+                });
                 let task = state.tasks.get(&id).map(Arc::as_ref);
-                put(id, task, &mut update.tasks, &mut update.removed_tasks) + reason.map_or(0, String::len)
+                put(id, task, &mut update.tasks, &mut update.removed_tasks) + reason_bytes
             }
             Change::Certificate(host) => match self.certificates.get(&host) {
                 Some(status) => update.certificates.entry(host).or_insert(status.clone().into()).encoded_len(),

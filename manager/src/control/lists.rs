@@ -9,7 +9,8 @@ use api::control::{
 use api::pages::{Page, position};
 use api::types;
 use model::{
-    Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskCounts, TaskId, Timestamp,
+    ErrorText, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskCounts, TaskId,
+    Timestamp,
 };
 use tonic::Status;
 
@@ -95,20 +96,25 @@ pub fn tasks(
         |task| task_token(state, task),
         encode,
     );
-    let waiting = waiting(state, &page.objects, delays);
-    Ok(ListTasksResponse { tasks: page.encoded, waiting, next_page_token: page.next_token })
+
+    let mut response = ListTasksResponse::default();
+    for (task, reason) in waiting(state, &page.objects, delays) {
+        pending_reason::write(task, &reason, &mut response.waiting, &mut response.public_waiting);
+    }
+    Ok(ListTasksResponse { tasks: page.encoded, next_page_token: page.next_token, ..response })
 }
 
 fn waiting(
     state: &State,
     tasks: &[&Task],
     delays: impl FnOnce() -> BTreeMap<TaskId, OrphanDelay>,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<TaskId, ErrorText> {
     let reasons = pending_reason::explain(state, tasks.iter().copied());
-    let mut waiting = BTreeMap::from_iter(reasons.into_iter().map(|(id, reason)| (id.to_string(), reason.text)));
+    let mut waiting = BTreeMap::from_iter(reasons.into_iter().map(|(id, reason)| (id, reason.text)));
     if tasks.iter().filter_map(|task| state.nodes.get(&task.node?)).any(|node| node.state == NodeState::Down) {
         let delays = delays();
-        waiting.extend(tasks.iter().filter_map(|task| Some((task.id.to_string(), delays.get(&task.id)?.to_string()))));
+        let delayed = tasks.iter().filter_map(|task| delays.get_key_value(&task.id));
+        waiting.extend(delayed.map(|(id, delay)| (*id, ErrorText::public(delay.to_string()))));
     }
     waiting
 }

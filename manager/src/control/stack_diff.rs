@@ -122,8 +122,7 @@ impl StackDiff {
             message.tasks.push(task);
 
             if let Some(PendingReason { text, is_blocked }) = reason {
-                bytes += text.len();
-                message.waiting.insert(id.to_string(), text.clone());
+                bytes += pending_reason::write(id, text, &mut message.waiting, &mut message.public_waiting);
                 message.blocked.extend(is_blocked.then(|| id.to_string()));
             }
         }

@@ -2,7 +2,8 @@
 //! spec runs only in additional slots.
 
 use model::{
-    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, Promotion, Service, SlotKey, Task, TaskState, Timestamp,
+    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, ErrorText, Promotion, Service, SlotKey, Task, TaskState,
+    Timestamp,
 };
 
 use super::dependencies::{self, DependencyStatus};
@@ -73,26 +74,27 @@ struct Release<'a> {
 
 impl Release<'_> {
     /// Returns the phase to enter now and the reason, or `None` if the phase continues.
-    fn next_phase(&self, dependencies: &DependencyStatus, plan: &mut Plan) -> Option<(CanaryPhase, String)> {
+    fn next_phase(&self, dependencies: &DependencyStatus, plan: &mut Plan) -> Option<(CanaryPhase, ErrorText)> {
         if let DependencyStatus::Failed(reason) = dependencies {
             return Some((CanaryPhase::Failed, reason.clone()));
         }
 
         let failure = self.slots.iter().find_map(|slot| self.task_failure(slot, plan));
-        if let Some(reason) = failure.or_else(|| verdict::early_failure(&self.config, &self.status.evidence)) {
+        let early_failure = || verdict::early_failure(&self.config, &self.status.evidence).map(ErrorText::public);
+        if let Some(reason) = failure.or_else(early_failure) {
             return Some((CanaryPhase::Failed, reason));
         }
 
         match self.status.phase {
             _ if !self.slots.iter().all(is_ready) => None,
-            CanaryPhase::Starting => Some((CanaryPhase::Observing, String::new())),
+            CanaryPhase::Starting => Some((CanaryPhase::Observing, ErrorText::default())),
             CanaryPhase::Observing => self.conclude(plan),
             _ => None,
         }
     }
 
     /// Returns the result of the observation once its time is over.
-    fn conclude(&self, plan: &mut Plan) -> Option<(CanaryPhase, String)> {
+    fn conclude(&self, plan: &mut Plan) -> Option<(CanaryPhase, ErrorText)> {
         let observation = self.config.observation();
         let duration = observation.unwrap_or(self.service.spec.update_config().unwrap_or_default().monitor);
         if !plan.has_elapsed(self.status.observed_since, duration, self.now) {
@@ -105,18 +107,19 @@ impl Release<'_> {
         let passed = if self.config.promote == Promotion::Auto { CanaryPhase::Promoted } else { CanaryPhase::Waiting };
         Some(match verdict::judge(&self.config, &self.status.evidence) {
             Verdict::Pass => (passed, "no increase in error rate or latency beyond the limits".into()),
-            Verdict::Fail(reason) => (CanaryPhase::Failed, reason),
-            Verdict::Inconclusive(reason) => {
-                (CanaryPhase::Inconclusive, format!("too little traffic to judge the canary: {reason}"))
-            }
+            Verdict::Fail(reason) => (CanaryPhase::Failed, ErrorText::public(reason)),
+            Verdict::Inconclusive(reason) => (
+                CanaryPhase::Inconclusive,
+                ErrorText::public(format!("too little traffic to judge the canary: {reason}")),
+            ),
         })
     }
 
     /// Describes the failure of the slot's task. The loss of its node is not a failure of the new version.
-    fn task_failure(&self, slot: &Slot<'_>, plan: &mut Plan) -> Option<String> {
+    fn task_failure(&self, slot: &Slot<'_>, plan: &mut Plan) -> Option<ErrorText> {
         let task = slot.current?;
         if slot.is_failing {
-            return Some(format!("task {}: {}", task.name, failure_reason(task)));
+            return Some(failure_reason(task).quote(|reason| format!("task {}: {reason}", task.name)));
         }
 
         // A prepared task may wait for the service's dependencies without limit.
@@ -126,17 +129,17 @@ impl Release<'_> {
         (is_starting && plan.has_elapsed(task.meta.updated_at, timeout, self.now)).then(|| {
             let unschedulable = scheduler::schedule(self.state).unschedulable.remove(&task.id);
             let reason = unschedulable.map(|reason| format!(": {reason}")).unwrap_or_default();
-            format!("task {} was not ready within {timeout:?}{reason}", task.name)
+            ErrorText::public(format!("task {} was not ready within {timeout:?}{reason}", task.name))
         })
     }
 
-    fn enter(&self, phase: CanaryPhase, reason: String) -> Option<Command> {
+    fn enter(&self, phase: CanaryPhase, reason: ErrorText) -> Option<Command> {
         let service = self.service.id;
         let expected_version = self.service.meta.version;
         if phase == CanaryPhase::Failed {
             return Some(Command::RollbackService { service, failed: Some(reason), expected_version });
         }
-        let mut status = self.service.update.clone()?.with_canary_phase(phase, &reason);
+        let mut status = self.service.update.clone()?.with_canary_phase(phase, reason);
         if phase == CanaryPhase::Observing {
             status.canary.as_mut()?.observed_since = self.now;
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, MountSource, Service, ServiceSpec, Task,
-    TaskState, UpdateState, UpdateStatus,
+    ContainerPhase, Dependency, DependencyCondition, ErrorText, FailureAction, Health, MountSource, Service,
+    ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::restart::replacement_delay;
@@ -19,11 +19,16 @@ pub enum DependencyStatus {
     Met,
     /// A dependency is not met yet. The string describes it.
     Waiting(String),
-    /// A dependency will not be met without user intervention. The string gives the reason.
-    Failed(String),
+    /// A dependency will not be met without user intervention. The text gives the reason.
+    Failed(ErrorText),
 }
 
 impl DependencyStatus {
+    /// Creates a failure whose reason quotes no error.
+    fn failed(reason: String) -> Self {
+        Self::Failed(ErrorText::public(reason))
+    }
+
     /// Returns whether the service may start.
     pub fn is_met(&self) -> bool {
         *self == Self::Met
@@ -76,7 +81,7 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
     for (key, dependency) in &service.spec.depends_on {
         let other = state.service_of_stack(&member.stack, key).filter(|other| !other.removing);
         let status = match (missing_from_release(state, service, key, dependency), other) {
-            (Some(reason), _) => DependencyStatus::Failed(reason),
+            (Some(reason), _) => DependencyStatus::failed(reason),
             (None, Some(other)) => evaluate_dependency(state, service, other, dependency),
             (None, None) => continue,
         };
@@ -146,7 +151,7 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
     let mut outcome = DependencyStatus::Met;
     if tasks.len() < wanted {
         if other.is_paused() && other.stable().is_none() {
-            return DependencyStatus::Failed(format!("the update of {key} is paused"));
+            return DependencyStatus::failed(format!("the update of {key} is paused"));
         }
         outcome = DependencyStatus::Waiting(format!("waiting for {key}"));
     }
@@ -155,13 +160,13 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
             DependencyStatus::Met => {}
             DependencyStatus::Waiting(_) if is_restarting_forever(service, task, dependency.condition) => {
                 let code = task.status.container.as_ref().and_then(|container| container.exit_code).unwrap_or_default();
-                return DependencyStatus::Failed(format!("{key} exited with code {code}"));
+                return DependencyStatus::failed(format!("{key} exited with code {code}"));
             }
             DependencyStatus::Waiting(why) => outcome = DependencyStatus::Waiting(why),
             failed => return failed,
         }
     }
-    failed_dependency_update(service, other, dependency.condition).map_or(outcome, DependencyStatus::Failed)
+    failed_dependency_update(service, other, dependency.condition).map_or(outcome, DependencyStatus::failed)
 }
 
 /// Returns whether a task of the service is making its first attempt to start. Swarm ignores `depends_on`, so a stack
@@ -222,17 +227,18 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
     let key = service.spec.key();
     let container = task.status.container.as_ref();
     let code = container.and_then(|container| container.exit_code);
-    let reason = || task.status.error.as_deref().unwrap_or("no reason given");
-    let exited = || {
-        DependencyStatus::Failed(match code {
-            Some(code) => format!("{key} exited with code {code}"),
-            None => format!("{key} terminated: {}", reason()),
-        })
+    let failed_with_error = |what: &str| {
+        let error = task.status.error.clone().unwrap_or_else(|| "no reason given".into());
+        DependencyStatus::Failed(error.quote(|error| format!("{key} {what}: {error}")))
+    };
+    let exited = || match code {
+        Some(code) => DependencyStatus::failed(format!("{key} exited with code {code}")),
+        None => failed_with_error("terminated"),
     };
 
     let waiting = |what: &str| DependencyStatus::Waiting(format!("waiting for {key} to {what}"));
     if task.status.state == TaskState::Rejected {
-        return DependencyStatus::Failed(format!("{key} was rejected by its node: {}", reason()));
+        return failed_with_error("was rejected by its node");
     }
 
     let ended = task.status.state.is_terminal();
@@ -251,7 +257,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
     // The status of an orphaned task does not predict that of its replacement.
     if task.status.state == TaskState::Orphaned && (never_ran || container.is_none() || !is_started(condition)) {
         return match replacement_delay(state, service, task) {
-            None => DependencyStatus::Failed(format!("{key} was on a node that is down")),
+            None => DependencyStatus::failed(format!("{key} was on a node that is down")),
             Some(_) => waiting("be rescheduled on another node"),
         };
     }
@@ -261,11 +267,11 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
         DependencyCondition::ServiceStarted
             if task.status.state == TaskState::Failed && (never_ran || task.status.error.is_some()) =>
         {
-            DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
+            failed_with_error("could not be started")
         }
         // A container of `up` keeps running after a post-start hook has failed.
         _ if task.status.is_running_with_error() && !service.spec.is_swarm() => {
-            DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
+            failed_with_error("could not be started")
         }
         DependencyCondition::ServiceStarted if task.status.state >= TaskState::Running => DependencyStatus::Met,
         DependencyCondition::ServiceStarted => waiting("start"),
@@ -273,12 +279,12 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
         DependencyCondition::ServiceHealthy => match container.map(|container| container.health) {
             _ if task.status.state < TaskState::Running => waiting("start"),
             Some(Health::Healthy) => DependencyStatus::Met,
-            Some(Health::Unhealthy) => DependencyStatus::Failed(format!("{key} is unhealthy")),
+            Some(Health::Unhealthy) => DependencyStatus::failed(format!("{key} is unhealthy")),
             // Health checks do not run between restarts.
             Some(Health::None) if container.is_some_and(|container| container.phase != ContainerPhase::Running) => {
                 waiting("start")
             }
-            Some(Health::None) => DependencyStatus::Failed(format!("{key} has no health check")),
+            Some(Health::None) => DependencyStatus::failed(format!("{key} has no health check")),
             Some(Health::Starting) | None => waiting("be healthy"),
         },
         DependencyCondition::ServiceCompletedSuccessfully => match task.status.state {

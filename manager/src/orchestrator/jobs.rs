@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp, UpdateState, UpdateStatus};
+use model::{ErrorText, Service, ServiceMode, SlotKey, Task, TaskState, Timestamp, UpdateState, UpdateStatus};
 
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
@@ -78,7 +78,8 @@ fn track_wait(state: &State, service: &Service, reason: Option<String>, now: Tim
     let deadline = service.active_config().progress_deadline;
     let command = match (reason, update::running(service)) {
         (Some(reason), None) if !service.is_paused() => {
-            update::set_status(service, UpdateStatus::started(UpdateState::Updating, now).with_reason(&reason))
+            let status = UpdateStatus::started(UpdateState::Updating, now).with_reason(ErrorText::public(reason));
+            update::set_status(service, status)
         }
         (Some(reason), Some(status)) if plan.has_elapsed(status.started_at, deadline, now) => {
             update::fail(state, service, status, progress::deadline_reason(service, &reason))

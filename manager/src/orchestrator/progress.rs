@@ -1,6 +1,6 @@
 //! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
 
-use model::{Node, Service, Task, Timestamp, UpdateState};
+use model::{ErrorText, Node, Service, Task, Timestamp, UpdateState};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -23,9 +23,9 @@ pub fn check(
     let Some(status) = update::running(service) else { return };
     if let Some(reason) = &misfit
         && status.state == UpdateState::Updating
-        && status.reason != misfit
+        && status.reason.as_deref() != misfit.as_deref()
     {
-        return plan.commands.push(update::set_status(service, status.clone().with_reason(reason)));
+        return plan.commands.push(update::set_status(service, status.clone().with_reason(ErrorText::public(reason))));
     }
 
     let config = service.active_config();
@@ -59,8 +59,8 @@ pub fn check(
 }
 
 /// Words the failure of an update that `blocker` has held until its deadline.
-pub fn deadline_reason(service: &Service, blocker: &str) -> String {
-    format!("no progress within {:?}: {blocker}", service.active_config().progress_deadline)
+pub fn deadline_reason(service: &Service, blocker: &str) -> ErrorText {
+    ErrorText::public(format!("no progress within {:?}: {blocker}", service.active_config().progress_deadline))
 }
 
 /// Explains that `task` is a migration that must finish, and names the command that cancels it.

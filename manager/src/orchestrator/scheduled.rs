@@ -124,7 +124,8 @@ impl Job<'_> {
 
         let is_held = self.current.values().all(|task| task.desired < TaskState::Running);
         if is_held && let DependencyStatus::Failed(reason) = check_start(self.state, self.service) {
-            return Some(RunStatus::new(RunState::Failed, format!("a dependency has failed: {reason}")));
+            let message = reason.quote(|reason| format!("a dependency has failed: {reason}"));
+            return Some(RunStatus::new(RunState::Failed, message));
         }
 
         let has_started = tasks().any(|task| task.node.is_some() && task.desired >= TaskState::Running);
@@ -148,7 +149,7 @@ impl Job<'_> {
         };
         let exit_code = task.status.container.as_ref().and_then(|it| it.exit_code).filter(|code| *code != 0);
         let message = match task.status.state {
-            TaskState::Orphaned => "its node went down".to_owned(),
+            TaskState::Orphaned => "its node went down".into(),
             _ => task.status.error.clone().unwrap_or_default(),
         };
         RunStatus { state: RunState::Failed, exit_code, message }

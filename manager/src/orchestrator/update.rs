@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use model::{
-    FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
+    ErrorText, FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp, UpdateState,
+    UpdateStatus,
 };
 
 use super::Plan;
@@ -90,7 +91,7 @@ pub fn advance(
 }
 
 /// Returns the reason why the running update has failed, if it has.
-fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<String> {
+fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<ErrorText> {
     let config = service.active_config();
     if config.failure_action == FailureAction::Continue {
         return None;
@@ -100,7 +101,8 @@ fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatu
     let tolerated = u128::from(config.max_failure_ratio) * slots.len() as u128;
     match (failed.first(), dependencies) {
         (Some(task), _) if failed.len() as u128 * RATIO_SCALE > tolerated => {
-            Some(format!("failure or early termination of task {}: {}", task.id, failure_reason(task)))
+            let reason = failure_reason(task);
+            Some(reason.quote(|reason| format!("failure or early termination of task {}: {reason}", task.id)))
         }
         (_, DependencyStatus::Failed(reason)) if !slots.is_empty() || service.has_candidate() => Some(reason.clone()),
         _ => None,
@@ -161,16 +163,16 @@ pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: 
 }
 
 /// Describes why a task failed.
-pub fn failure_reason(task: &Task) -> String {
+pub fn failure_reason(task: &Task) -> ErrorText {
     task.status.error.clone().unwrap_or_else(|| match &task.status.container {
         Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
         _ if task.status.state == TaskState::Complete => {
             "it exited with code 0 (a service that should end needs `mode: replicated-job`)".into()
         }
         Some(container) if container.exit_code.is_some() => {
-            format!("it exited with code {}", container.exit_code.unwrap_or_default())
+            ErrorText::public(format!("it exited with code {}", container.exit_code.unwrap_or_default()))
         }
-        _ => format!("it is {}", task.status.state),
+        _ => ErrorText::public(format!("it is {}", task.status.state)),
     })
 }
 
@@ -180,7 +182,7 @@ pub fn set_status(service: &Service, status: UpdateStatus) -> Command {
 }
 
 /// Returns the command that applies the failure action: a rollback if one is wanted and possible, or else a pause.
-pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: String) -> Command {
+pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: ErrorText) -> Command {
     // An older migration must not run again.
     let may_roll_back = !update.state.is_rollback() && service.can_roll_back() && !state.is_one_off(service);
     if may_roll_back && service.active_config().failure_action == FailureAction::Rollback {
@@ -193,7 +195,7 @@ pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: Str
     } else {
         (UpdateState::Paused, "update")
     };
-    let message = format!("{what} paused due to {reason}");
+    let message = reason.quote(|reason| format!("{what} paused due to {reason}"));
     set_status(service, UpdateStatus { state, message, reason: None, ..update.clone() })
 }
 
@@ -202,8 +204,8 @@ pub fn complete(service: &Service, update: &UpdateStatus, now: Timestamp) -> Com
     // Keep the cause of a rollback, which a client may have had no time to see.
     let reason = update.reason.clone().filter(|_| update.state.is_rollback());
     let (state, message) = if update.state.is_rollback() {
-        let cause = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        (UpdateState::RollbackCompleted, format!("rollback completed{cause}"))
+        let cause = reason.as_ref().map(|reason| reason.quote(|reason| format!(": {reason}"))).unwrap_or_default();
+        (UpdateState::RollbackCompleted, cause.quote(|cause| format!("rollback completed{cause}")))
     } else {
         (UpdateState::Completed, "update completed".into())
     };

@@ -195,7 +195,7 @@ pub enum Command {
     RollbackService {
         service: ServiceId,
         /// The reason why the update failed, for an automatic rollback. `None` if a user requested the rollback.
-        failed: Option<String>,
+        failed: Option<model::ErrorText>,
         expected_version: u64,
     },
     /// Marks a service for removal at a user's request.

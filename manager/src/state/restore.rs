@@ -118,10 +118,10 @@ impl State {
             _ => false,
         };
         self.services.values().filter_map(move |service| {
-            let error = self.tasks_of(service.id).filter(is_stopped).find_map(|task| task.status.error.clone());
+            let error = self.tasks_of(service.id).filter(is_stopped).find_map(|task| task.status.error.as_deref());
             let moved = self.excluded_data_nodes(service, service.serving_spec()).next();
             let moved = moved.map(|node| format!("its data is on {}, which its constraints exclude", node.name()));
-            Some((&service.spec.name, error.or(moved)?))
+            Some((&service.spec.name, error.map(str::to_owned).or(moved)?))
         })
     }
 

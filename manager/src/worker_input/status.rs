@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::{Attachment, AttachmentSpec, Network, NetworkMode, Task, TaskId, TaskStatus};
+use model::{Attachment, AttachmentSpec, ErrorText, Network, NetworkMode, Task, TaskId, TaskStatus};
 
 use super::Sender;
 use super::description::is_unicast;
@@ -41,7 +41,9 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     }
 
     let message = sanitize_multiline(&message, MESSAGE_MAX);
-    let error = error.map(|error| sanitize_multiline(&error, ERROR_MAX));
+    let error = error.map(ErrorText::into_parts).map(|(full, public)| {
+        ErrorText::from_parts(sanitize_multiline(&full, ERROR_MAX), sanitize_multiline(&public, MESSAGE_MAX))
+    });
     Some(TaskStatus { state: reached, revision, at, message, error, container, volumes, has_anonymous_volume })
 }
 

@@ -121,11 +121,16 @@ fn reports_about_other_nodes_tasks_and_containers_are_ignored() {
 #[test]
 fn long_errors_are_truncated_not_rejected() {
     let world = cluster(vec![on(NET)]);
-    let sent = TaskStatus { error: Some(format!("a\n\u{1b}[2J{}", "é".repeat(1 << 20))), ..running(1, Vec::new()) };
+    let error = Some(model::ErrorText::public(format!("a\n\u{1b}[2J{}", "é".repeat(1 << 20))));
+    let sent = TaskStatus { error, ..running(1, Vec::new()) };
     let error = validate_status(&world.state, worker(1), task_on(&world, 1).id, sent).unwrap().error.unwrap();
     assert!(error.starts_with("a\n?[2Jé"));
     assert!(error.ends_with("é..."));
     assert!(error.len() <= 8 << 10);
+
+    let public = error.summary().unwrap();
+    assert!(public.starts_with("a\n?[2Jé"));
+    assert!(public.len() <= 1 << 10);
 }
 
 #[test]

@@ -179,7 +179,7 @@ fn task_that_hangs_in_its_start_can_be_shut_down_and_is_not_restarted() {
     harness.step(Event::SetDesiredState(DesiredState::Shutdown));
     harness.machine.confirm_shutdown();
     assert!(harness.machine.is_shut_down());
-    assert_eq!(harness.step(Event::StartFailed { generation: 1, code: 128, error: String::new() }), []);
+    assert_eq!(harness.step(Event::StartFailed { generation: 1, code: 128, error: "".into() }), []);
 }
 
 pub(super) fn fail_start(harness: &mut Harness) {
@@ -203,7 +203,7 @@ fn failed_restart_is_retried_within_the_policy() {
     policy.restart.max_attempts = Some(2);
     let mut harness = failed_restart(policy);
     assert_eq!(harness.machine.phase(), ContainerPhase::Restarting);
-    assert_eq!(harness.machine.error(), Some("no such device"));
+    assert_eq!(harness.machine.error(), Some(&"no such device".into()));
     assert!(!harness.machine.holds_resources());
 
     assert_eq!(harness.after(SECOND), [Action::Start { generation: 3 }]);

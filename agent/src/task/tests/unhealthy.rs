@@ -40,7 +40,7 @@ fn unhealthy_service_task_is_stopped_and_fails() {
         let mut harness = checked(true, on(condition), 0);
         assert_eq!(probe(&mut harness, &[1]), []);
         assert_eq!(probe(&mut harness, &[1]), [Action::Signal(15)]);
-        assert_eq!(harness.machine.error(), Some("its health check fails: refused"));
+        assert_eq!(harness.machine.error(), Some(&model::ErrorText::with_detail("its health check fails", "refused")));
         assert_eq!(harness.machine.task_state(), TaskState::Running, "the task is running until the container exits");
         assert_eq!(harness.after(10 * SECOND), [Action::Kill], "the container is killed after its grace period");
 
@@ -58,7 +58,7 @@ fn unhealthy_service_task_is_stopped_and_fails() {
                 model::Health::Unhealthy,
                 "the health status shows managers why the task failed"
             );
-            assert_eq!(machine.error(), Some("its health check fails: refused"));
+            assert_eq!(machine.error(), Some(&model::ErrorText::with_detail("its health check fails", "refused")));
         }
 
         // A user can start the same container again.

@@ -85,7 +85,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 pub fn row(task: &Task, service: &Service, node: &str, no_trunc: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if no_trunc { usize::MAX } else { 12 };
-    let error = task.status.error.clone().or_else(|| last_crash(task)).unwrap_or_default();
+    let error = task.status.error.as_deref().map(str::to_owned).or_else(|| last_crash(task)).unwrap_or_default();
     let state = capitalize(&current_state(task, now));
     let since: Duration = now.since(task.status.at);
 

@@ -220,7 +220,7 @@ async fn check_false_reports_are_ignored(cluster: &Cluster, channel: &Channel, a
     // If this report were stored, its revision would make the next report stale.
     session.report(web.id, TaskStatus { container: Some(other.clone()), ..later(9) });
     let container = Some(model::ContainerStatus { attachments: other.attachments, ..own.clone() });
-    session.report(web.id, TaskStatus { container, error: Some("\u{1b}[2J".repeat(100_000)), ..later(1) });
+    session.report(web.id, TaskStatus { container, error: Some("\u{1b}[2J".repeat(100_000).into()), ..later(1) });
     cluster.wait_for("the last report is stored", || task_of("web").status.error.is_some());
 
     let stored = task_of("web").status;

@@ -19,7 +19,7 @@ messages! {
         promote: Enum,
     }
 
-    CanaryStatus as "canary" { release, phase: Enum, observed_since: Time, evidence: OrDefault, reason }
+    CanaryStatus as "canary" { release, phase: Enum, observed_since: Time, evidence: OrDefault, reason & public_reason }
 
     CanaryEvidence as "evidence" { stable: OrDefault, canary: OrDefault }
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::str::FromStr;
 use std::time::Duration;
 
-use model::{IpSubnet, Timestamp};
+use model::{ErrorText, IpSubnet, Timestamp};
 
 use super::{WireEnum, nanos, or_default, parse_field, parse_list, required, strings};
 use crate::{Error, types};
@@ -14,14 +14,18 @@ use crate::{Error, types};
 ///
 /// In `Vip as "vip" { address: Text }`, the field has the [`Encoding`] `Text`, and errors call it `vip.address`. A
 /// field without an encoding is copied. `kind as update` names the field in the model and on the wire. Fields are
-/// decoded in the listed order. An unlisted field on either side is a compile error.
+/// decoded in the listed order. An unlisted field on either side is a compile error. `error & public_error` sends an
+/// [`ErrorText`] in two fields.
 macro_rules! messages {
-    ($($name:ident as $label:literal { $($field:ident $(as $wire:ident)? $(: $encoding:ty)?),+ $(,)? })+) => {$(
+    ($($name:ident as $label:literal {
+        $($field:ident $(as $wire:ident)? $(& $public:ident)? $(: $encoding:ty)?),+ $(,)?
+    })+) => {$(
         impl From<model::$name> for types::$name {
             fn from(value: model::$name) -> Self {
                 let model::$name { $($field),+ } = value;
                 $($(let $field = <$encoding as Encoding<_, _>>::encode($field);)?)+
-                Self { $($($wire :)? $field),+ }
+                $($(let ($field, $public) = $crate::convert::encoding::Parts::split($field);)?)+
+                Self { $($($wire :)? $field $(, $public)?),+ }
             }
         }
 
@@ -29,7 +33,8 @@ macro_rules! messages {
             type Error = Error;
 
             fn try_from(message: types::$name) -> Result<Self, Error> {
-                let types::$name { $($($wire :)? $field),+ } = message;
+                let types::$name { $($($wire :)? $field $(, $public)?),+ } = message;
+                $($(let $field = $crate::convert::encoding::Parts::join($field, $public);)?)+
                 $($(
                     let path = concat!($label, ".", stringify!($field));
                     let $field = <$encoding as Encoding<_, _>>::decode(path, $field)?;
@@ -48,6 +53,34 @@ pub(super) trait Encoding<M, W> {
     fn encode(value: M) -> W;
     /// Converts a wire value to its model form. `field` names it in errors.
     fn decode(field: &'static str, wire: W) -> Result<M, Error>;
+}
+
+/// A message whose full text and public text are two fields of the wire type `W`.
+pub(super) trait Parts<W> {
+    /// Returns the full text and the public text.
+    fn split(self) -> (W, W);
+    /// Reverses [`Self::split`].
+    fn join(full: W, public: W) -> Self;
+}
+
+impl Parts<String> for ErrorText {
+    fn split(self) -> (String, String) {
+        self.into_parts()
+    }
+
+    fn join(full: String, public: String) -> Self {
+        Self::from_parts(full, public)
+    }
+}
+
+impl Parts<Option<String>> for Option<ErrorText> {
+    fn split(self) -> (Option<String>, Option<String>) {
+        self.map(ErrorText::into_parts).unzip()
+    }
+
+    fn join(full: Option<String>, public: Option<String>) -> Self {
+        full.map(|full| ErrorText::from_parts(full, public.unwrap_or_default()))
+    }
 }
 
 /// An element, key or value that has the same type on both sides.

@@ -21,8 +21,8 @@ messages! {
         state: Enum,
         started_at: Time,
         completed_at: Time,
-        message,
-        reason,
+        message & public_message,
+        reason & public_reason,
         canary: Optional<Boxed>,
     }
 

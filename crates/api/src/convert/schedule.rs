@@ -30,5 +30,5 @@ messages! {
 
     JobRun as "run" { number, scheduled_at: Time, request, started_at: Time, finished_at: Time, status: OrDefault }
 
-    RunStatus as "run" { state: Enum, exit_code, message }
+    RunStatus as "run" { state: Enum, exit_code, message & public_message }
 }

@@ -24,7 +24,7 @@ messages! {
         revision,
         at: Time,
         message,
-        error,
+        error & public_error,
         container: Optional<Message>,
         volumes: Map<Same, Text>,
         has_anonymous_volume,

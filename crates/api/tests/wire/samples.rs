@@ -245,7 +245,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             volumes: Default::default(),
             at: Timestamp(20),
             message: text("ended"),
-            error: some("exit code 137"),
+            error: Some("exit code 137".into()),
             container: Some(container),
             has_anonymous_volume: false,
         },

@@ -4,15 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::health::{FAILURE_PREFIX, HOOK_EXIT};
 use api::{control, image, node, types};
-use model::STACK_LABEL;
 use model::access::{Principal, Role};
 use model::compose_label::CONFIG_HASH;
+use model::{ErrorText, REDACTED, STACK_LABEL};
 use serde_json::{Map, Value};
-
-/// The text that replaces a value.
-const REDACTED: &str = "<redacted>";
 
 /// The logging options that cannot contain an address or a credential.
 const PUBLIC_LOG_OPTIONS: [&str; 5] = ["max-size", "max-file", "compress", "mode", "max-buffer-size"];
@@ -38,14 +34,18 @@ macro_rules! redact_fields {
 }
 
 redact_fields! {
-    control::GetClusterResponse: cluster;
+    control::GetClusterResponse: cluster, nodes;
+    control::ListClusterVolumesResponse: moves;
     control::ListConfigsResponse: configs;
     control::ListServicesResponse: services;
+    image::ListPullsResponse: pulls;
     node::ListContainersResponse: containers;
     node::ListImagesResponse: images;
     node::ListVolumesResponse: volumes;
     types::Cluster: identity;
     types::Config: spec;
+    types::Node: description;
+    types::NodeDescription: move_reports;
     types::Revision: spec;
     types::Release: services;
 }
@@ -75,12 +75,13 @@ fn hide_userinfo(url: &mut String) {
     }
 }
 
-/// Removes the output of a health check or hook from an error. Other messages quote such errors at their end.
-fn hide_output(error: &mut String) {
-    let start = [FAILURE_PREFIX, HOOK_EXIT].into_iter().filter_map(|marker| error.find(marker)).min();
-    if let Some(colon) = start.and_then(|start| Some(start + error[start..].find(':')?)) {
-        error.replace_range(colon.., &format!(": {REDACTED}"));
-    }
+/// Replaces the full text of an [`ErrorText`] with its public text.
+fn drop_private(text: &mut String, public: &str) {
+    (_, *text) = ErrorText::from_parts(std::mem::take(text), public.to_owned()).into_parts();
+}
+
+fn drop_optional_private(text: &mut Option<String>, public: Option<&str>) {
+    text.iter_mut().for_each(|text| drop_private(text, public.unwrap_or_default()));
 }
 
 fn hide_container_values(spec: &mut types::ContainerSpec) {
@@ -112,11 +113,13 @@ impl Redact for types::Service {
     fn redact(&mut self, reader: &Principal) {
         if !self.spec.as_ref().is_some_and(|spec| owns_service(reader, spec)) {
             if let Some(update) = &mut self.update {
-                update.reason.iter_mut().chain([&mut update.message]).for_each(hide_output);
-                update.canary.iter_mut().for_each(|canary| hide_output(&mut canary.reason));
+                drop_private(&mut update.message, &update.public_message);
+                drop_optional_private(&mut update.reason, update.public_reason.as_deref());
+                update.canary.iter_mut().for_each(|canary| drop_private(&mut canary.reason, &canary.public_reason));
             }
             let runs = self.runs.iter_mut().flat_map(|runs| &mut runs.history);
-            runs.filter_map(|run| run.status.as_mut()).for_each(|status| hide_output(&mut status.message));
+            runs.filter_map(|run| run.status.as_mut())
+                .for_each(|status| drop_private(&mut status.message, &status.public_message));
         }
         self.spec.iter_mut().for_each(|spec| spec.redact(reader));
         self.previous.iter_mut().for_each(|previous| previous.redact(reader));
@@ -124,7 +127,12 @@ impl Redact for types::Service {
 }
 
 /// Redacts tasks, and the reasons why they wait, which are keyed by task ID.
-fn redact_tasks(tasks: &mut [types::Task], waiting: &mut BTreeMap<String, String>, reader: &Principal) {
+fn redact_tasks(
+    tasks: &mut [types::Task],
+    waiting: &mut BTreeMap<String, String>,
+    public_waiting: &mut BTreeMap<String, String>,
+    reader: &Principal,
+) {
     let mut own = BTreeSet::new();
     for task in tasks {
         let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
@@ -134,36 +142,70 @@ fn redact_tasks(tasks: &mut [types::Task], waiting: &mut BTreeMap<String, String
         }
         container.into_iter().for_each(hide_container_values);
         if let Some(status) = &mut task.status {
-            status.error.iter_mut().chain([&mut status.message]).for_each(hide_output);
+            drop_optional_private(&mut status.error, status.public_error.as_deref());
         }
     }
-    waiting.iter_mut().filter(|(task, _)| !own.contains(task.as_str())).for_each(|(_, reason)| hide_output(reason));
+
+    let mut summaries = std::mem::take(public_waiting);
+    for (task, reason) in waiting.iter_mut().filter(|(task, _)| !own.contains(task.as_str())) {
+        if let Some(summary) = summaries.remove(task) {
+            *reason = summary;
+        }
+    }
 }
 
 impl Redact for control::ListTasksResponse {
     fn redact(&mut self, reader: &Principal) {
-        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+        redact_tasks(&mut self.tasks, &mut self.waiting, &mut self.public_waiting, reader);
     }
 }
 
 impl Redact for control::StackState {
     fn redact(&mut self, reader: &Principal) {
         self.services.iter_mut().for_each(|service| service.redact(reader));
-        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+        redact_tasks(&mut self.tasks, &mut self.waiting, &mut self.public_waiting, reader);
     }
 }
 
 impl Redact for control::ClusterUpdate {
     fn redact(&mut self, reader: &Principal) {
         self.cluster.iter_mut().for_each(|cluster| cluster.redact(reader));
+        self.nodes.iter_mut().for_each(|node| node.redact(reader));
+        self.events.iter_mut().for_each(|event| event.redact(reader));
         self.services.iter_mut().for_each(|service| service.redact(reader));
-        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+        redact_tasks(&mut self.tasks, &mut self.waiting, &mut self.public_waiting, reader);
     }
 }
 
 impl Redact for node::WaitContainerResponse {
     fn redact(&mut self, _: &Principal) {
-        self.error.iter_mut().for_each(hide_output);
+        drop_optional_private(&mut self.error, self.public_error.as_deref());
+    }
+}
+
+impl Redact for types::VolumeMove {
+    /// The error may name files in the volume. Only the phase is public.
+    fn redact(&mut self, _: &Principal) {
+        drop_private(&mut self.error, "");
+    }
+}
+
+impl Redact for types::MoveReport {
+    fn redact(&mut self, _: &Principal) {
+        drop_private(&mut self.error, "");
+    }
+}
+
+impl Redact for types::AuditEvent {
+    fn redact(&mut self, _: &Principal) {
+        self.attributes.get_mut("error").into_iter().for_each(hide);
+    }
+}
+
+impl Redact for image::ImagePull {
+    /// The reason may quote a registry's response or a signed URL.
+    fn redact(&mut self, _: &Principal) {
+        drop_optional_private(&mut self.retry_reason, Some("retrying after an error"));
     }
 }
 
@@ -193,7 +235,7 @@ impl Redact for node::Container {
         self.spec.iter_mut().for_each(hide_container_values);
         self.attach_config.iter_mut().for_each(|config| config.verbatim.clear());
         self.health_log.iter_mut().for_each(|result| hide(&mut result.output));
-        self.error.iter_mut().for_each(hide_output);
+        drop_optional_private(&mut self.error, self.public_error.as_deref());
         hide_config_hash(&mut self.labels);
     }
 }

@@ -16,7 +16,7 @@ pub fn find(operation: &str) -> Option<Rule> {
 pub const TABLE: &[(&str, Rule)] = &[
     // Cluster state. The leader limits a deployer to its stacks.
     ("/orca.control.v1.Control/GetCluster", VIEWER.redact::<control::GetClusterResponse>()),
-    ("/orca.control.v1.Control/WatchAuditLog", VIEWER),
+    ("/orca.control.v1.Control/WatchAuditLog", VIEWER.redact::<api::types::AuditEvent>()),
     ("/orca.control.v1.Control/ListReleases", VIEWER),
     ("/orca.control.v1.Control/GetRelease", VIEWER.redact::<api::types::Release>()),
     ("/orca.control.v1.Control/ListSecrets", VIEWER),
@@ -28,7 +28,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/WatchCluster", VIEWER.redact::<control::ClusterUpdate>()),
     ("/orca.control.v1.Control/LocateContainer", VIEWER),
     ("/orca.control.v1.Control/ListRoutes", VIEWER),
-    ("/orca.control.v1.Control/ListClusterVolumes", VIEWER),
+    ("/orca.control.v1.Control/ListClusterVolumes", VIEWER.redact::<control::ListClusterVolumesResponse>()),
     ("/orca.control.v1.Control/ApplyStack", DEPLOYER),
     ("/orca.control.v1.Control/RemoveStack", DEPLOYER),
     ("/orca.control.v1.Control/ControlTasks", DEPLOYER),
@@ -136,7 +136,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.files.v1.Files/Commit", ADMIN.audited()),
     // Images and registries.
     ("/orca.image.v1.Images/History", VIEWER.redact::<image::HistoryResponse>()),
-    ("/orca.image.v1.Images/ListPulls", VIEWER),
+    ("/orca.image.v1.Images/ListPulls", VIEWER.redact::<image::ListPullsResponse>()),
     ("/orca.image.v1.Images/GetRegistries", VIEWER.redact::<image::GetRegistriesResponse>()),
     ("/orca.image.v1.Images/Pull", DEPLOYER.restrict::<image::PullRequest>().audited()),
     ("/orca.image.v1.Images/Resolve", DEPLOYER),

@@ -100,20 +100,25 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
     let release = message!(types::Release { services: Vec::from_iter(spec.clone()) });
     let previous = Some(message!(types::Revision { spec: spec.clone() }));
-    let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
-    let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
+    let probe = CANARY.to_owned();
+    let error = Some(probe.clone());
     let failed = Some(message!(types::CanaryStatus { reason: probe.clone() }));
     let update =
         Some(message!(types::UpdateStatus { message: probe.clone(), reason: Some(probe.clone()), canary: failed }));
     let run = message!(types::JobRun { status: Some(message!(types::RunStatus { message: probe.clone() })) });
     let runs = Some(message!(types::JobRuns { history: vec![run] }));
     let services = vec![message!(types::Service { spec, previous, update, runs })];
-    let status = Some(message!(types::TaskStatus { message: probe.clone(), error: error.clone() }));
+    let status = Some(message!(types::TaskStatus { error: error.clone() }));
     let spec = Some(message!(types::TaskSpec { container: container.clone() }));
     let tasks = vec![message!(types::Task { spec, status })];
     let waiting = BTreeMap::from([(String::new(), probe)]);
-    let watched =
-        message!(control::ClusterUpdate { services: services.clone(), tasks: tasks.clone(), waiting: waiting.clone() });
+    let public_waiting = BTreeMap::from([(String::new(), "db has failed".to_owned())]);
+    let watched = message!(control::ClusterUpdate {
+        services: services.clone(),
+        tasks: tasks.clone(),
+        waiting: waiting.clone(),
+        public_waiting: public_waiting.clone()
+    });
     let health_log = vec![message!(node::HealthcheckResult { output: CANARY.into() })];
     let container =
         message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log, error });
@@ -124,7 +129,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
         ("/ListServices", message!(control::ListServicesResponse { services: services.clone() }).encode_to_vec()),
         ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
         ("/WatchCluster", watched.encode_to_vec()),
-        ("/WatchStack", message!(control::StackState { services, tasks, waiting }).encode_to_vec()),
+        ("/WatchStack", message!(control::StackState { services, tasks, waiting, public_waiting }).encode_to_vec()),
         ("/ListConfigs", message!(control::ListConfigsResponse { configs }).encode_to_vec()),
         ("/GetRelease", release.encode_to_vec()),
         ("/InspectContainer", container.encode_to_vec()),
@@ -159,6 +164,33 @@ async fn values_in_images_volumes_and_events_are_shown_only_to_admins() {
         assert!(reveals(Principal::new("root", Role::Admin), method, &message).await, "{method}");
         assert!(!reveals(deployer("shop"), method, &message).await, "{method}");
     }
+}
+
+#[tokio::test]
+async fn viewer_reads_only_the_public_part_of_errors() {
+    let viewer = || Principal::new("ann", Role::Viewer);
+    let error = || CANARY.to_owned();
+    let moves = vec![message!(types::VolumeMove { error: error() })];
+    let move_reports = vec![message!(types::MoveReport { error: error() })];
+    let nodes = vec![message!(types::Node { description: Some(message!(types::NodeDescription { move_reports })) })];
+    let event = message!(types::AuditEvent { attributes: canary("error") });
+    let pulls = vec![message!(image::ImagePull { retry_reason: Some(error()) })];
+
+    for (method, message) in [
+        ("/ListClusterVolumes", message!(control::ListClusterVolumesResponse { moves }).encode_to_vec()),
+        ("/GetCluster", message!(control::GetClusterResponse { nodes: nodes.clone() }).encode_to_vec()),
+        ("/WatchAuditLog", event.encode_to_vec()),
+        ("/WatchCluster", message!(control::ClusterUpdate { nodes, events: vec![event] }).encode_to_vec()),
+        ("/ListPulls", message!(image::ListPullsResponse { pulls }).encode_to_vec()),
+        ("/WaitContainer", message!(node::WaitContainerResponse { error: Some(error()) }).encode_to_vec()),
+    ] {
+        assert!(reveals(Principal::new("root", Role::Admin), method, &message).await, "{method}");
+        assert!(!reveals(viewer(), method, &message).await, "{method}");
+    }
+
+    let mut container = message!(node::Container { error: Some(error()), public_error: Some("no such image".into()) });
+    redact::Redact::redact(&mut container, &viewer());
+    assert_eq!(container.error.as_deref(), Some("no such image"));
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub(super) fn canary(service: &model::Service) -> Option<Canary> {
 
     let status = service.canary().map(|status| CanaryStatus {
         phase: status.phase.as_str(),
-        reason: status.reason.clone(),
+        reason: status.reason.to_string(),
         stable: traffic(&status.evidence.stable),
         canary: traffic(&status.evidence.canary),
     });

@@ -33,7 +33,7 @@ fn run(run: &model::JobRun) -> JobRun {
         finished_at: time(run.finished_at),
         state: run.status.state.as_str(),
         exit_code: run.status.exit_code,
-        message: run.status.message.clone(),
+        message: run.status.message.to_string(),
     }
 }
 

@@ -91,7 +91,7 @@ fn update_status(update: &model::UpdateStatus) -> UpdateStatus {
     UpdateStatus {
         state: update.state.as_str().into(),
         started_at: update.started_at.to_rfc3339(),
-        message: update.message.clone(),
+        message: update.message.to_string(),
         completed_at: update.completed_at.is_set().then(|| update.completed_at.to_rfc3339()),
     }
 }

@@ -87,7 +87,7 @@ fn status(status: &model::TaskStatus) -> TaskStatus {
         timestamp: status.at.to_rfc3339(),
         state: status.state.to_string(),
         message: status.message.clone(),
-        err: status.error.clone(),
+        err: status.error.as_deref().map(str::to_owned),
         container_status: status.container.as_ref().map(|container| ContainerStatus {
             container_id: container.id.to_string(),
             pid: container.pid.unwrap_or(0),

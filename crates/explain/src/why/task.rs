@@ -287,7 +287,7 @@ mod tests {
             let mut task = task(1, 1, None);
             let killed = container(ContainerPhase::Running, 0);
             let container = Some(ContainerStatus { health, exit_code: None, oom_killed: false, ..killed });
-            let error = error.map(str::to_owned);
+            let error = error.map(model::ErrorText::public);
             let message = message.to_owned();
             task.status = TaskStatus { error, message, container, ..task.status };
             Objects::default().explain(&task).split_once("; ").unwrap().1.to_owned()

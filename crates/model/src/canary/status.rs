@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::string_enum;
 use crate::proxy::{LATENCY_BOUNDS_MICROS, RequestCounts};
-use crate::{Timestamp, UpdateState, UpdateStatus};
+use crate::{ErrorText, Timestamp, UpdateState, UpdateStatus};
 
 /// The status of a canary release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct CanaryStatus {
     pub observed_since: Timestamp,
     pub evidence: CanaryEvidence,
     /// Why the release entered its phase. Empty until there is a verdict.
-    pub reason: String,
+    pub reason: ErrorText,
 }
 
 /// The phase of a canary release.
@@ -66,17 +66,18 @@ impl CanaryPhase {
 
 impl UpdateStatus {
     /// Moves the update's canary to `phase`. The update is paused if the canary is inconclusive.
-    pub fn with_canary_phase(mut self, phase: CanaryPhase, reason: &str) -> Self {
+    pub fn with_canary_phase(mut self, phase: CanaryPhase, reason: impl Into<ErrorText>) -> Self {
+        let reason: ErrorText = reason.into();
         self.state = if phase == CanaryPhase::Inconclusive { UpdateState::Paused } else { UpdateState::Updating };
         self.reason = None;
         self.message = match phase {
             CanaryPhase::Observing => "canary in progress".into(),
             CanaryPhase::Waiting => "canary waiting for promotion".into(),
-            CanaryPhase::Inconclusive => format!("update paused: {reason}"),
-            _ => format!("canary {phase}, update in progress"),
+            CanaryPhase::Inconclusive => reason.quote(|reason| format!("update paused: {reason}")),
+            _ => ErrorText::public(format!("canary {phase}, update in progress")),
         };
         if let Some(canary) = &mut self.canary {
-            (canary.phase, canary.reason) = (phase, reason.into());
+            (canary.phase, canary.reason) = (phase, reason);
         }
         self
     }

@@ -30,7 +30,7 @@ fn waiting(what: &str) -> DependencyStatus {
 }
 
 fn failed_with(what: &str) -> DependencyStatus {
-    DependencyStatus::Failed(what.into())
+    DependencyStatus::Failed(model::ErrorText::public(what))
 }
 
 #[test]
@@ -89,6 +89,15 @@ fn service_completed_waits_for_exit_code_zero() {
 
     world.exit(&world.task("db"), TaskState::Complete, 0);
     assert!(web_dependency_status(&world).is_met());
+}
+
+#[test]
+fn private_error_of_a_dependency_stays_private() {
+    let mut world = app(dependency(DependencyCondition::ServiceStarted));
+    world.report(&world.task("db"), TaskState::Rejected, |status| status.error = Some("hunter2".to_owned().into()));
+
+    let reason = model::ErrorText::with_detail("db was rejected by its node", "hunter2");
+    assert_eq!(web_dependency_status(&world), DependencyStatus::Failed(reason));
 }
 
 #[test]

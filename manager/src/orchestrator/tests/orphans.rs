@@ -209,7 +209,10 @@ fn rolled_back_service_restarts_despite_the_failed_migration() {
     let mut world = migrating(web.clone(), web);
     end_migration(&mut world, 1);
     world.finish();
-    assert_eq!(super::revisions::status(&world, "web").message, "rollback completed: migrate exited with code 1");
+    assert_eq!(
+        super::revisions::status(&world, "web").message.to_string(),
+        "rollback completed: migrate exited with code 1"
+    );
 
     world.update("web", |spec| spec.force_update += 1);
     world.finish();

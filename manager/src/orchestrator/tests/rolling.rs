@@ -73,7 +73,7 @@ fn fail(world: &mut TestCluster, state: TaskState) -> Task {
     // A failed task has used up its restarts. It would be retried if its container had never run.
     let exited = crate::test_fixture::container(model::ContainerPhase::Exited, Health::None);
     world.report(&task, state, |status| {
-        status.error = Some("no such image".into());
+        status.error = Some("no such image".to_owned().into());
         status.container = (state == TaskState::Failed).then_some(exited);
     });
     task
@@ -152,6 +152,7 @@ fn failure_pauses_update_and_keeps_old_tasks() {
         assert_eq!(update.state, UpdateState::Paused);
         assert!(update.message.contains(&failed.id.to_string()), "{update:?}");
         assert!(update.message.ends_with("no such image"), "{update:?}");
+        assert!(update.message.summary().unwrap().ends_with(model::REDACTED), "{update:?}");
 
         world.converge();
         assert_eq!(serving_with_image(&world, "orca/demo"), 3, "the old tasks keep running");

@@ -1,7 +1,9 @@
 //! Starts, promotes and aborts canary releases, and stores their evidence.
 
 use model::proxy::CanaryStats;
-use model::{CanaryEvidence, CanaryPhase, CanaryStatus, Revision, RouteSpec, Service, ServiceId, ServiceSpec};
+use model::{
+    CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Revision, RouteSpec, Service, ServiceId, ServiceSpec,
+};
 
 use super::{ApplyError, Draft};
 use crate::state::Event;
@@ -88,10 +90,11 @@ impl Draft<'_> {
 }
 
 /// Returns the status of the service's canary after a rollback. `failed` is the reason of an automatic rollback.
-pub(super) fn rolled_back(service: &Service, failed: Option<&str>) -> Option<Box<CanaryStatus>> {
+pub(super) fn rolled_back(service: &Service, failed: Option<&ErrorText>) -> Option<Box<CanaryStatus>> {
     let canary = service.stable().and(service.canary())?.clone();
     let phase = if failed.is_some() { CanaryPhase::Failed } else { CanaryPhase::Aborted };
-    Some(Box::new(CanaryStatus { phase, reason: failed.unwrap_or("requested by a user").into(), ..canary }))
+    let reason = failed.cloned().unwrap_or_else(|| "requested by a user".into());
+    Some(Box::new(CanaryStatus { phase, reason, ..canary }))
 }
 
 /// Checks that the stable tasks keep working during the service's canary release, and that their routes fit the canary.

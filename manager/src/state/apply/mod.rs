@@ -176,7 +176,7 @@ impl Draft<'_> {
                 self.within_cluster_limit([&**spec], |draft| draft.update_service(*service, spec, *expected_version))
             }
             Command::RollbackService { service, failed, expected_version } => {
-                self.rollback_service(*service, failed.as_deref(), *expected_version)
+                self.rollback_service(*service, failed.as_ref(), *expected_version)
             }
             Command::AdvanceSchedule { service, step, revision } => self.advance_schedule(*service, *step, *revision),
             Command::SetRunStatus { service, run, status, revision } => {

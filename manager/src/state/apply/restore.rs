@@ -252,7 +252,8 @@ impl Draft<'_> {
     }
 
     fn fail(&mut self, task: &Task, error: String) {
-        let status = TaskStatus { state: TaskState::Failed, at: self.now, error: Some(error), ..task.status.clone() };
+        let error = Some(model::ErrorText::public(error));
+        let status = TaskStatus { state: TaskState::Failed, at: self.now, error, ..task.status.clone() };
         self.put_task(Task { status, ..task.clone() });
     }
 

@@ -240,7 +240,7 @@ fn push_run(runs: &mut JobRuns, run: JobRun) {
     runs.history.push(JobRun { number: runs.last_number, ..run });
 }
 
-fn cancel_unfinished(runs: &mut JobRuns, reason: &str, now: Timestamp) {
+fn cancel_unfinished(runs: &mut JobRuns, reason: &'static str, now: Timestamp) {
     for run in runs.history.iter_mut().filter(|run| !run.status.state.is_finished()) {
         (run.status, run.finished_at) = (RunStatus::new(RunState::Cancelled, reason), now);
     }

@@ -1,6 +1,8 @@
 //! Commands on individual services: create, update, roll back and remove.
 
-use model::{Revision, RevisionOutcome, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus};
+use model::{
+    ErrorText, Revision, RevisionOutcome, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus,
+};
 
 use super::handover::Unclaimed;
 use super::scale_down::slots_after;
@@ -98,7 +100,7 @@ impl Draft<'_> {
     pub(super) fn rollback_service(
         &mut self,
         id: ServiceId,
-        failed: Option<&str>,
+        failed: Option<&ErrorText>,
         expected_version: u64,
     ) -> Result<(), ApplyError> {
         let before = self.service_at_version(id, expected_version)?;
@@ -125,7 +127,7 @@ impl Draft<'_> {
         let mut update = self.start_update(id, UpdateState::RollbackStarted);
         update.canary.clone_from(&canary);
         if let Some(reason) = failed {
-            update = update.with_reason(reason);
+            update = update.with_reason(reason.clone());
         }
         let Revision { mut spec, spec_version, .. } = *previous;
         // Revisions that differ only in their constraints share a version, and so would skip the rolling update.
@@ -161,7 +163,10 @@ impl Draft<'_> {
             // An automatic rollback has no caller to return the error to. Pause the update and record the reason.
             (Err(error), Some(reason)) => {
                 self.state = backup;
-                let message = format!("{reason}; the service cannot be rolled back: {error}");
+                // The error may quote a value of the previous spec.
+                let (full, public) =
+                    reason.quote(|reason| format!("{reason}; the service cannot be rolled back")).into_parts();
+                let message = ErrorText::summarized(&public, format!("{full}: {error}"));
                 let begun = before.update.clone();
                 let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, self.now));
                 let canary = canary.or(begun.canary);

@@ -251,7 +251,8 @@ impl Command {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::UpdateService { service, spec: Box::new(required(spec, "spec")?), expected_version }
             }
-            Wire::RollbackService(wire::RollbackService { service, automatic, reason }) => {
+            Wire::RollbackService(wire::RollbackService { service, automatic, reason, public_reason }) => {
+                let reason = model::ErrorText::from_parts(reason, public_reason);
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::RollbackService { service, failed: automatic.then_some(reason), expected_version }
             }

@@ -170,10 +170,13 @@ impl Command {
             }
             Command::RecordCanary(stats) => Wire::RecordCanary((*stats).into()),
             Command::RollbackService { service, failed, expected_version } => {
+                let automatic = failed.is_some();
+                let (reason, public_reason) = failed.unwrap_or_default().into_parts();
                 Wire::RollbackService(wire::RollbackService {
                     service: Some(object(service, expected_version)),
-                    automatic: failed.is_some(),
-                    reason: failed.unwrap_or_default(),
+                    automatic,
+                    reason,
+                    public_reason,
                 })
             }
             Command::AdvanceSchedule { service, step: ScheduleStep { to, is_due, missed }, revision } => {

@@ -215,8 +215,8 @@ impl ConvergenceTracker {
             {
                 let report = canary::report(service);
                 let reported = report.is_some().then_some(service.id);
-                let why =
-                    report.or_else(|| update.reason.clone()).map(|reason| format!(": {reason}")).unwrap_or_default();
+                let reason = report.as_deref().or(update.reason.as_deref());
+                let why = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
                 let message = format!("service {name}: the update failed and was rolled back{why}");
                 Some(Convergence::Failed(WaitError::RolledBack(message, reported)))
             }
@@ -493,7 +493,7 @@ pub mod tests {
     #[test]
     fn rollback_error_includes_its_cause() {
         let mut tracker = ConvergenceTracker::new(5, Operation::Update);
-        let mut view = |state, reason: &str| {
+        let mut view = |state, reason: &'static str| {
             let update =
                 Some(UpdateStatus { reason: Some(reason.into()), ..UpdateStatus::started(state, Timestamp(1)) });
             let meta = Meta { version: 6, ..Meta::default() };

@@ -159,7 +159,7 @@ fn restarts(task: &Task) -> u32 {
 /// Returns the reason why the last run of the task ended.
 fn exit_reason(task: &Task) -> String {
     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
-    task.status.error.clone().unwrap_or_else(|| match code {
+    task.status.error.as_deref().map(str::to_owned).unwrap_or_else(|| match code {
         Some(code) => format!("container exited with code {code}"),
         None => "task failed".into(),
     })

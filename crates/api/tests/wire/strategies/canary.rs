@@ -37,7 +37,7 @@ prop_compose! {
         phase in one_of(&[CanaryPhase::Starting, CanaryPhase::Inconclusive, CanaryPhase::Aborted]),
         observed_since in any::<i64>().prop_map(Timestamp),
         (stable, canary) in (counts(), counts()),
-        reason in "[a-z ]{0,12}",
+        reason in super::error_text(),
     ) -> CanaryStatus {
         CanaryStatus { release, phase, observed_since, evidence: CanaryEvidence { stable, canary }, reason }
     }

@@ -28,6 +28,10 @@ fn text() -> BoxedStrategy<String> {
     "\\PC{0,6}".boxed()
 }
 
+fn error_text() -> BoxedStrategy<model::ErrorText> {
+    (text(), text()).prop_map(|(full, public)| model::ErrorText::from_parts(full, public)).boxed()
+}
+
 fn texts() -> BoxedStrategy<Vec<String>> {
     few(text())
 }

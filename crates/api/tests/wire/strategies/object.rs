@@ -111,8 +111,8 @@ prop_compose! {
         state in one_of(&[UpdateState::Updating, UpdateState::Paused, UpdateState::RollbackCompleted]),
         started_at in timestamp(),
         completed_at in timestamp(),
-        message in text(),
-        reason in proptest::option::of(text()),
+        message in super::error_text(),
+        reason in maybe(super::error_text()),
         canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
         UpdateStatus { state, started_at, completed_at, message, reason, canary }
@@ -272,7 +272,7 @@ prop_compose! {
         revision in any::<u64>(),
         at in timestamp(),
         message in text(),
-        error in maybe(text()),
+        error in maybe(super::error_text()),
         container in maybe(container_status()),
         volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
         has_anonymous_volume in any::<bool>(),

@@ -18,7 +18,7 @@ prop_compose! {
 prop_compose! {
     fn job_run()(
         (number, request, exit_code) in any::<(u64, u64, Option<i32>)>(),
-        (scheduled_at, started_at, finished_at, message) in (timestamp(), timestamp(), timestamp(), text()),
+        (scheduled_at, started_at, finished_at, message) in (timestamp(), timestamp(), timestamp(), error_text()),
         state in one_of(&[Queued, Running, Succeeded, Failed, TimedOut, Cancelled, Missed]),
     ) -> JobRun {
         let status = RunStatus { state, exit_code, message };

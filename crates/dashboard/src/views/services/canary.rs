@@ -57,7 +57,7 @@ impl Canary {
         let status = service.canary()?;
         Some(Self {
             phase: status.phase,
-            reason: status.reason.clone(),
+            reason: status.reason.to_string(),
             observed_since: millis(status.observed_since),
             trial: trial(snapshot, service),
             evidence: [evidence("stable", &status.evidence.stable), evidence("canary", &status.evidence.canary)],

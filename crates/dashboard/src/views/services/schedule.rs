@@ -78,7 +78,7 @@ fn run(run: &JobRun, task: Option<&Task>) -> Run {
         number: run.number,
         state: run.status.state.as_str(),
         exit_code: run.status.exit_code,
-        message: run.status.message.clone(),
+        message: run.status.message.to_string(),
         manual: !run.scheduled_at.is_set(),
         started_at: millis(run.started_at),
         finished_at: millis(run.finished_at),

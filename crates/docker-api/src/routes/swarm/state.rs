@@ -122,7 +122,7 @@ pub async fn services(engine: &mut Engine) -> Result<Vec<Service>> {
 pub async fn tasks(engine: &mut Engine, request: ListTasksRequest) -> Result<Vec<Task>> {
     let mut list = engine.control.tasks(request).await?;
     for task in list.tasks.iter_mut().filter(|task| task.status.error.is_none()) {
-        task.status.error = list.waiting.remove(&task.id.to_string());
+        task.status.error = list.waiting.remove(&task.id.to_string()).map(Into::into);
     }
     Ok(list.tasks)
 }

@@ -448,7 +448,7 @@ pub fn service_commands() -> Vec<Command> {
     let spec = rolling_spec();
     let expected_version = 20;
     let global = ServiceSpec { mode: ServiceMode::Global, ..spec.clone() };
-    let failed = Some("it ended with code 1".to_owned());
+    let failed = Some(model::ErrorText::with_detail("it ended with code 1", "no database"));
     vec![
         Command::CreateService { spec: Box::new(spec), ids: IDS },
         Command::UpdateService { service: SERVICE, spec: Box::new(global), expected_version },
