@@ -10,6 +10,7 @@ use model::shim::{API_SOCKET_FILE, IdMap};
 use model::user::UserDatabase;
 use model::{Assignments, FileTarget, Propagation, Setting, TemplateContext};
 use rustix::fs::Mode;
+use template::Budget;
 
 use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, write_payload};
@@ -240,7 +241,7 @@ fn render_template(
     text: &[u8],
     record: &ContainerRecord,
     context: &MountContext<'_>,
-    budget: &mut usize,
+    budget: &mut Budget,
 ) -> Result<Vec<u8>> {
     let contents = context.contents;
     let task = record.task.and_then(|task| contents.tasks.get(&task.task));
@@ -284,7 +285,7 @@ pub fn payloads_exist(paths: &Paths, record: &ContainerRecord) -> bool {
 }
 
 fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
-    let mut budget = templated::RENDERED_MAX;
+    let mut budget = Budget::new(templated::RENDERED_MAX);
     let prepare_one = |(index, file): (usize, &model::SecretFile)| {
         let (dir, name) = secret_location(context.paths, record, index);
         let path = match secret_content(record, index, context.contents) {
@@ -305,7 +306,7 @@ fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<M
 }
 
 fn configs(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
-    let mut budget = templated::RENDERED_MAX;
+    let mut budget = Budget::new(templated::RENDERED_MAX);
     let prepare_one = |(index, file): (usize, &model::ConfigFile)| {
         let (dir, name) = config_location(context.paths, record, index);
         let path = match config_content(record, index, context.contents) {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use model::{ContainerSpec, FileTarget, TemplateContext};
 use serde_json::json;
-use template::{FunctionMode, MissingField, Template, Value};
+use template::{Budget, FunctionMode, MissingField, Template, Value};
 
 use crate::{Error, Result};
 
@@ -29,7 +29,7 @@ pub struct RenderContext<'a> {
 }
 
 /// Renders a template. Secrets and configs that it includes are inserted verbatim, even if they are templates
-/// themselves. Subtracts the size of the output from `budget`, which is what remains of [`RENDERED_MAX`].
+/// themselves. The container's files of one kind share `budget`, which allows [`RENDERED_MAX`] bytes of output.
 ///
 /// # Errors
 /// Returns [`Error::Template`], which names the file and never includes secret data.
@@ -38,9 +38,10 @@ pub fn render(
     name: &str,
     text: &[u8],
     context: &RenderContext<'_>,
-    budget: &mut usize,
+    budget: &mut Budget,
 ) -> Result<Vec<u8>> {
-    let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
+    // An error can quote megabytes that the template has generated.
+    let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason: format!("{reason:.1000}") };
     let text = std::str::from_utf8(text).map_err(|_| failed("the template is not text (invalid UTF-8)".into()))?;
     let template = Template::parse_with(text, &["env", "secret", "config"]);
     let template = template.map_err(|error| failed(error.to_string()))?;
@@ -51,10 +52,12 @@ pub fn render(
         })
     };
 
-    let rendered = template.execute(&data(context), MissingField::Key, FunctionMode::Lookup(&find));
+    let rendered = template.execute_within(&data(context), MissingField::Key, FunctionMode::Lookup(&find), budget);
+    if budget.is_output_exceeded() {
+        return Err(failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20)));
+    }
+
     let rendered = rendered.map_err(|error| failed(cut_at_values(error.to_string(), &values.borrow())))?;
-    let too_large = || failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20));
-    *budget = budget.checked_sub(rendered.len()).ok_or_else(too_large)?;
     Ok(rendered.into_bytes())
 }
 
@@ -140,10 +143,10 @@ mod tests {
     }
 
     fn render_text(text: &str) -> Result<String, String> {
-        render_within(text, &mut 1000)
+        render_within(text, &mut Budget::new(1000))
     }
 
-    fn render_within(text: &str, budget: &mut usize) -> Result<String, String> {
+    fn render_within(text: &str, budget: &mut Budget) -> Result<String, String> {
         let names = TemplateContext {
             node_hostname: "one".into(),
             node_architecture: "x86_64".into(),
@@ -182,7 +185,7 @@ mod tests {
     #[test]
     fn output_is_limited_across_files() {
         let text = "{{range 6}}x{{end}}";
-        let mut budget = 10;
+        let mut budget = Budget::new(10);
         assert_eq!(render_within(text, &mut budget).unwrap(), "xxxxxx");
         assert!(render_within(text, &mut budget).unwrap_err().contains("templated configs exceed"));
     }
@@ -205,6 +208,8 @@ mod tests {
         let context = TemplateContext::default();
         let none = |_: usize| None;
         let context = RenderContext { spec: &spec(), names: &context, secret: &none, config: &none };
-        assert!(render("config", "c", &[0xff], &context, &mut 1).unwrap_err().to_string().contains("not text"));
+        assert!(
+            render("config", "c", &[0xff], &context, &mut Budget::new(1)).unwrap_err().to_string().contains("not text")
+        );
     }
 }

@@ -4,9 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use template::{FunctionMode, MissingField, Template, Value};
+use template::{Budget, FunctionMode, MissingField, Template, Value};
 
 use crate::{ContainerSpec, MountSource, ServiceEndpoint, Task};
+
+/// The maximum total size in bytes of the labels that are inserted into one spec. Further placeholders stay unchanged.
+const INSERTED_LABELS_MAX: usize = 1 << 20;
 
 /// The values of the template placeholders for one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -68,18 +71,22 @@ impl TemplateContext {
 
     /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
     pub fn expand_spec(&self, container: &mut ContainerSpec) {
-        let fill = |text: &mut String| {
+        let mut budget = Budget::new(INSERTED_LABELS_MAX);
+        let mut fill = |text: &mut String| {
             if text.contains("{{") {
-                *text = self.expand(text);
+                *text = self.expand_within(text, &mut budget);
             }
         };
 
-        container.env.values_mut().chain(&mut container.hostname).for_each(fill);
+        container.env.values_mut().chain(&mut container.hostname).for_each(&mut fill);
         for mount in &mut container.mounts {
             fill(&mut mount.target);
             match &mut mount.source {
                 MountSource::Volume { name, spec, .. } => {
-                    name.iter_mut().chain(spec.labels.values_mut()).chain(spec.driver_opts.values_mut()).for_each(fill);
+                    name.iter_mut()
+                        .chain(spec.labels.values_mut())
+                        .chain(spec.driver_opts.values_mut())
+                        .for_each(&mut fill);
                 }
                 MountSource::Bind { path, .. } => fill(path),
                 MountSource::Tmpfs { .. } | MountSource::Image { .. } | MountSource::VolumesOf { .. } => {}
@@ -90,21 +97,22 @@ impl TemplateContext {
     /// Replaces the known placeholders in `text`. Other text in braces is left unchanged, because applications may use
     /// their own templates.
     pub fn expand(&self, text: &str) -> String {
-        let mut expanded = String::with_capacity(text.len());
-        let mut rest = text;
-        while let Some(begin) = rest.find("{{") {
-            expanded.push_str(&rest[..begin]);
-            rest = &rest[begin..];
-            let known = rest.find("}}").and_then(|end| Some((end + 2, self.value(rest[2..end].trim())?)));
-            // Advance by one brace, because the next brace may start a template.
-            let (length, value) = known.unwrap_or((1, Cow::Borrowed("{")));
-            expanded.push_str(&value);
-            rest = &rest[length..];
-        }
-        expanded + rest
+        self.expand_within(text, &mut Budget::new(INSERTED_LABELS_MAX))
     }
 
-    fn value(&self, name: &str) -> Option<Cow<'_, str>> {
+    fn expand_within(&self, text: &str, budget: &mut Budget) -> String {
+        let mut expanded = String::with_capacity(text.len());
+        for part in text.split_inclusive("}}") {
+            let action = part.strip_suffix("}}").and_then(|part| part.rsplit_once("{{"));
+            match action.and_then(|(before, name)| Some((before, self.value(name.trim(), budget)?))) {
+                Some((before, value)) => expanded.extend([before, &*value]),
+                None => expanded.push_str(part),
+            }
+        }
+        expanded
+    }
+
+    fn value(&self, name: &str, budget: &mut Budget) -> Option<Cow<'_, str>> {
         let text: &str = match name {
             // Orca runs on no other operating system.
             ".Node.Platform.OS" => "linux",
@@ -116,17 +124,21 @@ impl TemplateContext {
             ".Task.ID" => &self.task_id,
             ".Task.Name" => &self.task_name,
             ".Task.Slot" => &self.task_slot,
-            _ if name.contains(".Service.Labels") => return self.expand_labels(name).map(Cow::Owned),
+            _ if name.contains(".Service.Labels") => return self.expand_labels(name, budget).map(Cow::Owned),
             _ => return None,
         };
         Some(Cow::Borrowed(text))
     }
 
     /// Evaluates a Go template action on the service's labels.
-    fn expand_labels(&self, action: &str) -> Option<String> {
-        let data = Value::from(&json!({ "Service": { "Labels": self.service_labels } }));
+    fn expand_labels(&self, action: &str, budget: &mut Budget) -> Option<String> {
+        if budget.is_exceeded() {
+            return None;
+        }
+
         let template = Template::parse(&format!("{{{{{action}}}}}")).ok()?;
-        template.execute(&data, MissingField::Key, FunctionMode::Standard).ok()
+        let data = Value::from(&json!({ "Service": { "Labels": self.service_labels } }));
+        template.execute_within(&data, MissingField::Key, FunctionMode::Standard, budget).ok()
     }
 }
 
@@ -135,6 +147,17 @@ mod tests {
     use super::*;
     use crate::{Mount, VolumeSpec};
     use proptest::prelude::*;
+
+    #[test]
+    fn inserted_labels_are_limited_across_a_spec() {
+        let labels = [("a".to_owned(), "x".repeat(INSERTED_LABELS_MAX / 4))];
+        let names = TemplateContext { service_labels: labels.into(), ..TemplateContext::default() };
+        let env = (0..100).map(|number| (format!("V{number}"), "{{.Service.Labels.a}}".to_owned()));
+        let mut container = ContainerSpec { env: env.collect(), ..ContainerSpec::default() };
+
+        names.expand_spec(&mut container);
+        assert_eq!(container.env.values().filter(|value| value.starts_with('x')).count(), 4);
+    }
 
     #[test]
     fn known_templates_are_replaced() {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::budget::Budget;
 use super::functions::{self, FunctionMode, Parameter};
 use super::lexer::line;
 use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::quote;
 use super::value::{NilKind, StructValue, Value};
-use super::{BYTES_PER_STEP, COPIES_MAX, DEPTH_MAX, Error, OUTPUT_MAX, SOURCE_BYTES_PER_STEP, STEPS_MAX, VALUES_MAX};
+use super::{BYTES_PER_STEP, DEPTH_MAX, Error, SOURCE_BYTES_PER_STEP, VALUES_MAX};
 
 /// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,12 @@ pub fn execute<'a>(
     data: &Value,
     missing: MissingField,
     functions: FunctionMode<'a>,
+    budget: &'a mut Budget,
 ) -> Result<String, Error> {
+    // Parsing the text and building the data are part of the cost.
+    budget.steps += text.len() / SOURCE_BYTES_PER_STEP;
+    budget.copied_bytes += data.size();
+
     let mut evaluator = Evaluator {
         text,
         blocks,
@@ -35,9 +41,7 @@ pub fn execute<'a>(
         variables: Vec::new(),
         out: String::new(),
         depth: 0,
-        steps: 0,
-        result_bytes: 0,
-        copied_bytes: 0,
+        budget,
     };
 
     evaluator.variables.push(("$".into(), data.clone()));
@@ -65,11 +69,7 @@ struct Evaluator<'a> {
     out: String,
     /// Nesting depth of node lists, including those of called templates.
     depth: usize,
-    steps: usize,
-    /// Total size in bytes of the values that functions have returned.
-    result_bytes: usize,
-    /// Total size in bytes of the values of commands and arguments.
-    copied_bytes: usize,
+    budget: &'a mut Budget,
 }
 
 impl<'a> Evaluator<'a> {
@@ -80,10 +80,9 @@ impl<'a> Evaluator<'a> {
         Err(Error(format!(":{}:{column}: executing {name} at <{what}>: {reason}", line(self.text, at))))
     }
 
-    /// Fails if the step, copy or output limit is exceeded, or if `bytes` exceeds the limit for values.
+    /// Fails if the budget is exceeded, or if `bytes` exceeds the limit for values.
     fn check_limits(&self, bytes: usize) -> Result<(), Error> {
-        if self.steps > STEPS_MAX || self.copied_bytes > COPIES_MAX || self.out.len() > OUTPUT_MAX || bytes > VALUES_MAX
-        {
+        if self.budget.is_exceeded() || bytes > VALUES_MAX {
             return Err(Error(format!("{}: exceeded maximum work", quote(self.name))));
         }
         Ok(())
@@ -91,8 +90,15 @@ impl<'a> Evaluator<'a> {
 
     /// Counts `value` towards the copy limit, and returns it.
     fn count_copy(&mut self, value: Value) -> Result<Value, Error> {
-        self.copied_bytes += value.size();
+        self.budget.copied_bytes += value.size();
         self.check_limits(0).map(|()| value)
+    }
+
+    fn write(&mut self, text: &str) -> Result<(), Error> {
+        self.budget.output_bytes += text.len();
+        self.check_limits(0)?;
+        self.out.push_str(text);
+        Ok(())
     }
 
     fn list(&mut self, nodes: &'a [Node], dot: &Value) -> Result<Flow, Error> {
@@ -113,14 +119,14 @@ impl<'a> Evaluator<'a> {
     }
 
     fn node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow, Error> {
-        self.steps += 1;
+        self.budget.steps += 1;
         self.check_limits(0)?;
         match node {
-            Node::Text(text) => self.out.push_str(text),
+            Node::Text(text) => self.write(text)?,
             Node::Action(pipe) => {
                 let value = self.pipe(pipe, dot)?;
                 if pipe.variables.is_empty() {
-                    self.out.push_str(&value.print());
+                    self.write(&value.print())?;
                 }
             }
             Node::If(branch) => return self.branch(branch, dot, false),
@@ -194,7 +200,7 @@ impl<'a> Evaluator<'a> {
 
     /// Executes one iteration of a `range`.
     fn iteration(&mut self, branch: &'a Branch, scope: usize, key: Value, item: Value) -> Result<Flow, Error> {
-        self.steps += 1 + branch.pipe.len / SOURCE_BYTES_PER_STEP;
+        self.budget.steps += 1 + branch.pipe.len / SOURCE_BYTES_PER_STEP;
         self.check_limits(0)?;
         let pipe = &branch.pipe;
         let values = match pipe.variables.len() {
@@ -216,7 +222,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn template(&mut self, at: usize, name: &'a str, pipe: Option<&'a Pipeline>, dot: &Value) -> Result<(), Error> {
-        self.steps += name.len() / SOURCE_BYTES_PER_STEP;
+        self.budget.steps += name.len() / SOURCE_BYTES_PER_STEP;
         let call = || Node::format_call(name, pipe);
         let Some(nodes) = self.blocks.get(name) else {
             return self.error(at, &call(), &format!("template {} not defined", quote(name)));
@@ -242,7 +248,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn pipe(&mut self, pipe: &Pipeline, dot: &Value) -> Result<Value, Error> {
-        self.steps += pipe.len / SOURCE_BYTES_PER_STEP;
+        self.budget.steps += pipe.len / SOURCE_BYTES_PER_STEP;
         let mut value = None;
         for command in &pipe.commands {
             let result = self.command(command, dot, value)?;
@@ -354,8 +360,8 @@ impl<'a> Evaluator<'a> {
         let value = functions::call(name, &values, self.functions).or_else(|reason| {
             self.error(command.at, &command.to_string(), &format!("error calling {name}: {reason}"))
         })?;
-        self.result_bytes = self.result_bytes.saturating_add(value.size());
-        self.check_limits(self.result_bytes)?;
+        self.budget.result_bytes += value.size();
+        self.check_limits(0)?;
         Ok(value)
     }
 
@@ -400,7 +406,7 @@ impl<'a> Evaluator<'a> {
         dot: &Value,
     ) -> Result<Value, Error> {
         let Some((final_name, before)) = names.split_last() else { return Ok(receiver) };
-        self.steps += receiver.size() / BYTES_PER_STEP;
+        self.budget.steps += receiver.size() / BYTES_PER_STEP;
         let mut value = receiver;
         for name in before {
             value = self.field(operand, value, name, false)?;

@@ -1,6 +1,6 @@
 //! Splits a template into tokens.
 
-use super::Error;
+use super::{Error, TOKENS_MAX};
 
 /// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +135,10 @@ impl<'a> Lexer<'a> {
 
         self.push(TokenKind::Open, open);
         loop {
+            if self.tokens.len() > TOKENS_MAX {
+                return self.error(&format!("more than {TOKENS_MAX} tokens"));
+            }
+
             let rest = self.rest();
             if let Some(blanks) = closing_trim(rest) {
                 self.at += blanks;

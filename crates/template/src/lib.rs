@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod budget;
 mod call_error;
 mod compare;
 mod escape;
@@ -27,6 +28,7 @@ mod value;
 /// A callback that implements custom template functions. Receives the function name and its single string argument.
 pub type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 
+pub use budget::Budget;
 pub use evaluate::MissingField;
 pub use functions::FunctionMode;
 pub use value::Value;
@@ -36,17 +38,20 @@ use std::collections::BTreeMap;
 /// Maximum nesting depth of parentheses, blocks and template calls.
 const DEPTH_MAX: usize = 100;
 
+/// Maximum number of tokens. A token of one byte can take hundreds of bytes in the syntax tree.
+const TOKENS_MAX: usize = 100_000;
+
 /// Maximum number of nodes executed, so that loops and recursive templates terminate.
 const STEPS_MAX: usize = 1_000_000;
 
 /// Maximum output size of one template, in bytes.
 const OUTPUT_MAX: usize = 64 << 20;
 
-/// Maximum size in bytes of the arguments of one function call, and of all function results in one execution.
+/// Maximum size in bytes of the arguments of one function call, and of all function results of one [`Budget`].
 const VALUES_MAX: usize = 16 << 20;
 
-/// Maximum total size in bytes of the values of all commands and arguments in one execution. Variables and blocks hold
-/// copies of these values.
+/// Maximum total size in bytes of the values of all commands and arguments of one [`Budget`]. Variables and blocks
+/// hold copies of these values.
 const COPIES_MAX: usize = 64 << 20;
 
 /// The number of bytes that a field lookup may copy for the cost of one step.
@@ -94,6 +99,20 @@ impl Template {
     /// # Errors
     /// Fails if a field does not exist, a function fails, or a resource limit is exceeded.
     pub fn execute(&self, data: &Value, missing: MissingField, functions: FunctionMode<'_>) -> Result<String, Error> {
-        evaluate::execute(&self.text, &self.blocks, data, missing, functions)
+        self.execute_within(data, missing, functions, &mut Budget::default())
+    }
+
+    /// Executes the template like [`execute`](Self::execute), and charges its cost to `budget`, also if it fails.
+    ///
+    /// # Errors
+    /// Fails if a field does not exist, a function fails, or the budget is exceeded.
+    pub fn execute_within(
+        &self,
+        data: &Value,
+        missing: MissingField,
+        functions: FunctionMode<'_>,
+        budget: &mut Budget,
+    ) -> Result<String, Error> {
+        evaluate::execute(&self.text, &self.blocks, data, missing, functions, budget)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use super::{FunctionMode, MissingField, Template, Value};
+use super::{Budget, FunctionMode, MissingField, Template, Value};
 
 const GOLDEN: &str = include_str!("golden.txt");
 
@@ -175,6 +175,7 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
         ("{{$y := 1}}".repeat(1000), "variables"),
         (format!("{{{{range 9999}}}}{{{{$.Labels{}}}}}{{{{end}}}}", ".nope".repeat(9999)), "maximum work"),
         (format!("{{{{range ${} := 9999}}}}{{{{end}}}}", "x".repeat(9999)), "maximum work"),
+        ("{{1}}".repeat(40_000), "tokens"),
         (deep, "maximum template depth"),
         (format!("{long}{}", "{{$y := $x}}".repeat(100)), "maximum work"),
         (format!("{long}{}{}", "{{with $x}}".repeat(80), "{{end}}".repeat(80)), "maximum work"),
@@ -208,5 +209,18 @@ fn every_verb_accepts_a_large_width_and_precision() {
             let output = printf(&format!(r#""%+070000.70000{verb}" {value}"#));
             assert!(output.len() >= 70_000, "%{verb} of {value}");
         }
+    }
+}
+
+#[test]
+fn executions_share_their_budget() {
+    let comment = format!("{{{{/*{}*/}}}}", " ".repeat(1 << 20));
+    for text in ["output", "{{range 60000}}{{end}}", r#"{{$x := printf "%999999d" 1}}"#, comment.as_str()] {
+        let template = Template::parse(text).unwrap();
+        let mut budget = Budget::new(100);
+        let mut execute = || template.execute_within(&data(), MissingField::Key, FunctionMode::Standard, &mut budget);
+
+        assert!(execute().is_ok(), "{text:.40}");
+        assert!((0..20).any(|_| execute().is_err()), "{text:.40}");
     }
 }
