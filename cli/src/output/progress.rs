@@ -8,7 +8,7 @@ use model::{ContainerPhase, Health, Task, TaskId, TaskState};
 
 use super::options::{self, Style};
 use super::safe::SafeText;
-use super::table::printable;
+use super::table::{pad, printable};
 use super::terminal;
 
 /// Maximum number of containers to draw on a terminal. Failed and unfinished containers have priority.
@@ -105,8 +105,9 @@ impl Progress {
                 _ => "\x1b[33m⠿\x1b[0m",
             };
             let message: String = printable(&line.message).chars().take(columns.saturating_sub(width + 24)).collect();
+            let name = pad(name, width);
             let seconds = format!("{}.{}s", line.tenths / 10, line.tenths % 10);
-            text.control("\x1b[2K ").control(mark).push(&format!(" Container {name:width$}  {message:24} {seconds}\n"));
+            text.control("\x1b[2K ").control(mark).push(&format!(" Container {name}  {message:24} {seconds}\n"));
         }
 
         // Clear the rest of the screen, because a note can wrap and may now need fewer lines than before.

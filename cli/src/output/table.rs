@@ -7,6 +7,9 @@ const WIDTH_MIN: usize = 10;
 
 const PADDING: usize = 3;
 
+/// Maximum number of spaces after a cell. Without it, one huge cell would make every row as long.
+const SPACES_MAX: usize = 4096;
+
 /// A table with a header row.
 #[derive(Debug, Default)]
 pub struct Table {
@@ -63,11 +66,17 @@ fn line(cells: &[&str], widths: &[usize]) -> String {
     let mut text = String::new();
     for (index, cell) in cells.iter().enumerate() {
         let width = widths.get(index).copied().unwrap_or(0);
-        text.push_str(&format!("{cell:width$}"));
+        text.push_str(&pad(cell, width));
     }
     text.truncate(text.trim_end().len());
     text.push('\n');
     text
+}
+
+/// Appends up to [`SPACES_MAX`] spaces to make `text` `width` characters long. `format!` panics on a large width.
+pub fn pad(text: &str, width: usize) -> String {
+    let spaces = width.saturating_sub(text.chars().count()).min(SPACES_MAX);
+    format!("{text}{}", " ".repeat(spaces))
 }
 
 /// Replaces control characters with `?`. Names and labels are untrusted and must not move the cursor.
@@ -78,6 +87,13 @@ pub fn printable(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn huge_cell_is_printed_whole_with_limited_padding_in_other_rows() {
+        let huge = "é".repeat(70_000);
+        let spaces = " ".repeat(SPACES_MAX);
+        assert_eq!(align(&format!("{huge}\ta\nb\tc\n")), format!("{huge}   a\nb{spaces}c\n"));
+    }
 
     #[test]
     fn columns_are_aligned() {

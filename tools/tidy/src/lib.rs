@@ -12,6 +12,7 @@ mod purity;
 mod rpcs;
 mod source;
 mod terminal;
+mod widths;
 
 use std::fs;
 
@@ -62,6 +63,11 @@ fn front_ends_send_no_changing_rpc() {
 #[test]
 fn cli_prints_only_escaped_text() {
     assert_no_violations(&terminal::violations());
+}
+
+#[test]
+fn format_strings_have_no_variable_widths() {
+    assert_no_violations(&widths::violations());
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::commands::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
 use crate::log_mux::{self, LogEvent, LogMux, StartTimes};
 use crate::output::safe::SafeText;
-use crate::output::{options, reporter, terminal};
+use crate::output::{options, reporter, table, terminal};
 
 /// Arguments of `orca compose logs`.
 #[derive(Debug, Args)]
@@ -307,7 +307,7 @@ impl LogPrinter {
 
     fn line_prefix(&self, label: &str) -> SafeText {
         match self.prefix {
-            true => self.styled(label, &format!("{label:width$}  | ", width = self.width)),
+            true => self.styled(label, &format!("{}  | ", table::pad(label, self.width))),
             false => SafeText::default(),
         }
     }

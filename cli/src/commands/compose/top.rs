@@ -38,7 +38,7 @@ fn render(rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells: String =
-            row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", table::printable(cell))).collect();
+            row.iter().zip(&widths).map(|(cell, width)| table::pad(&table::printable(cell), *width)).collect();
         format!("{}\n", cells.trim_end())
     };
     rows.iter().map(line).collect()

@@ -264,5 +264,5 @@ fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&st
     };
     let digits = |slot: u32| slot.checked_ilog10().unwrap_or_default() as usize;
     let padding = service.spec.mode.slots().map_or(0, digits).saturating_sub(digits(task.slot));
-    format!("{source}{:padding$}    | ", "")
+    format!("{source}{}    | ", " ".repeat(padding))
 }

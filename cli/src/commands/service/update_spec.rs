@@ -366,7 +366,7 @@ impl UpdateArgs {
     }
 
     fn task(&self, task: &mut types::TaskSpec) -> Result<()> {
-        task.force_update += u64::from(self.force);
+        task.force_update = task.force_update.wrapping_add(u64::from(self.force));
 
         let placement = &mut task.placement;
         self.edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());

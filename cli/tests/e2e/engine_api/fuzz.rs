@@ -125,3 +125,31 @@ fn hostile_json_values_get_a_response() {
     }
     assert!(!node.daemon_log().contains("panicked"));
 }
+
+#[test]
+fn cli_shows_and_changes_a_service_with_extreme_values() {
+    let node = Node::start().with_busybox();
+    let run = |line: &str| node.ok(&Vec::from_iter(line.split(' ')));
+    run("swarm init --advertise-addr 127.0.0.1");
+
+    let long = "a".repeat(70_000);
+    let service = json!({
+        "Name": "web",
+        "UpdateConfig": {"Parallelism": u32::MAX, "Delay": i64::MAX, "Monitor": i64::MAX},
+        "TaskTemplate": {
+            "ContainerSpec": {"Image": "busybox", "Args": [long], "StopGracePeriod": i64::MAX},
+            "Placement": {"Constraints": [format!("node.labels.a=={long}")]},
+            "Resources": {"Reservations": {"NanoCPUs": i64::MAX, "MemoryBytes": i64::MAX}},
+            "ForceUpdate": u64::MAX,
+        },
+    });
+    Api::of(&node).call_json("POST /services/create", &service).json(201);
+    run(&format!("create --network=none busybox {long}"));
+
+    assert!(run("ps -a --no-trunc").contains(&long));
+    assert!(run("service inspect --pretty web").contains(&long));
+    for command in ["service ls", "service ps --no-trunc web", "why web", "service update -d --force web"] {
+        run(command);
+    }
+    run("service rm web");
+}
