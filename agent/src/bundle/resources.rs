@@ -128,7 +128,7 @@ fn checked_set(key: Setting, text: &str, online: &BTreeSet<u32>) -> Result<Strin
 pub fn parse_cpuset(text: &str) -> Option<BTreeSet<u32>> {
     /// An upper bound above the CPU count of any real machine.
     const MAX_ID: u32 = 8192;
-    let mut set = BTreeSet::new();
+    let mut ranges = BTreeSet::new();
     for part in text.trim().split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let first: u32 = first.trim().parse().ok()?;
@@ -136,7 +136,14 @@ pub fn parse_cpuset(text: &str) -> Option<BTreeSet<u32>> {
         if first > last || last > MAX_ID {
             return None;
         }
-        set.extend(first..=last);
+        ranges.insert((first, last));
+    }
+
+    // Insert each ID once, however many ranges contain it.
+    let mut set = BTreeSet::<u32>::new();
+    for (first, last) in ranges {
+        let next = set.last().map_or(0, |highest| highest + 1);
+        set.extend(first.max(next)..=last);
     }
     Some(set)
 }

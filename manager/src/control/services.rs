@@ -17,6 +17,9 @@ use crate::warnings;
 /// How long a new service waits for a removed service to release its name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(45);
 
+/// The maximum number of placement preferences. The scheduler's memory grows with the square of their number.
+const PREFERENCES_MAX: usize = 16;
+
 fn parse_spec(spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
     let spec =
         spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
@@ -31,6 +34,13 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
     let invalid = |reason: String| Status::invalid_argument(format!("service {}: {reason}", spec.name));
     if let Some(schedule) = &spec.schedule {
         schedule.validate().map_err(|error| invalid(error.to_string()))?;
+    }
+
+    let preferences = spec.placement.preferences.len();
+    if preferences > PREFERENCES_MAX {
+        return Err(invalid(format!(
+            "{preferences} placement preferences are too many: use at most {PREFERENCES_MAX}"
+        )));
     }
 
     // A Compose project is checked by its node, which reports positions in the file.
@@ -116,6 +126,17 @@ pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<R
 mod tests {
     use super::*;
     use crate::test_fixture::{TestCluster, config_file, rolling, secret_file, stack};
+
+    #[test]
+    fn placement_preferences_are_limited() {
+        let mut spec = rolling("web", |_| ());
+        spec.container.image = "web".into();
+        spec.placement.preferences = vec!["node.labels.rack".parse().unwrap(); PREFERENCES_MAX];
+        validate(&spec).unwrap();
+
+        spec.placement.preferences.push("node.labels.zone".parse().unwrap());
+        assert!(validate(&spec).unwrap_err().message().contains("17 placement preferences"));
+    }
 
     #[test]
     fn image_must_be_a_reference_or_an_id() {

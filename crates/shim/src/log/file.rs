@@ -127,9 +127,12 @@ impl LogFile {
             let _ = fs::remove_file(rotated_path(&self.path, self.max_files - 1, suffix));
         }
 
-        for number in (1..self.max_files - 1).rev() {
+        // Stop at the first free number, because `max_files` can be in the billions.
+        let exists = |number: &u32| ["", ".gz"].iter().any(|suffix| rotated_path(&self.path, *number, suffix).exists());
+        let last = (1..self.max_files - 1).take_while(exists).last().unwrap_or(0);
+        for number in (1..=last).rev() {
             for suffix in ["", ".gz"] {
-                // Errors are expected: not all files exist at first, and each exists under only one of the two names.
+                // Errors are expected: each file exists under only one of the two names.
                 let _ = sys::fs::rename(
                     rotated_path(&self.path, number, suffix),
                     rotated_path(&self.path, number + 1, suffix),
@@ -208,6 +211,15 @@ mod tests {
         let mut text = String::new();
         flate2::read::GzDecoder::new(File::open(path).unwrap()).read_to_string(&mut text).unwrap();
         text
+    }
+
+    #[test]
+    fn rotation_renames_only_the_files_that_exist() {
+        let dir = tempfile::tempdir().unwrap();
+        for _ in 0..3 {
+            log(dir.path(), 10, u32::MAX).rotate();
+        }
+        assert!(dir.path().join("c.log.3").exists());
     }
 
     #[test]
