@@ -119,6 +119,7 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image -p builder --lib -- --nocapture fuzz_tests::mutated
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test integration -- --nocapture interop::
 	FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p compose-spec --test integration properties::mutated
+	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p orca-fuzz --lib tests::mutated
 
 # tools/benches/run appends its results to target/bench/results.jsonl. Selecting `orca` as well keeps the dependencies' features
 # the same as in `make build`, so they are not compiled again.

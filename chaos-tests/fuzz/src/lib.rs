@@ -10,21 +10,29 @@ pub mod compose;
 pub mod dns;
 pub mod dockerfile;
 pub mod image_config;
+pub mod spec;
+pub mod template;
 pub mod wireguard;
 pub mod worker;
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::fs;
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
-    fn replay(target: &str, run: fn(&[u8])) {
+    /// Returns the path and content of each input of `target`, in a stable order.
+    pub fn corpus(target: &str) -> BTreeMap<PathBuf, Vec<u8>> {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target);
         let inputs: Vec<_> = fs::read_dir(&corpus).unwrap().map(|entry| entry.unwrap().path()).collect();
         assert!(!inputs.is_empty(), "{} is empty", corpus.display());
-        for input in inputs {
-            println!("{}", input.display());
-            run(&fs::read(input).unwrap());
+        inputs.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+    }
+
+    fn replay(target: &str, run: fn(&[u8])) {
+        for (path, input) in corpus(target) {
+            println!("{}", path.display());
+            run(&input);
         }
     }
 
@@ -37,5 +45,5 @@ mod tests {
         )*};
     }
 
-    replay_tests!(archive, compose, dns, dockerfile, image_config, wireguard, worker);
+    replay_tests!(archive, compose, dns, dockerfile, image_config, spec, template, wireguard, worker);
 }

@@ -21,7 +21,7 @@ const STACK: &str = "app";
 const NETWORK: &str = "app_default";
 const MAX_MESSAGES: usize = 8;
 
-static CLUSTER: LazyLock<Leader> = LazyLock::new(Leader::with_two_workers);
+pub(crate) static CLUSTER: LazyLock<Leader> = LazyLock::new(Leader::with_two_workers);
 
 /// Decodes `data` as length-delimited `AgentMessage`s from one worker, and applies them to a simulated leader.
 ///
@@ -56,11 +56,11 @@ pub fn run(mut data: &[u8]) {
 }
 
 #[derive(Clone)]
-struct Leader {
-    state: State,
+pub(crate) struct Leader {
+    pub state: State,
     work_queue: WorkQueue,
     ids: IdSource,
-    now: Timestamp,
+    pub now: Timestamp,
 }
 
 impl Leader {
@@ -120,14 +120,14 @@ impl Leader {
     }
 
     /// Round-trips commands through the Raft log encoding and applies them. Returns whether they were accepted.
-    fn commit(&mut self, commands: Vec<Command>) -> bool {
+    pub fn commit(&mut self, commands: Vec<Command>) -> bool {
         self.now = Timestamp(self.now.0 + 1_000_000_000);
         let entry = codec::decode_entry(&codec::encode_entry(&Entry::new(self.now, commands))).unwrap();
         apply(&mut self.state, &entry).is_ok()
     }
 
     /// Runs the orchestrators, the allocator and the scheduler until they have nothing left to do.
-    fn reconcile(&mut self) {
+    pub fn reconcile(&mut self) {
         for _ in 0..50 {
             self.work_queue.set_clock(self.now, Duration::from_nanos(self.now.0.unsigned_abs()));
             let outcome = self.work_queue.plan(&self.state, self.now, &mut self.ids);
@@ -177,8 +177,14 @@ fn deploy() -> Command {
         ..NetworkSpec::default()
     };
 
+    let stack = Stack { name: STACK.into(), services, networks: vec![network], ..Stack::default() };
+    apply_stack(stack, IdSource::new(2))
+}
+
+/// Returns the command that deploys `stack` with the default options.
+pub(crate) fn apply_stack(stack: Stack, ids: IdSource) -> Command {
     Command::ApplyStack(Box::new(ApplyStack {
-        stack: Stack { name: STACK.into(), services, networks: vec![network], ..Stack::default() },
+        stack,
         recreate: Recreate::Changed,
         remove_orphans: false,
         start_stopped: false,
@@ -189,6 +195,6 @@ fn deploy() -> Command {
         renew_volumes: false,
         keep_replicas: Vec::new(),
         expected_version: None,
-        ids: IdSource::new(2),
+        ids,
     }))
 }

@@ -64,6 +64,12 @@ fn fields_of(level: u32) -> Option<&'static FieldNumbers> {
     LEVEL_FIELDS.get(level.saturating_sub(1) as usize)
 }
 
+/// Returns the number of the field `name` of a log message, and the field's message type if it has one.
+pub fn find_field(message: &str, name: &str) -> Option<(u32, Option<&'static str>)> {
+    let (number, field) = FIELDS.get(message)?.iter().find(|(_, field)| field.name == name)?;
+    Some((*number, field.message))
+}
+
 /// Returns the first field in an encoded log message that `level` does not support, such as `types.v1.Cluster.level`.
 ///
 /// # Errors

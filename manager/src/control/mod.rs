@@ -83,6 +83,7 @@ use crate::store::{RequestMeta, Store, id_source};
 pub use crate::grpc_status::to_status;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
+pub use services::validate as validate_service;
 use stack_diff::WatchTarget;
 use write_budget::WriteBudget;
 

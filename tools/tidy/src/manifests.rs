@@ -75,7 +75,23 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("chaos-tests", &["model", "manager", "agent", "testkit"]),
     ("benches", &["model", "api", "agent", "compose-spec", "net"]),
-    ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image", "oci"]),
+    (
+        "fuzz",
+        &[
+            "model",
+            "api",
+            "compose-spec",
+            "manager",
+            "builder",
+            "net",
+            "image",
+            "oci",
+            "agent",
+            "docker-types",
+            "explain",
+            "template",
+        ],
+    ),
 ];
 
 /// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
