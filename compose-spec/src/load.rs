@@ -115,6 +115,7 @@ pub fn load_uninterpolated(options: &LoadOptions, files: &dyn Files) -> Result<U
     let mut loader = Loader::new(files, options.stdin.as_deref());
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
     loader.uninterpolated = true;
+    loader.is_stack = options.is_stack;
     loader.warnings.extend_from_slice(&plan.warnings);
 
     let model = assemble_model(options, plan, &mut loader);
@@ -168,6 +169,10 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     typed::coerce(&mut model, &typed::PROJECT)?;
+    if options.is_stack {
+        // Coercion drops `true` as Compose's default, but the output of `stack config` needs it.
+        normalize::default_create_host_path(&mut model, true);
+    }
     if !options.no_normalize {
         normalize::normalize(&mut model, &env);
     }

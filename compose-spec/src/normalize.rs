@@ -5,7 +5,10 @@ use crate::env::Env;
 use crate::node::{Map, Node, Span, Value};
 
 /// Adds default values to the model of one set of files. Runs before paths are resolved.
-pub fn apply_defaults(model: &mut Node) {
+pub fn apply_defaults(model: &mut Node, is_stack: bool) {
+    // Swarm rejects a task whose bind source is missing.
+    default_create_host_path(model, !is_stack);
+
     for service in model.values_mut("services") {
         let Some(service) = service.as_map_mut() else { continue };
         if let Some(build) = service.get_mut("build") {
@@ -22,12 +25,6 @@ pub fn apply_defaults(model: &mut Node) {
             set_default(port, "mode", Value::String("ingress".into()));
         }
 
-        for mount in list(service, "volumes") {
-            if let Some(bind) = mount.get_mut("bind") {
-                set_default(bind, "create_host_path", Value::Bool(true));
-            }
-        }
-
         for gpu in list(service, "gpus") {
             default_device_count(gpu);
         }
@@ -41,6 +38,15 @@ pub fn apply_defaults(model: &mut Node) {
         {
             default_device_count(device);
         }
+    }
+}
+
+/// Sets `create_host_path` in the `bind` options of each bind mount, unless it has a value.
+pub fn default_create_host_path(model: &mut Node, create: bool) {
+    let mounts = model.values_mut("services").flat_map(|service| service.items_mut("volumes"));
+    let binds = mounts.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
+    for options in binds.filter_map(|mount| mount.get_mut("bind")) {
+        set_default(options, "create_host_path", Value::Bool(create));
     }
 }
 

@@ -135,7 +135,7 @@ impl<'f> Loader<'f> {
             }
         }
 
-        normalize::apply_defaults(&mut model);
+        normalize::apply_defaults(&mut model, self.is_stack);
         validate::check_structure(&model)?;
         if self.relative_to.is_none() || !including.is_empty() {
             self.resolve_paths(&mut model, directory, env);
@@ -182,7 +182,7 @@ impl<'f> Loader<'f> {
         extends::apply(self, &mut document, scope, &resets)?;
         let mut model = merge::merge(model, document, &KeyPath::ROOT)?;
         unicity::enforce(&mut model, &KeyPath::ROOT)?;
-        if self.is_stack {
+        if self.is_stack && !self.uninterpolated {
             self.ignore_invalid_container_names(&mut model);
         }
 

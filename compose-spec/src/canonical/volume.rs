@@ -137,7 +137,6 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
                     bind.insert(key.into(), Node::string(value.clone(), span));
                 }
             }
-            bind.insert("create_host_path".into(), Node::bool(true, span));
             put("bind", Value::Map(bind));
         }
 

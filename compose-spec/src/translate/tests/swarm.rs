@@ -84,3 +84,23 @@ fn conditions_and_security_options_stay_strict() {
     assert!(deploy(&healthy("b"), &healthy("a")).is_err());
     assert!(deploy("", "security_opt: ['seccomp=missing.json']").is_err());
 }
+
+#[test]
+fn stack_creates_a_bind_source_only_on_request() {
+    let text = "services: {a: {image: x, volumes: ['/a:/a', \
+                {type: bind, source: /b, target: /b, bind: {propagation: rslave}}, \
+                {type: bind, source: /c, target: /c, bind: {create_host_path: true}}]}}";
+    let creates = |stack: Stack| {
+        let mounts = stack.services[0].container.mounts.iter();
+        Vec::from_iter(mounts.map(|mount| matches!(mount.source, MountSource::Bind { create: true, .. })))
+    };
+    assert_eq!(creates(stack(text)), [true, true, true]);
+
+    let options = LoadOptions { working_dir: "/p".into(), is_stack: true, ..LoadOptions::default() };
+    let printed = load(&options, &SingleFile(text)).unwrap().project.config_yaml();
+    let uninterpolated = crate::load_uninterpolated(&options, &SingleFile(text)).unwrap().config_yaml();
+    for file in [SingleFile(text), SingleFile(printed.leak()), SingleFile(uninterpolated.leak())] {
+        let project = load(&options, &file).unwrap().project;
+        assert_eq!(creates(translate(&project, &as_stack(), &file).unwrap().stack), [false, false, true], "{}", file.0);
+    }
+}
