@@ -138,7 +138,7 @@ impl DirtySet {
             self.services.extend(after.services_of_stack(&release.stack).map(|service| service.id));
         }
 
-        self.mark_node_changes(before, after);
+        self.mark_node_changes(before, after, &mut touched);
         self.mark_network_changes(before, after);
         // A secret or config needs garbage collection only if it is superseded or belongs to a stack. Others are kept
         // even when unused.
@@ -223,7 +223,7 @@ impl DirtySet {
     }
 
     /// Marks each changed node and the services that have tasks on it, are global, or are pinned to it.
-    fn mark_node_changes(&mut self, before: &State, after: &State) {
+    fn mark_node_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
         let without_meta = |node: &Node| Node { meta: Meta::default(), ..node.clone() };
         let mut changed = BTreeSet::new();
         for item in before.nodes.diff(&after.nodes) {
@@ -245,6 +245,12 @@ impl DirtySet {
             } else if service.spec.mode.slots().is_none() {
                 changed.iter().for_each(|node| self.add_slot(service.id, SlotKey::Node(*node)));
             }
+        }
+
+        // Dependents trust the health of a task only while its node is in contact.
+        let contact = |state: &State, id: &NodeId| state.nodes.get(id).map(|node| (node.state, node.stale_since));
+        for node in changed.iter().filter(|id| contact(before, id) != contact(after, id)) {
+            touched.extend(after.tasks_on(*node).map(|task| task.service));
         }
 
         // A changed node may now be able to take the replicas of a stopping one.

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerPhase, Dependency, DependencyCondition, ErrorText, FailureAction, Health, MountSource, Service,
-    ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
+    ContainerPhase, Dependency, DependencyCondition, ErrorText, FailureAction, Health, MountSource, NodeState, Service,
+    ServiceSpec, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
 };
 
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use crate::allocator::network_missing_vip;
+use crate::liveness::Timing;
 use crate::state::State;
 
 /// The status of a service's dependencies.
@@ -52,6 +53,32 @@ pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
         return DependencyStatus::Met;
     }
     evaluate(state, service)
+}
+
+/// Returns until when the stored health of the service's dependencies is in doubt. That time may have passed.
+///
+/// A node may have rebooted unnoticed before `watched_since`, or while it was down. Its next report ends the doubt. A
+/// report that repeats a status is not stored, so the doubt also ends once a silent node would have been marked down.
+pub fn health_in_doubt_until(
+    state: &State,
+    service: &Service,
+    watched_since: Timestamp,
+    now: Timestamp,
+) -> Option<Timestamp> {
+    let must_be_healthy = |other: &&Service| {
+        let dependency = service.spec.depends_on.get(other.spec.key());
+        dependency.is_some_and(|it| it.condition == DependencyCondition::ServiceHealthy)
+    };
+    let wait = Timing::of(state).heartbeat_timeout.saturating_mul(2);
+    let end_of_doubt = |task: &Task| {
+        let node = state.nodes.get(&task.node?)?;
+        let returned_at = node.stale_since.and(Some(node.meta.updated_at)).filter(|at| *at <= now);
+        let since = returned_at.map_or(watched_since, |at| at.max(watched_since));
+        (!(since..=now).contains(&task.meta.updated_at)).then(|| since.plus(wait))
+    };
+
+    let tasks = state.dependencies_of(service).filter(must_be_healthy).flat_map(|other| state.tasks_of(other.id));
+    tasks.filter(|task| task.is_live()).filter_map(end_of_doubt).max()
 }
 
 /// Returns whether the dependencies of a scheduled job are met, and serve the release that the job was deployed with.
@@ -262,6 +289,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
         };
     }
 
+    let node = task.node.and_then(|node| state.nodes.get(&node));
     match condition {
         // The start failed: the container never ran, or a post-start hook failed.
         DependencyCondition::ServiceStarted
@@ -278,6 +306,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
         DependencyCondition::ServiceHealthy if ended => exited(),
         DependencyCondition::ServiceHealthy => match container.map(|container| container.health) {
             _ if task.status.state < TaskState::Running => waiting("start"),
+            _ if node.is_some_and(|node| node.state == NodeState::Down) => waiting("be healthy: its node is down"),
             Some(Health::Healthy) => DependencyStatus::Met,
             Some(Health::Unhealthy) => DependencyStatus::failed(format!("{key} is unhealthy")),
             // Health checks do not run between restarts.

@@ -48,7 +48,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let ended = running.and_then(|run| Some(job.set_status(run, job.result(run, plan)?)));
     match ended.or_else(|| job.dequeue(plan)).or_else(|| job.advance(plan)) {
         Some(command) => plan.commands.push(command),
-        None if running.is_some() => job.reconcile_tasks(ids, plan),
+        None if running.is_some() && !job.awaits_health_report(plan) => job.reconcile_tasks(ids, plan),
         None => {}
     }
 }
@@ -123,7 +123,10 @@ impl Job<'_> {
         }
 
         let is_held = self.current.values().all(|task| task.desired < TaskState::Running);
-        if is_held && let DependencyStatus::Failed(reason) = check_start(self.state, self.service) {
+        if is_held
+            && !self.awaits_health_report(plan)
+            && let DependencyStatus::Failed(reason) = check_start(self.state, self.service)
+        {
             let message = reason.quote(|reason| format!("a dependency has failed: {reason}"));
             return Some(RunStatus::new(RunState::Failed, message));
         }
@@ -153,6 +156,12 @@ impl Job<'_> {
             _ => task.status.error.clone().unwrap_or_default(),
         };
         RunStatus { state: RunState::Failed, exit_code, message }
+    }
+
+    /// Returns whether the health of a dependency may date from before a reboot of its node.
+    fn awaits_health_report(&self, plan: &mut Plan) -> bool {
+        dependencies::health_in_doubt_until(self.state, self.service, plan.limits.clock_stable_since, self.now)
+            .is_some_and(|until| !self.has_passed(until, plan))
     }
 
     /// Returns whether a global job waits for a node that has not reconnected yet, but is not down either.

@@ -205,9 +205,62 @@ fn dependencies_gate_each_run_and_dependents_do_not_wait() {
     for (minutes, health) in [(60, model::Health::Healthy), (120, model::Health::Unhealthy)] {
         let db = world.task("db");
         world.run(&db, health);
-        visit(&mut world, [minutes]);
+        wait_until(&mut world, minutes);
+        exit(&mut world, 0);
     }
     assert_eq!(states(&world), [Succeeded, Failed]);
+}
+
+/// Returns a cluster whose new leader finds a run of `job` due, and a database that was healthy before the outage.
+fn after_outage(mut job: ServiceSpec) -> TestCluster {
+    job.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceHealthy));
+    let mut world = start([service("db"), job]);
+    world.run(&world.task("db"), model::Health::Healthy);
+    world.reconcile();
+
+    world.elect(time(70).0 - world.now.0);
+    assert!(!is_released(&mut world));
+    assert_eq!(states(&world), [Running]);
+    world
+}
+
+fn is_released(world: &mut TestCluster) -> bool {
+    world.reconcile();
+    world.live("job").iter().any(|task| task.desired == TaskState::Running)
+}
+
+#[test]
+fn run_after_an_outage_waits_for_new_health() {
+    for spec in [job(|_| ()), hourly(service("job"))] {
+        let mut world = after_outage(spec);
+        world.run(&world.task("db"), model::Health::Starting);
+        assert!(!is_released(&mut world));
+
+        world.run(&world.task("db"), model::Health::Healthy);
+        assert!(is_released(&mut world));
+    }
+}
+
+#[test]
+fn old_health_counts_once_its_node_has_stayed_ready() {
+    let mut world = after_outage(job(|_| ()));
+    world.now = time(71);
+    assert!(is_released(&mut world));
+}
+
+#[test]
+fn old_health_does_not_count_while_its_node_is_down_or_has_just_returned() {
+    let mut world = after_outage(job(|_| ()));
+    let node = world.task("db").node.unwrap();
+    world.now = time(71);
+    world.apply([Command::SetNodeState { node, state: NodeState::Down }]);
+    assert!(!crate::orchestrator::dependencies::check_start(&world.state, world.service("job")).is_met());
+
+    world.apply([Command::SetNodeState { node, state: NodeState::Ready }]);
+    assert!(!is_released(&mut world));
+
+    world.apply([Command::NodeCaughtUp { node }]);
+    assert!(is_released(&mut world));
 }
 
 #[test]
