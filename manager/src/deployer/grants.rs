@@ -1,7 +1,7 @@
 //! Checks the ports, addresses, routes and subnets that a deployer claims against the grants of its stack (ADR 89).
 
 use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
-use model::grants::{Grant, RouteGrant};
+use model::grants::{Grant, RouteGrant, command};
 use model::{
     AttachmentSpec, IpSubnet, NetworkSpec, PortRange, PortSpec, ROUTES_ATTRIBUTE, RouteSpec, Service, ServiceSpec,
     UpdateState, host_covers,
@@ -16,13 +16,6 @@ const LOW_PORTS: PortRange = PortRange { first: 0, last: 1023 };
 
 /// A grant that a stack lacks, and the reason why it needs one.
 type Missing = (Grant, &'static str);
-
-/// Returns the command that sets `flag` for `stack`. An admin may paste it into a shell, so the value is quoted.
-pub fn command(stack: &str, flag: &str, value: &str) -> String {
-    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c));
-    let value = if is_plain { value.to_owned() } else { format!("'{}'", value.replace('\'', r"'\''")) };
-    format!("orca stack grant {stack} --{flag} {value}")
-}
 
 /// Describes how an admin shares `object` with `stack`.
 pub fn sharing(object: &str, stack: &str) -> String {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use api::types;
-use model::grants::Resource;
+use model::grants::{Resource, command};
 use model::{
     NetworkSpec, ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Task, TaskSpec,
     TaskState,
 };
 use prost::Message;
 
-use super::grants::{active_specs, command};
+use super::grants::active_specs;
 use super::ownership::Object;
 use super::{Forbidden, Refusal};
 use crate::state::{MAX_RELEASES, State};

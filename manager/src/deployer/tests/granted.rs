@@ -57,7 +57,7 @@ fn shared_things_need_the_grant_that_the_refusal_names() {
 
 #[test]
 fn suggested_command_is_safe_to_paste() {
-    let command = crate::deployer::grants::command(STACK, "route", "a.test/'$(id)");
+    let command = model::grants::command(STACK, "route", "a.test/'$(id)");
     assert_eq!(command, r"orca stack grant shop --route 'a.test/'\''$(id)'");
 }
 
@@ -245,4 +245,21 @@ fn grants_are_set_by_admins_and_survive_the_log_and_snapshots() {
     let restored = codec::decode_state(&codec::encode_state(&world.state)).unwrap();
     assert_eq!(restored.grants, world.state.grants);
     assert_eq!(Vec::from_iter(restored.grants_of(STACK).items().map(|it| it.to_string())), items);
+}
+
+#[test]
+fn refusal_of_a_taken_host_names_the_grant_that_divides_it() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].routes = vec!["a.test:80".parse().unwrap()];
+    world.up(other).unwrap();
+    let routed = |route: &str| stack([web(|it| it.routes = vec![route.parse().unwrap()])]);
+
+    for (route, part) in [("a.test:80", "a.test/PATH"), ("a.test/shop:80", "a.test/shop")] {
+        let error = deploy(&mut world, routed(route)).unwrap_err().to_string();
+        assert!(error.contains(&format!("`orca stack grant shop --route {part}`")), "{error}");
+    }
+
+    grant(&mut world, STACK, "route a.test/shop");
+    deploy(&mut world, routed("a.test/shop:80")).unwrap();
 }

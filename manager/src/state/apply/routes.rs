@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use model::grants::{RouteGrant, command};
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
 use super::conflicts::are_in_one_stack;
@@ -30,6 +31,20 @@ pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
     format!("host {} belongs to {owner}; use another host, or remove its routes there first", held.host)
 }
 
+/// Names the grant with which the stack of `spec` could share a host with `held`. No grant takes `held` away.
+fn grant_hint(spec: &ServiceSpec, route: &RouteSpec, held: &RouteSpec) -> Option<String> {
+    let stack = spec.owning_stack().filter(|_| spec.is_swarm())?;
+    let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
+    let is_wider = route.host != held.host && route.host.starts_with("*.");
+
+    let part = if is_wider || grant.covers(held) {
+        format!("{}/PATH", held.host)
+    } else {
+        format!("{}{}", grant.host, grant.path)
+    };
+    Some(format!("; an admin can divide the host with `{}`", command(stack, "route", &part)))
+}
+
 /// Returns whether a grant gives `route` to the stack of `service`, and leaves `held` to others.
 fn is_set_apart(state: &State, service: &Service, route: &RouteSpec, held: &RouteSpec) -> bool {
     let Some(stack) = service.spec.owning_stack() else { return false };
@@ -48,7 +63,8 @@ fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service
     let name = &holder.name;
     let is_divided = || is_set_apart(state, service, route, held) || is_set_apart(state, other, held, route);
     if service.spec.owning_stack() != holder.owning_stack() && !is_divided() {
-        Some(taken_by(holder, held))
+        let hint = grant_hint(&service.spec, route, held).unwrap_or_default();
+        Some(format!("{}{hint}", taken_by(holder, held)))
     } else if route.host != held.host || !keeps(service, route) || is_handed_over {
         // Within a stack, two services have a route while one hands it over to the other.
         None
