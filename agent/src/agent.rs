@@ -367,6 +367,7 @@ impl Agent {
     pub fn clean_up(&self) {
         let _ = std::fs::remove_file(self.paths.init());
         let _ = std::fs::remove_file(self.paths.crashes());
+        let _ = std::fs::remove_file(self.paths.closed_ports());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);

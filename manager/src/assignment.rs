@@ -284,6 +284,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         ports: Vec::new(),
         routes: Vec::new(),
         backends: Vec::new(),
+        granted_ports: Vec::new(),
         may_be_idle: false,
         revised_at: service.revised_at,
         canary: None,
@@ -291,6 +292,11 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         balancing: service.spec.balancing,
         version: service.meta.version,
     }
+}
+
+fn granted_ports(state: &State, service: &Service) -> Vec<model::PortRange> {
+    let stack = service.confined_to().filter(|_| !service.endpoint.ports.is_empty());
+    stack.into_iter().flat_map(|stack| &state.grants_of(stack).ports).copied().collect()
 }
 
 /// Returns the addresses of an orphaned task while its node is down. Other nodes reject traffic to these addresses,
@@ -378,6 +384,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
+        granted_ports: granted_ports(state, service),
         may_be_idle: may_be_idle(service),
         routes: routes::served(service),
         canary: service.traffic_split(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{NetworkId, NodeId, WireGuardEndpoint};
+use model::{ContainerId, NetworkId, NodeId, WireGuardEndpoint};
 use net::netd::{MeshReport, Reservation, Tables};
 use net::nft::ForwardPolicy;
 use net::plan::{Drift, DriftKind, NetworkPlan, NodePlan};
@@ -13,6 +13,7 @@ use net::ruleset::Protected;
 use tokio::time::Instant;
 
 use super::blocked::BlockedTraffic;
+use super::closed_ports::{self, Ports, ServerSearch};
 use super::conflicts::containers_on_excluded_networks;
 use super::doctor::check_conntrack;
 use super::host_ports::{self, FailedPorts};
@@ -71,6 +72,9 @@ struct ApplyLoop {
     duplicate_addr_node: Option<NodeId>,
     last_conntrack_warning: Option<Instant>,
     blocked: [BlockedTraffic; 2],
+    servers: ServerSearch,
+    /// Whether a closed port has not been stored yet.
+    has_unsaved_ports: bool,
 }
 
 impl NetworkController {
@@ -85,6 +89,8 @@ impl NetworkController {
             duplicate_addr_node: None,
             last_conntrack_warning: None,
             blocked: Protected::ALL.map(BlockedTraffic::new),
+            servers: ServerSearch::default(),
+            has_unsaved_ports: false,
         };
         apply_loop.run().await;
     }
@@ -201,6 +207,7 @@ impl ApplyLoop {
             return ApplyResult { request, ..ApplyResult::default() };
         }
 
+        self.close_used_ports().await;
         if let Some(before) = self.baseline.take().filter(|_| !check_drift)
             && let Some((after, report)) = self.apply_incremental(before).await
         {
@@ -222,7 +229,7 @@ impl ApplyLoop {
             Ok((node_plan, dns_tables(inputs), containers, denied, from))
         });
 
-        let (mut node_plan, names, containers, mut denied, from) = match planned.await {
+        let (mut node_plan, names, mut containers, mut denied, from) = match planned.await {
             Ok(planned) => planned,
             Err(error) => {
                 return ApplyResult { request, fatal_error: Some(error.to_string()), ..ApplyResult::default() };
@@ -235,7 +242,7 @@ impl ApplyLoop {
 
         // Rules that follow a change of the reservations are not a repair.
         let check_drift = check_drift && withheld.keys().eq(self.status.withheld_ports.keys());
-        denied.extend(self.record_withheld_ports(&from, withheld));
+        denied.extend(self.record_withheld_ports(&from, withheld, &mut containers));
         let node_plan = Arc::new(node_plan);
 
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
@@ -280,6 +287,37 @@ impl ApplyLoop {
         applied
     }
 
+    /// Closes the ports that confined services want while the host or one of its containers uses them.
+    async fn close_used_ports(&mut self) {
+        let wanted = self.controller.state.lock().ungranted_ports();
+        let served = self.find_servers(&wanted).await.unwrap_or_default();
+        self.has_unsaved_ports |= self.controller.state.lock().close_used_ports(&wanted, served);
+
+        if self.has_unsaved_ports {
+            let path = self.controller.paths.closed_ports();
+            let ports = self.controller.state.lock().closed_ports.clone();
+            let saved = blocking("storing closed ports", move || Ok(closed_ports::save(&path, &ports))).await;
+            self.has_unsaved_ports = !saved.unwrap_or(false);
+        }
+    }
+
+    /// Returns the ports of the host's servers, if a `wanted` port may be among them. The next pass retries a failure.
+    async fn find_servers(&mut self, wanted: &Ports) -> Option<Ports> {
+        if !self.servers.refresh(wanted, &self.status.withheld_ports) {
+            return None;
+        }
+
+        let netd = self.take_netd().await.ok()?;
+        let pid = netd.pid();
+        self.netd = Some(netd);
+
+        // A socket that only tests whether a port is free is not in both lists.
+        let list = move || Ok(net::netd::host_servers(pid).zip(net::netd::host_servers(pid)));
+        let (mut sockets, again) = blocking("listing the host's sockets", list).await.ok()??;
+        sockets.retain(|socket| again.contains(socket));
+        Some(self.servers.record(wanted, &sockets, Instant::now().into_std()))
+    }
+
     /// Reserves `ports` before they get rules, and returns those that are unavailable.
     async fn reserve_ports(&mut self, ports: &[Reservation]) -> FailedPorts {
         let known = self.status.applied.ports.clone();
@@ -300,9 +338,19 @@ impl ApplyLoop {
         known
     }
 
-    /// Records the unavailable ports, and returns a message for each service that publishes one.
-    fn record_withheld_ports(&mut self, from: &InputsSnapshot, withheld: FailedPorts) -> Vec<String> {
+    /// Records the unavailable ports, and returns a message for each service that publishes one. Adds the containers
+    /// that need a closed port to `failed`.
+    fn record_withheld_ports(
+        &mut self,
+        from: &InputsSnapshot,
+        withheld: FailedPorts,
+        failed: &mut BTreeMap<ContainerId, String>,
+    ) -> Vec<String> {
+        let closed = self.controller.state.lock().closed_port_conflicts();
+        failed.extend(from.sandboxes.iter().filter_map(|(id, it)| Some((*id, closed.get(&it.service?)?.clone()))));
+
         self.status.port_conflicts = host_ports::conflicts(&self.controller.borrow_inputs(from), &withheld);
+        self.status.port_conflicts.extend(closed);
         self.status.withheld_ports = withheld;
         let messages = self.status.port_conflicts.iter().filter_map(|(id, reason)| {
             Some(format!(

@@ -9,6 +9,7 @@ mod apply;
 mod attachments;
 mod blocked;
 pub mod claims;
+mod closed_ports;
 mod conflicts;
 mod doctor;
 mod drift;
@@ -152,6 +153,7 @@ impl NetworkController {
     ) -> Arc<Self> {
         let key = NodeKey::from_node_id(local_id);
         let bridge = ResolvedNetwork::from(&default_network);
+        let closed = closed_ports::load(&paths.closed_ports());
         Arc::new(Self {
             local_id,
             kernel: Arc::new(net::Network::new(key.clone())),
@@ -161,7 +163,7 @@ impl NetworkController {
             config,
             paths,
             programs,
-            state: Mutex::new(State::new(node, assigned, local)),
+            state: Mutex::new(State::new(node, assigned, local, closed)),
             locks: KeyedLocks::default(),
             apply_requests: watch::Sender::new(0),
             status: watch::Sender::default(),
@@ -495,7 +497,7 @@ impl NetworkController {
         let had_ports = generation > 1 && restarts && state.assigned.data_path_port.is_some();
         let service_bound: Vec<_> = match active.ports.is_empty() || had_ports {
             true => Vec::new(),
-            false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
+            false => service_ports(&state.permitted, &state.sandboxes, state.node).collect(),
         };
 
         for port in &active.ports {
@@ -594,7 +596,7 @@ impl NetworkController {
             let state = self.state.lock();
             (
                 state.node,
-                state.assigned.clone(),
+                state.permitted.clone(),
                 state.local.clone(),
                 state.sandboxes.clone(),
                 state.daemon_ports.clone(),

@@ -14,7 +14,7 @@ impl NetworkController {
     pub fn ports_by_service(&self) -> BTreeMap<String, Vec<PortSpec>> {
         let state = self.state.lock();
         let mut all: BTreeMap<String, Vec<PortSpec>> = BTreeMap::new();
-        for (service, port) in service_ports(&state.assigned, &state.sandboxes, state.node) {
+        for (service, port) in service_ports(&state.permitted, &state.sandboxes, state.node) {
             all.entry(service.name.clone()).or_default().push(port.clone());
         }
         all

@@ -8,6 +8,7 @@ use std::time::Instant;
 use model::{Assignments, ContainerId, LocalNetwork, NetworkId, NodeId};
 
 use super::NetnsOwner;
+use super::closed_ports::{Ports, permitted};
 use super::plan::Sandboxes;
 use super::recent_backends::RecentBackends;
 
@@ -27,6 +28,10 @@ pub(super) struct State {
     /// This node's ID as used in the current assignments.
     pub node: NodeId,
     pub assigned: Arc<Assignments>,
+    /// The ports that confined services may publish only with a grant.
+    pub closed_ports: Ports,
+    /// `assigned` without the ports that are closed to their services.
+    pub permitted: Arc<Assignments>,
     pub recent_backends: RecentBackends,
     /// Local-scope networks.
     pub local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
@@ -45,14 +50,22 @@ pub(super) struct State {
 }
 
 impl State {
-    pub fn new(node: NodeId, assigned: Assignments, local: BTreeMap<NetworkId, LocalNetwork>) -> Self {
+    pub fn new(
+        node: NodeId,
+        assigned: Assignments,
+        local: BTreeMap<NetworkId, LocalNetwork>,
+        closed_ports: Ports,
+    ) -> Self {
+        let assigned = Arc::new(assigned);
         let mut recent_backends = RecentBackends::default();
         recent_backends.update(&assigned, node, Instant::now());
 
         Self {
             phase: Phase::Restoring,
             node,
-            assigned: Arc::new(assigned),
+            permitted: permitted(&assigned, &closed_ports),
+            assigned,
+            closed_ports,
             recent_backends,
             local: Arc::new(local),
             overlaps: Vec::new(),
@@ -69,6 +82,7 @@ impl State {
         self.recent_backends.update(&assigned, node, Instant::now());
         self.node = node;
         self.assigned = assigned;
+        self.permitted = permitted(&self.assigned, &self.closed_ports);
     }
 
     /// Allows the plan to be applied, unless the network has already been torn down.
@@ -87,5 +101,6 @@ impl State {
         }
         assigned.peer_endpoints.clear();
         self.assigned = Arc::new(assigned);
+        self.permitted = permitted(&self.assigned, &self.closed_ports);
     }
 }

@@ -99,6 +99,9 @@ pub struct ServiceEndpoint {
     pub networks: Vec<EndpointNetwork>,
     /// The service's published ports.
     pub ports: Vec<PortSpec>,
+    /// The port grants of the stack, if the service is confined and publishes ports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub granted_ports: Vec<crate::PortRange>,
     /// The HTTP routes that the node's proxy serves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<RouteSpec>,
@@ -156,6 +159,7 @@ impl ServiceEndpoint {
             mode,
             networks,
             ports,
+            granted_ports,
             routes,
             backends,
             may_be_idle,
@@ -170,6 +174,7 @@ impl ServiceEndpoint {
             && *serving_labels == other.serving_labels
             && *revised_at == other.revised_at
             && *may_be_idle == other.may_be_idle
+            && *granted_ports == other.granted_ports
             && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
             && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)

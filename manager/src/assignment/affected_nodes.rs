@@ -192,7 +192,8 @@ impl AffectedNodes {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             (it.spec_version, it.is_candidate, it.update.as_ref().map(|update| update.state), canary, it.quarantine)
         };
-        if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) {
+        let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));
+        if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) || has_new_grants {
             let attachments = old.into_iter().chain(new).flat_map(Service::attachments);
             self.changes.add_static_address_networks(after, attachments);
             old.into_iter().for_each(|service| self.add_consumers(before, service));

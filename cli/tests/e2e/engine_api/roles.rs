@@ -135,6 +135,36 @@ fn deployer_cannot_use_or_replace_a_registry_on_the_node() {
 }
 
 #[test]
+fn port_that_the_host_used_stays_closed_until_it_is_granted() {
+    let mut node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let netns = node.netns_path();
+    let listen = || net::netlink::netns::within(&netns, || Ok(std::net::TcpListener::bind("127.0.0.1:5432"))).unwrap();
+    let deploy_is_refused = |node: &Node, name: &str| {
+        let flags = "--detach --stop-grace-period 0s --label com.docker.stack.namespace=shop -p 5432:80";
+        let line = format!("service create --no-resolve-image --name {name} {flags} busybox sleep 1000");
+        run(as_user(node.host_command(orca_binary()), &ci, &words(&line))).unwrap();
+        node.wait_for("`why` names the grant", || {
+            String::from_utf8_lossy(&node.orca(&["why", name]).stdout).contains("`orca stack grant shop --port 5432`")
+        });
+    };
+
+    let server = listen().unwrap();
+    deploy_is_refused(&node, "shop_first");
+    node.ok(&words("service rm shop_first"));
+    drop(server);
+
+    node.kill_daemon();
+    node.start_daemon();
+    node.wait_for("users can connect", || run(curl(&node, &ci, "/services", &[])).is_ok());
+    deploy_is_refused(&node, "shop_second");
+    node.wait_for("the host's server can start again", || listen().is_ok());
+
+    node.ok(&words("stack grant shop --port 5432"));
+    node.wait_for("the service has the port", || listen().is_err());
+}
+
+#[test]
 fn refusal_names_the_line_and_the_grant_that_allows_it() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::encoding::{Encoding, Enum, List, Map, Message, OmitDefault, Optional, Subnets, Text, Time, messages};
+use super::network::Ports;
 use super::{RevisionSpecs, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
 use crate::{Error, types};
 
@@ -36,6 +37,7 @@ messages! {
         routes: List<Message>,
         backends: List<Message>,
         canary: Optional<Message>,
+        granted_ports: List<Ports>,
         may_be_idle,
         revised_at: Time,
         orphaned_addresses: List<Text>,

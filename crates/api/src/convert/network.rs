@@ -51,7 +51,7 @@ messages! {
 }
 
 /// A range of ports.
-struct Ports;
+pub(super) struct Ports;
 
 impl Encoding<model::PortRange, types::PortRange> for Ports {
     fn encode(value: model::PortRange) -> types::PortRange {

@@ -308,6 +308,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         }],
         ports: vec![port()],
         backends: vec![backend],
+        granted_ports: Vec::new(),
         may_be_idle: false,
         revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),

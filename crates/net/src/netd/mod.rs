@@ -37,7 +37,7 @@ use crate::peers::{MIN_MTU, PathMtu, PeerState};
 use crate::{Error, dns};
 pub use client::Client;
 use persist::PersistedMesh;
-pub use ports::{can_bind, can_reserve};
+pub use ports::{ServerSocket, can_bind, can_reserve, host_servers};
 pub use protocol::{MeshReport, ProxiedPort, Report, Reservation, Tables};
 use protocol::{Reply, Request, VERSION};
 use state::State;

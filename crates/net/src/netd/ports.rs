@@ -4,10 +4,10 @@
 //! translation applies, the bound TCP socket is not listening, so clients get a reset. The IPv6 socket may also be used
 //! by the userland proxy ([`super::tcp_proxy`]).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::Path;
 
 use model::Protocol;
 use nix::errno::Errno;
@@ -116,18 +116,13 @@ fn try_bind(protocol: Protocol, address: IpAddr, port: u16, reuse: bool) -> Resu
 
 /// Returns `" by PROGRAM (pid N)"` for the process that uses a port, or an empty string if `/proc` does not show it.
 fn owner(protocol: Protocol, port: u16) -> String {
-    let inodes: Vec<String> = ["", "6"]
-        .into_iter()
-        .filter_map(|family| fs::read_to_string(format!("/proc/self/net/{protocol}{family}")).ok())
-        .flat_map(|table| inodes(&table, port))
-        .collect();
+    let wanted: Vec<u64> = bound_sockets(protocol).iter().filter(|it| it.port == port).map(|it| it.inode).collect();
 
-    let wanted: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
     let Ok(processes) = fs::read_dir("/proc") else { return String::new() };
     for process in processes.flatten().take(100_000) {
         let name = process.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        if has_socket_open(&process.path(), &wanted) {
+        if open_sockets(pid).any(|inode| wanted.contains(&inode)) {
             let program = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
             return format!(" by {} (pid {pid})", program.trim());
         }
@@ -135,22 +130,66 @@ fn owner(protocol: Protocol, port: u16) -> String {
     String::new()
 }
 
-fn has_socket_open(process: &Path, sockets: &[String]) -> bool {
-    let Ok(descriptors) = fs::read_dir(process.join("fd")) else { return false };
-    let mut targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-    targets.any(|target| target.to_str().is_some_and(|target| sockets.iter().any(|socket| socket == target)))
+/// A socket that listens, or for UDP has no peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServerSocket {
+    pub protocol: Protocol,
+    pub port: u16,
+    pub inode: u64,
 }
 
-/// Returns the inodes of the sockets bound to `port`, from the contents of `/proc/net/tcp` or a similar file. The
-/// second column is the local address and the tenth is the inode (see `proc_net_tcp` in the kernel documentation).
-fn inodes(table: &str, port: u16) -> Vec<String> {
-    let inode = |line: &str| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let (_, hex) = columns.get(1)?.rsplit_once(':')?;
-        let inode = *columns.get(9)?;
-        (u16::from_str_radix(hex, 16) == Ok(port) && inode != "0").then(|| inode.to_owned())
+/// Lists the host's server sockets on all addresses, except those of netd. Returns `None` if netd cannot be inspected.
+pub fn host_servers(netd_pid: u32) -> Option<BTreeSet<ServerSocket>> {
+    // These come first, because netd may be closing a socket. It always has its control socket.
+    let own: BTreeSet<u64> = open_sockets(netd_pid).collect();
+    if own.is_empty() {
+        return None;
+    }
+
+    let mut servers = BTreeSet::new();
+    for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
+        let others = bound_sockets(protocol).into_iter().filter(|it| it.is_server && !own.contains(&it.inode));
+        servers.extend(others.map(|it| ServerSocket { protocol, port: it.port, inode: it.inode }));
+    }
+    Some(servers)
+}
+
+/// Returns the inodes of the sockets that a process has open.
+fn open_sockets(pid: u32) -> impl Iterator<Item = u64> {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    descriptors.filter_map(|entry| {
+        let target = fs::read_link(entry.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse::<u64>().ok()
+    })
+}
+
+struct BoundSocket {
+    port: u16,
+    inode: u64,
+    is_server: bool,
+}
+
+fn bound_sockets(protocol: Protocol) -> Vec<BoundSocket> {
+    let suffixes: &[&str] = if protocol == Protocol::Sctp { &["/eps"] } else { &["", "6"] };
+    let mut sockets = Vec::new();
+    for suffix in suffixes {
+        let table = fs::read_to_string(format!("/proc/self/net/{protocol}{suffix}")).unwrap_or_default();
+        sockets.extend(table.lines().filter_map(|line| parse_socket(protocol, line)));
+    }
+    sockets
+}
+
+/// Parses a line of `/proc/net/tcp` or a similar file (see `proc_net_tcp` in the kernel documentation). State 10 is
+/// listening, and state 7 is unconnected.
+fn parse_socket(protocol: Protocol, line: &str) -> Option<BoundSocket> {
+    let columns: Vec<&str> = line.split_whitespace().collect();
+    let local_port = || u16::from_str_radix(columns.get(1)?.rsplit_once(':')?.1, 16).ok();
+    let (port, inode, server_state) = match protocol {
+        Protocol::Tcp => (local_port()?, columns.get(9)?, "0A"),
+        Protocol::Udp => (local_port()?, columns.get(9)?, "07"),
+        Protocol::Sctp => (columns.get(5)?.parse::<u16>().ok()?, columns.get(7)?, "10"),
     };
-    table.lines().skip(1).filter_map(inode).collect()
+    Some(BoundSocket { port, inode: inode.parse().ok()?, is_server: *columns.get(3)? == server_state })
 }
 
 #[cfg(test)]
@@ -168,6 +207,20 @@ mod tests {
         let message = reserve(reservation(Protocol::Tcp, port)).unwrap_err().to_string();
         assert!(message.contains(&format!("port {port}/tcp")), "{message}");
         assert!(message.contains(&format!("(pid {})", std::process::id())), "{message}");
+    }
+
+    #[test]
+    fn outgoing_connections_are_not_servers() {
+        for (protocol, state, is_server) in [
+            (Protocol::Tcp, "0A", true),
+            (Protocol::Tcp, "01", false),
+            (Protocol::Udp, "07", true),
+            (Protocol::Udp, "01", false),
+        ] {
+            let line = format!("0: 0100007F:1538 00000000:0000 {state} 0:0 00:0 0 1000 0 77 1");
+            let socket = parse_socket(protocol, &line).unwrap();
+            assert_eq!((socket.port, socket.inode, socket.is_server), (5432, 77, is_server));
+        }
     }
 
     #[test]

@@ -67,7 +67,12 @@ impl Draft<'_> {
             self.check_route_conflicts(service)?;
         }
 
-        let outdated = self.state.services.values().filter(|it| it.granted_nodes != self.state.granted_nodes(it));
+        // Nodes receive the port grants with each service.
+        let has_new_ports = before.ports != after.ports;
+        let outdated = self.state.services.values().filter(|it| {
+            it.granted_nodes != self.state.granted_nodes(it)
+                || has_new_ports && it.confined_to() == Some(stack.as_str())
+        });
         for service in Vec::from_iter(outdated.cloned()) {
             self.put_service(service);
         }

@@ -377,6 +377,7 @@ prop_compose! {
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
+            granted_ports: ports.iter().filter_map(|port| port.choose_from).collect(),
             canary, routes, serving_labels, may_be_idle, revised_at: model::Timestamp(revised),
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
