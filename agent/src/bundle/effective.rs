@@ -1,9 +1,14 @@
 //! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container,
 //! so that one Compose file works on hosts with different kernels.
 
+use model::confinement::{CONFINED_LABEL, PIDS_MAX};
 use model::{BlockIo, ContainerSpec, IpcMode, Setting};
 
 use super::{HostInfo, UNCONFINED};
+
+/// The lowest `oom_score_adj` of a confined container. The kernel then counts half of the host's memory against each of
+/// its processes, so even small ones are killed before the daemon.
+const CONFINED_OOM_SCORE: i32 = 500;
 
 /// A setting that has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +33,7 @@ pub struct EffectiveSpec {
 }
 
 impl EffectiveSpec {
-    /// Removes the settings of `spec` that `host` cannot apply.
+    /// Removes the settings of `spec` that `host` cannot apply, and adds the limits of a confined container.
     pub fn new(spec: &ContainerSpec, host: &HostInfo) -> Self {
         let mut spec = spec.clone();
         let mut log = DiscardLog::default();
@@ -37,7 +42,19 @@ impl EffectiveSpec {
         log.other_limits(&mut spec, host);
         log.security(&mut spec, host);
         log.namespaces(&mut spec);
+        if spec.labels.contains_key(CONFINED_LABEL) {
+            confine(&mut spec, host);
+        }
         Self { spec, discarded: log.0 }
+    }
+}
+
+fn confine(spec: &mut ContainerSpec, host: &HostInfo) {
+    spec.oom_score_adj = spec.oom_score_adj.max(Some(CONFINED_OOM_SCORE.max(host.oom_score_adj)));
+
+    let pids = &mut spec.resources.limits.pids;
+    if host.controllers.contains("pids") && pids.is_none_or(|limit| limit <= 0) {
+        *pids = Some(PIDS_MAX);
     }
 }
 

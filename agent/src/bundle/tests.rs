@@ -307,6 +307,20 @@ fn invalid_or_unsupported_options_report_the_reason() {
 }
 
 #[test]
+fn confined_container_has_a_process_limit_and_is_killed_first() {
+    for (pids, expected) in [(None, 4096), (Some(-1), 4096), (Some(0), 4096), (Some(9), 9)] {
+        let mut spec = ContainerSpec { oom_score_adj: Some(0), ..ContainerSpec::default() };
+        spec.resources.limits.pids = pids;
+        assert_eq!(EffectiveSpec::new(&spec, &host(true)).spec, spec);
+
+        spec.labels.insert(model::confinement::CONFINED_LABEL.into(), "shop".into());
+        let confined = EffectiveSpec::new(&spec, &host(true)).spec;
+        assert_eq!(confined.resources.limits.pids, Some(expected));
+        assert_eq!(confined.oom_score_adj, Some(500));
+    }
+}
+
+#[test]
 fn settings_that_the_host_cannot_apply_are_discarded() {
     let bare = HostInfo { controllers: ["cpu".to_owned()].into(), ..host(true) };
     let discarded = |host: &HostInfo, expected: &str, change: fn(&mut ContainerSpec)| {

@@ -2,10 +2,12 @@
 //! that already exist on this node, and from posing as other containers (ADR 65).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
-use model::{STACK_LABEL, compose_label};
+use model::{RestartPolicy, STACK_LABEL, compose_label};
 
+use crate::health::Check;
 use crate::mounts::VolumeRecord;
 use crate::{Error, Result};
 
@@ -71,6 +73,18 @@ pub fn inherited_labels(own: &BTreeMap<String, String>, image: &BTreeMap<String,
     labels
 }
 
+/// Limits how often a confined container is restarted and probed. That work happens outside its CPU limit, and the
+/// managers cannot check the intervals of an image.
+pub fn limit_rates(restart: &mut RestartPolicy, health: Option<&mut Check>) {
+    const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+    restart.delay = restart.delay.map(|delay| delay.max(PAUSE_MIN));
+    if let Some(check) = health {
+        check.interval = check.interval.max(PAUSE_MIN);
+        check.start_interval = check.start_interval.max(PAUSE_MIN);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -95,6 +109,20 @@ mod tests {
         assert!(may_mount("a", of("a")));
         assert!(may_mount("backup", BTreeMap::new()));
         check_creator(&of("a_b"), &volume(of("a_b")), Some(volume(of("a")))).expect("an admin created the volume");
+    }
+
+    #[test]
+    fn only_short_pauses_are_extended() {
+        let short = Some(Duration::from_millis(1));
+        let test = Some(model::HealthTest::Shell("true".into()));
+        let image = model::Healthcheck { test, interval: short, ..Default::default() };
+        let mut check = Check::resolve(None, Some(&image)).unwrap();
+        let mut restart = RestartPolicy { delay: short, ..Default::default() };
+
+        limit_rates(&mut restart, Some(&mut check));
+        assert_eq!(restart.delay, Some(Duration::from_secs(1)));
+        assert_eq!(check.interval, Duration::from_secs(1));
+        assert_eq!(check.start_interval, Duration::from_secs(5));
     }
 
     #[test]

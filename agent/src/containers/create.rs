@@ -391,7 +391,7 @@ pub fn volumes_pending_removal(state: &State) -> BTreeSet<String> {
 pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Policy> {
     let spec = &record.spec;
     let of_image = image.and_then(|run| run.healthcheck.as_ref()).map(healthcheck);
-    Ok(Policy {
+    let mut policy = Policy {
         restart: spec.restart.clone(),
         stop_signal: bundle::stop_signal(spec, image)?,
         grace: spec.stop_grace(),
@@ -400,7 +400,12 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
         hooks: HookCounts::from_spec(spec, record.task.is_some()),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),
-    })
+    };
+
+    if spec.labels.contains_key(model::confinement::CONFINED_LABEL) {
+        super::confinement::limit_rates(&mut policy.restart, policy.health.as_mut());
+    }
+    Ok(policy)
 }
 
 /// Converts an image's health check to the model type.

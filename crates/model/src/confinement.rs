@@ -8,6 +8,9 @@ use crate::IpSubnet;
 /// The value is the stack's name. A node lets such a container mount only plain volumes of that stack.
 pub const CONFINED_LABEL: &str = "io.orca.confined";
 
+/// The default and the highest limit on the processes and threads of a confined container.
+pub const PIDS_MAX: i64 = 4096;
+
 /// The label of a network, secret or config that lists, separated by commas, the other stacks whose deployers may use
 /// the object.
 pub const SHARED_WITH_LABEL: &str = "io.orca.shared-with";

@@ -6,6 +6,7 @@
 mod container;
 mod grants;
 mod identity;
+mod limits;
 mod network;
 mod ownership;
 mod quota;

@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
-use super::{Forbidden, Refusal, Verdict, container, forbid, network, template};
+use super::{Forbidden, Refusal, Verdict, container, forbid, limits, network, template};
 use crate::state::{BRIDGE, State};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
@@ -23,6 +23,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     container::check(container, stack)?;
     network::check_mode(network)?;
     template::check(spec)?;
+    limits::check(spec)?;
 
     // Browsers that trust the local CA would accept its certificate for any public site.
     let is_forged =

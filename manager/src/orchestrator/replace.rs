@@ -132,7 +132,11 @@ impl Replacer<'_> {
 
         let earlier_attempts = (0..replacement.failed_attempts.min(MAX_ATTEMPTS)).map(retry_delay).sum();
         let left = target.active_config().progress_deadline.saturating_sub(earlier_attempts);
-        self.plan.has_elapsed(replacement.meta.created_at.max(self.budget.last_progress), left, self.now)
+
+        // A deployer controls the progress of its replicas, so they share one deadline.
+        let created = replacement.meta.created_at;
+        let since = if target.confined_to().is_some() { created } else { created.max(self.budget.last_progress) };
+        self.plan.has_elapsed(since, left, self.now)
     }
 }
 

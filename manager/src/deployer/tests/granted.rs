@@ -1,5 +1,7 @@
 //! Tests of grants and quotas.
 
+use std::time::Duration;
+
 use model::grants::{GrantChange, Resource};
 use model::{AttachmentSpec, NetworkMode, PortRange, PortSpec, ServiceMode, ServiceSpec, Stack};
 
@@ -262,4 +264,50 @@ fn refusal_of_a_taken_host_names_the_grant_that_divides_it() {
 
     grant(&mut world, STACK, "route a.test/shop");
     deploy(&mut world, routed("a.test/shop:80")).unwrap();
+}
+
+#[test]
+fn waits_and_load_outside_the_quotas_are_limited() {
+    let at_the_limits = web(|it| {
+        it.container.stop_grace_period = Some(Duration::from_secs(600));
+        it.container.resources.limits.pids = Some(4096);
+        it.container.resources.limits.memory = Some(1 << 30);
+        it.container.resources.limits.memory_swap = Some(2 << 30);
+    });
+    let cases: &[Case<ServiceSpec>] = &[
+        ("minutes to stop", |it| it.container.stop_grace_period = Some(Duration::MAX)),
+        ("minutes to stop", |it| it.container.pre_stop = vec![model::Hook::default()]),
+        ("progress deadline", |it| it.update_config_mut().unwrap().progress_deadline *= 2),
+        ("progress deadline", |it| it.rollback.as_mut().unwrap().progress_deadline *= 2),
+        ("4096 processes", |it| it.container.resources.limits.pids = Some(4097)),
+        ("swap", |it| it.container.resources.limits.memory_swap = Some(-1)),
+        ("swap", |it| it.container.resources.limits.memory_swap = Some(3 << 30)),
+        ("log buffer", |it| it.container.log.options = pair("max-buffer-size", "1g")),
+        ("one run", |it| it.schedule = Some(model::Schedule::new("*/5 * * * * *"))),
+    ];
+
+    let mut world = TestCluster::new(1);
+    for (expected, edit) in cases {
+        let mut spec = at_the_limits.clone();
+        edit(&mut spec);
+        assert_denied(deploy(&mut world, stack([spec])), expected);
+    }
+    deploy(&mut world, stack([at_the_limits])).unwrap();
+}
+
+#[test]
+fn confined_replicas_leave_a_node_within_one_deadline() {
+    let mut world = TestCluster::new(2);
+    deploy_web(&mut world, |it| it.mode = replicas(6)).unwrap();
+    world.finish();
+    let remaining = |world: &TestCluster| world.live("web").iter().filter(|it| it.node == Some(node(1))).count();
+
+    // The replacements never start.
+    grant(&mut world, STACK, &format!("node node.id=={}", node(2)));
+    world.reconcile();
+    assert!(remaining(&world) > 1);
+
+    world.now = world.now.plus(Duration::from_secs(601));
+    world.reconcile();
+    assert_eq!(remaining(&world), 0);
 }

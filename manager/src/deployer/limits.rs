@@ -1,0 +1,63 @@
+//! Bounds how long a deployer's service makes an operator wait, and the load that quotas do not count (ADR 89).
+
+use std::time::Duration;
+
+use model::confinement::PIDS_MAX;
+use model::{Schedule, ServiceSpec};
+
+use super::{Verdict, forbid};
+
+/// The longest wait for a task to stop, and for its replacement. It is also the default progress deadline.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The shim holds this buffer, outside the container's memory limit.
+const LOG_BUFFER_MAX_BYTES: u64 = 8 << 20;
+
+/// Checks the durations and sizes of a service.
+pub fn check(spec: &ServiceSpec) -> Verdict {
+    check_waits(spec)?;
+
+    let limits = &spec.container.resources.limits;
+    let memory = limits.memory.unwrap_or(0);
+    let adds_swap = |total: i64| memory > 0 && (total < 0 || total.unsigned_abs() > memory.saturating_mul(2));
+    let buffer = spec.container.log.options.get("max-buffer-size").and_then(|it| model::size::parse(it.trim()).ok());
+    forbid([
+        (
+            limits.pids.is_some_and(|pids| pids > PIDS_MAX),
+            "pids_limit,deploy.resources.limits.pids",
+            "a limit of more than 4096 processes",
+        ),
+        (limits.memory_swap.is_some_and(adds_swap), "memswap_limit", "more swap than memory"),
+        (buffer.is_some_and(|bytes| bytes > LOG_BUFFER_MAX_BYTES), "logging.options", "a log buffer above 8 MiB"),
+        (
+            spec.schedule.as_ref().is_some_and(repeats_within_a_minute),
+            "deploy.x-orca-schedule",
+            "a schedule with more than one run in a minute",
+        ),
+    ])
+}
+
+/// Removals, drains, shutdowns and fencing wait for these durations. The deadline also overrides `min_available`.
+fn check_waits(spec: &ServiceSpec) -> Verdict {
+    // Each hook gets the grace period too, or 10 seconds if that is zero.
+    let steps = u32::try_from(spec.container.pre_stop.len() + 1).unwrap_or(u32::MAX);
+    let stop = spec.container.stop_grace().max(Duration::from_secs(10)).saturating_mul(steps);
+    let mut configs = spec.update_config().into_iter().chain(spec.rollback);
+
+    forbid([
+        (
+            stop > WAIT_MAX,
+            "stop_grace_period,pre_stop",
+            "more than 10 minutes to stop (stop_grace_period, and the same again for each pre_stop hook)",
+        ),
+        (
+            configs.any(|config| config.progress_deadline > WAIT_MAX),
+            "deploy.update_config.x-orca-progress-deadline,deploy.rollback_config.x-orca-progress-deadline",
+            "a progress deadline above 10 minutes",
+        ),
+    ])
+}
+
+fn repeats_within_a_minute(schedule: &Schedule) -> bool {
+    let fields = Vec::from_iter(schedule.cron.split_whitespace());
+    fields.len() > 5 && fields[0].parse::<u8>().is_err()
+}
