@@ -8,8 +8,8 @@ use model::{
 };
 
 use super::ownership::Object;
-use super::{Forbidden, Refusal, changed_stack};
-use crate::state::{Event, State};
+use super::{Forbidden, Refusal};
+use crate::state::{Event, State, changed_stack};
 
 /// The ports that only root can bind, and on which hosts run their own services.
 const LOW_PORTS: PortRange = PortRange { first: 0, last: 1023 };
@@ -37,7 +37,7 @@ pub fn active_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
 
 /// Checks the object that `event` names. It may keep what it already has, even if the grant was removed since.
 pub fn check(before: &State, after: &State, event: Event) -> Result<(), Refusal> {
-    let Some(stack) = changed_stack(after, event) else { return Ok(()) };
+    let Some(stack) = changed_stack(after, &event) else { return Ok(()) };
     let claims = Claims { before, after, stack };
     let found = match event {
         Event::Service(id) => after.services.get(&id).map(|it| (it.spec.describe(), claims.service(it))),

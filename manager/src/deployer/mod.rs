@@ -24,7 +24,7 @@ use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 pub(crate) use self::ownership::ScopeChecks;
 use self::ownership::{Object, check_name};
 pub use self::quota::usage;
-use crate::state::{ApplyError, Command, Entry, Event, State, next_state};
+use crate::state::{ApplyError, Command, Entry, Event, State, changed_stack, next_state};
 
 pub use model::access::Scope;
 
@@ -97,7 +97,7 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
     }
 
     // The quotas come first, because they bound the work of checking the grants.
-    let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(&after, *event)));
+    let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(&after, event)));
     stacks.into_iter().try_for_each(|stack| quota::check(state, &after, stack))?;
     events.into_iter().try_for_each(|event| grants::check(state, &after, event))
 }
@@ -111,18 +111,6 @@ fn is_removal(command: &Command) -> bool {
             | Command::WithdrawConfig { .. }
             | Command::WithdrawNetwork { .. }
     )
-}
-
-/// Returns the stack of the object that `event` names, if the object still exists.
-fn changed_stack(state: &State, event: Event) -> Option<&str> {
-    match event {
-        Event::Service(id) => state.services.get(&id)?.spec.owning_stack(),
-        Event::Task(id) => changed_stack(state, Event::Service(state.tasks.get(&id)?.service)),
-        Event::Network(id) => state.networks.get(&id)?.spec.owning_stack(),
-        Event::Secret(id) => state.secret(id)?.spec.owning_stack(),
-        Event::Config(id) => state.config(id)?.spec.owning_stack(),
-        _ => None,
-    }
 }
 
 /// Checks the objects that a command names. Without this check, a command that changes nothing would succeed, and so

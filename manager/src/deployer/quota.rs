@@ -2,18 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use api::types;
 use model::grants::{Resource, command};
-use model::{
-    NetworkSpec, ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Task, TaskSpec,
-    TaskState,
-};
-use prost::Message;
+use model::{ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Task, TaskState};
 
 use super::grants::active_specs;
 use super::ownership::Object;
 use super::{Forbidden, Refusal};
-use crate::state::{MAX_RELEASES, State};
+use crate::state::{MAX_RELEASES, State, size};
 
 /// Sizes are rounded up to this unit, which bounds the number of objects.
 const BLOCK_BYTES: u64 = 4096;
@@ -119,7 +114,7 @@ fn shares(state: &State, stack: &str, resource: Resource) -> Shares {
     if resource == Resource::Networks {
         networks.for_each(|it| add(it.describe(), 1));
     } else if resource == Resource::StoredBytes {
-        networks.for_each(|it| add(it.describe(), network_bytes(it)));
+        networks.for_each(|it| add(it.describe(), blocks(size::of_network(it))));
         let secrets = state.secrets.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
         secrets.for_each(|it| add(it.describe(), file_bytes(it, it.size())));
         let configs = state.configs.values().map(|it| &it.spec).filter(|it| it.owning_stack() == Some(stack));
@@ -187,26 +182,18 @@ fn blocks(bytes: usize) -> u64 {
 }
 
 fn spec_bytes(spec: &ServiceSpec) -> u64 {
-    blocks(types::ServiceSpec::from(spec.clone()).encoded_len())
-}
-
-fn network_bytes(spec: &NetworkSpec) -> u64 {
-    blocks(types::NetworkSpec::from(spec.clone()).encoded_len())
-}
-
-fn text_bytes<'a>(texts: impl Iterator<Item = &'a String>) -> usize {
-    texts.map(|text| size_of::<String>() + text.len()).sum()
+    blocks(size::of_service(spec))
 }
 
 fn file_bytes(spec: &impl Object, payload: usize) -> u64 {
-    blocks(payload + text_bytes(spec.labels().keys().chain(spec.labels().values())))
+    blocks(payload + size::of_labels(spec.labels()))
 }
 
 /// History is charged in advance, so that an update that makes nothing larger does not increase the usage.
 fn service_bytes(state: &State, service: &Service) -> u64 {
     let mut older = BTreeMap::from_iter(state.tasks_of(service.id).map(|task| (task.spec_version, &task.spec)));
     older.remove(&service.spec_version);
-    let older = older.into_values().map(|spec| blocks(types::TaskSpec::from(TaskSpec::clone(spec)).encoded_len()));
+    let older = older.into_values().map(|spec| blocks(size::of_task(spec)));
 
     let current = spec_bytes(&service.spec);
     let specs = current + sum(older.chain(service.previous_spec().map(spec_bytes)));
@@ -224,6 +211,7 @@ fn history_bytes(state: &State, stack: &str) -> u64 {
 }
 
 fn release_bytes(release: &Release) -> u64 {
-    let objects = release.services.iter().map(spec_bytes).chain(release.networks.iter().map(network_bytes));
-    sum(objects) + blocks(text_bytes(release.keep_replicas.iter()))
+    let networks = release.networks.iter().map(size::of_network);
+    let names: usize = release.keep_replicas.iter().map(|name| size_of::<String>() + name.len()).sum();
+    sum(release.services.iter().map(size::of_service).chain(networks).chain([names]).map(blocks))
 }

@@ -124,17 +124,17 @@ pub fn derive_events(
         let kind = kind.to_owned();
         let action = action.to_owned();
         let actor = actor.to_owned();
-        let stack = stack_of(after, event).or_else(|| stack_of(before, event)).map(str::to_owned);
+        let stack = changed_stack(after, event).or_else(|| changed_stack(before, event)).map(str::to_owned);
         Some(AuditEvent { version: after.version, at: now, actor, kind, action, id, name, attributes, stack })
     };
     events.iter().filter_map(note).collect()
 }
 
 /// Returns the stack of the object that has changed.
-fn stack_of<'a>(state: &'a State, event: &Event) -> Option<&'a str> {
+pub fn changed_stack<'a>(state: &'a State, event: &Event) -> Option<&'a str> {
     match event {
         Event::Service(id) => state.services.get(id)?.spec.owning_stack(),
-        Event::Task(id) => stack_of(state, &Event::Service(state.tasks.get(id)?.service)),
+        Event::Task(id) => changed_stack(state, &Event::Service(state.tasks.get(id)?.service)),
         Event::Network(id) => state.networks.get(id)?.spec.owning_stack(),
         Event::Secret(id) => state.secret(*id)?.spec.owning_stack(),
         Event::Config(id) => state.config(*id)?.spec.owning_stack(),

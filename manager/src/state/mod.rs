@@ -37,6 +37,7 @@ use model::{
 
 pub use apply::{ApplyError, BRIDGE, MAX_RELEASES, StackChanges, apply, changed_services, next_state, restore};
 pub use audit::AuditLog;
+pub(crate) use audit::changed_stack;
 pub use command::{
     ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
 };

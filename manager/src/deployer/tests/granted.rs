@@ -162,6 +162,19 @@ fn default_quota_bounds_each_kind_of_usage() {
 }
 
 #[test]
+fn fifty_services_with_thirty_variables_fit_the_default_quota() {
+    let services = (0..50).map(|number| {
+        web(|it| {
+            it.name = format!("shop_web{number}");
+            it.stack.as_mut().unwrap().key = format!("web{number}");
+            it.container.env = (0..30).map(|n| (format!("APPLICATION_SETTING_{n}"), "x".repeat(60))).collect();
+        })
+    });
+    let wanted = Stack { services: services.collect(), ..stack([web(|_| ())]) };
+    deploy(&mut TestCluster::new(1), wanted).unwrap();
+}
+
+#[test]
 fn stack_above_its_quota_can_be_updated_shrunk_and_removed() {
     let mut world = TestCluster::new(1);
     let release = |count: u32, version: u32| {
