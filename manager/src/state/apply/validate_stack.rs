@@ -76,33 +76,33 @@ impl Draft<'_> {
             }
         }
 
-        // Repeatedly drop the services with no remaining dependencies. Whatever is left contains a cycle.
-        loop {
-            let first_of = |service: &Service| {
-                service.spec.depends_on.keys().find(|key| waiting.contains_key(key.as_str())).cloned()
-            };
-            let blocked: BTreeMap<&str, String> =
-                waiting.iter().filter_map(|(key, service)| Some((*key, first_of(service)?))).collect();
-            if blocked.len() == waiting.len() {
-                return find_cycle_edge(&blocked).map_or(Ok(()), |(service, through)| {
-                    Err(ApplyError::DependencyCycle { service: service.to_owned(), through })
-                });
-            }
-            waiting.retain(|key, _| blocked.contains_key(key));
-        }
+        find_cycle_edge(waiting).map_or(Ok(()), |(service, through)| {
+            Err(ApplyError::DependencyCycle { service: service.to_owned(), through: through.to_owned() })
+        })
     }
 }
 
-/// Returns a service that is in a cycle, and its dependency. `blocked` maps each service to a dependency that is also
-/// blocked. The first service in the map may depend on a cycle without being part of it, so the search follows
-/// dependencies until a service repeats.
-fn find_cycle_edge<'a>(blocked: &BTreeMap<&'a str, String>) -> Option<(&'a str, String)> {
-    let mut visited = BTreeSet::new();
-    let (mut service, mut through) = blocked.first_key_value()?;
-    while visited.insert(*service) {
-        (service, through) = blocked.get_key_value(through.as_str())?;
+/// Returns a service that is in a cycle, and its dependency. The search is depth-first, and follows each edge once.
+fn find_cycle_edge<'a>(mut unvisited: BTreeMap<&'a str, &'a Service>) -> Option<(&'a str, &'a str)> {
+    while let Some((key, service)) = unvisited.pop_first() {
+        let mut path = vec![(key, service.spec.depends_on.keys())];
+        // The dependency through which the path leaves each of its services.
+        let mut followed: BTreeMap<&str, &str> = BTreeMap::new();
+        while let Some((key, mut rest)) = path.pop() {
+            let Some(next) = rest.next().map(String::as_str) else {
+                followed.remove(key);
+                continue;
+            };
+
+            followed.insert(key, next);
+            if let Some(through) = followed.get(next) {
+                return Some((next, *through));
+            }
+            path.push((key, rest));
+            path.extend(unvisited.remove(next).map(|service| (next, service.spec.depends_on.keys())));
+        }
     }
-    Some((*service, through.clone()))
+    None
 }
 
 #[cfg(test)]
