@@ -5,6 +5,7 @@ mod in_flight;
 mod leader_channel;
 mod leader_contact;
 mod quorum;
+mod user_limits;
 mod users;
 
 use std::convert::Infallible;
@@ -22,6 +23,7 @@ use api::tls::CertificateDer;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, BodyStream, Full, LengthLimitError, Limited, StreamBody};
 use model::NodeRole;
+use model::access::Scope;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::body::Body;
@@ -31,6 +33,7 @@ use tower_service::Service;
 
 use self::in_flight::InFlight;
 use self::leader_contact::LeaderContact;
+use self::user_limits::UserLimits;
 use crate::authz::{self, Caller, Denial};
 use crate::grpc_status::to_status;
 use crate::node_proxy::{self, NodeProxy};
@@ -82,6 +85,7 @@ struct ProxyState {
     node_proxy: Arc<NodeProxy>,
     leader_contact: LeaderContact,
     in_flight: InFlight,
+    user_limits: UserLimits,
     /// A time up to which the local state is known to include every committed revocation.
     users_current_at: tokio::sync::Mutex<Option<Instant>>,
     /// The TLS configuration for calling other managers, or `None` before `swarm init`.
@@ -106,6 +110,7 @@ impl AuthProxyLayer {
                 node_proxy,
                 leader_contact,
                 in_flight,
+                user_limits: UserLimits::default(),
                 users_current_at,
                 tls,
                 leader,
@@ -338,7 +343,7 @@ impl AuthProxyLayer {
         if let Some(leader) = leader {
             return self.forward(leader, add_forwarding_headers(request, origin).map_err(failure)?).await;
         }
-        let reply = serve_locally(&mut self.inner, request).await.map_err(failure)?;
+        let reply = self.shared.user_limits.serve(&mut self.inner, request).await.map_err(failure)?;
         match Status::from_header_map(reply.headers()) {
             // This manager wrongly believed that it was the leader. That is temporary, so the request can be retried.
             Some(status) if status.code() == Code::Unavailable => Err(failure(status)),
@@ -420,12 +425,21 @@ impl AuthProxyLayer {
 
     async fn forward(&self, leader: &str, request: Request<Body>) -> Result<Response<Body>, LeaderUnavailable> {
         let failure = |reason: String| LeaderUnavailable::new(Some(leader), reason);
-        let mut channel = self.channel(leader).await.map_err(|status| failure(status.message().to_owned()))?;
+        // A few unread watches would fill the window of the shared connection, which also carries agents' sessions.
+        let may_stall = request.extensions().get::<Scope>().is_some() && authz::is_long_lived(request.uri().path());
+        let channel = if may_stall { self.connect(leader).await } else { self.channel(leader).await };
+        let mut channel = channel.map_err(|status| failure(status.message().to_owned()))?;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(error.to_string()))?;
         let reply = channel.call(request).await.map_err(|error| failure(error.to_string()))?;
         // The target is no longer the leader, or is not the leader yet.
         match Status::from_header_map(reply.headers()) {
             Some(status) if status.code() == Code::Unavailable => Err(failure(status.message().to_owned())),
+            None if may_stall => Ok(reply.map(|body| {
+                node_proxy::until(body, async move {
+                    let _open = channel;
+                    std::future::pending().await
+                })
+            })),
             _ => Ok(reply),
         }
     }

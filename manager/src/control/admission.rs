@@ -1,5 +1,7 @@
 //! Proposes the changes that users request, after checking those of deployers.
 
+use std::time::Duration;
+
 use tonic::Status;
 
 use super::{ControlApi, to_status};
@@ -8,6 +10,12 @@ use crate::error::Error;
 use crate::raft::Applied;
 use crate::state::{Command, IntentAction, State};
 use crate::store::now;
+
+/// How many times a deployer is charged again for the check of an accepted change, which the leader then applies and
+/// plans.
+const FOLLOW_UP_FACTOR: u32 = 3;
+/// The additional charge for a log entry, which wakes the planner, the sessions and the watches.
+const ENTRY_COST: Duration = Duration::from_millis(2);
 
 impl ControlApi {
     /// Applies the rules for deployers to `commands`, if the caller is a deployer, and checks their certificates.
@@ -19,43 +27,69 @@ impl ControlApi {
     }
 
     /// Proposes `commands` as one change. No other user's change is applied between the check of a deployer's change
-    /// and its application. Fails with [`api::overload::refusal`] if too many changes are in progress.
+    /// and its application. Fails with [`api::overload::refusal`] if admins have too many changes in progress.
     pub(super) async fn propose_all(&self, mut commands: Vec<Command>) -> Result<Applied, Status> {
         if self.store.is_in_safe_mode() && commands.iter().any(starts_tasks) {
             return Err(Status::failed_precondition(model::NodeConditions::SAFE_MODE));
         }
 
-        let budget = if self.scope.is_some() { &self.deployer_writes } else { &self.admin_writes };
-        let reservation = budget.reserve(self.request_bytes);
+        if self.scope.is_some() {
+            // With one turn for each deployer, the lock's queue has at most one change of each.
+            let guards = (self.account.turn().await, self.admission_lock.clone().write_owned().await);
+            return finish(guards, self.clone().propose_as_deployer(commands)).await;
+        }
+
+        let reservation = self.admin_writes.reserve(self.request_bytes);
         if reservation.is_none() && !self.is_already_applied() {
             self.store.proposals().record_overload();
             return Err(api::overload::refusal());
         }
 
         let api = self.clone();
-        // Raft applies a proposal even if its client disconnects, so the guards must outlive the request.
-        let lock = self.admission_lock.clone();
-        let guards = match self.scope {
-            Some(_) => (None, Some(lock.write_owned().await)),
-            None => (Some(lock.read_owned().await), None),
-        };
-        let proposal = tokio::spawn(async move {
-            let _guards = (guards, reservation);
-            if api.scope.is_some() {
-                // Only a leader has applied all earlier changes.
-                if !api.store.is_leader() {
-                    return Err(to_status(&Error::NotLeader));
-                }
-                if api.is_already_applied() {
-                    commands.clear();
-                }
-            }
-
+        let guards = (reservation, self.admission_lock.clone().read_owned().await);
+        let proposal = async move {
             api.admit(&api.store.snapshot(), &mut commands)?;
             api.store.propose_for(&api.request_meta, commands).await.map_err(|error| to_status(&error))
-        });
-        proposal.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
+        };
+        finish(guards, proposal).await
     }
+
+    async fn propose_as_deployer(self, mut commands: Vec<Command>) -> Result<Applied, Status> {
+        // Only a leader has applied all earlier changes.
+        if !self.store.is_leader() {
+            return Err(to_status(&Error::NotLeader));
+        }
+        if self.is_already_applied() {
+            commands.clear();
+        }
+
+        let api = self.clone();
+        let check = tokio::task::spawn_blocking(move || {
+            let (verdict, cpu_time) = api.account.measure(|| api.admit(&api.store.snapshot(), &mut commands));
+            verdict.map(|()| (commands, cpu_time))
+        });
+        let (commands, cpu_time) = check.await.map_err(|_| stopped())??;
+
+        self.account.charge(cpu_time * FOLLOW_UP_FACTOR + ENTRY_COST);
+        let proposal = self.store.propose_checked(&self.request_meta, commands);
+        self.account.meter(proposal).await.map_err(|error| to_status(&error))
+    }
+}
+
+/// Holds `guards` until `proposal` has ended. Raft applies a proposal even if its client disconnects.
+async fn finish(
+    guards: impl Send + 'static,
+    proposal: impl Future<Output = Result<Applied, Status>> + Send + 'static,
+) -> Result<Applied, Status> {
+    let task = tokio::spawn(async move {
+        let _guards = guards;
+        proposal.await
+    });
+    task.await.map_err(|_| stopped())?
+}
+
+fn stopped() -> Status {
+    Status::unavailable("this manager has stopped")
 }
 
 /// Returns whether the client would wait for tasks that safe mode never starts. Updates and rollbacks of a service are
@@ -138,12 +172,34 @@ mod tests {
         assert!(model::exposition(&manager.metrics()).contains("orca_overload_refusals_total 1\n"));
         store.propose(vec![Command::ReportStatuses { node: node(1), reports: Vec::new() }]).await.unwrap();
         let deployer = control.for_request(&claim("shop", "data"));
-        assert!(deployer.propose_all(Vec::new()).now_or_never().is_none(), "deployers have their own budget");
+        assert!(deployer.propose_all(Vec::new()).now_or_never().is_none(), "deployers do not use this budget");
 
         drop(stall);
         futures::future::try_join_all(admitted).await.unwrap();
         assert_eq!(store.snapshot().secrets.len(), MAX_WRITES);
         create(MAX_WRITES).await.unwrap();
+        manager.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn backlog_of_one_deployer_does_not_delay_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = start(&dir).await;
+        let store = manager.store();
+        let control = ControlApi::new(store.clone(), Default::default(), Default::default(), None, Default::default());
+        let accounts = crate::pacing::Accounts::default();
+        let deployer =
+            |stack: &str| ControlApi { account: accounts.of(stack), ..control.for_request(&claim(stack, "data")) };
+        let shop = deployer("shop");
+
+        let stall = control.admission_lock.write().await;
+        let mut backlog = Vec::from_iter((0..10).map(|_| Box::pin(shop.propose_all(Vec::new()))));
+        assert!(backlog.iter_mut().all(|write| write.now_or_never().is_none()));
+        drop(stall);
+        backlog.remove(0).await.unwrap();
+
+        assert!(control.admission_lock.try_write().is_ok(), "the backlog is in the shared queue");
+        deployer("bank").propose_all(Vec::new()).await.unwrap();
         manager.shutdown().await;
     }
 

@@ -15,6 +15,7 @@ use tonic::Status;
 use super::blocking;
 use super::cluster_diff::ClusterDiff;
 use crate::leader::NodeMonitor;
+use crate::pacing::Account;
 use crate::store::Store;
 
 /// The stream of updates sent to a client.
@@ -34,13 +35,21 @@ struct Watcher {
     changes: Receiver<u64>,
     diff: ClusterDiff,
     scope: ReadScope,
+    account: Account,
     updated_at: Option<Instant>,
 }
 
 /// Streams updates for as long as this manager leads a quorum.
-pub fn watch(store: Arc<Store>, nodes: Arc<NodeMonitor>, scope: ReadScope) -> ClusterStream {
-    let watcher =
-        Watcher { changes: store.watch(), store, nodes, scope, diff: ClusterDiff::default(), updated_at: None };
+pub fn watch(store: Arc<Store>, nodes: Arc<NodeMonitor>, scope: ReadScope, account: Account) -> ClusterStream {
+    let watcher = Watcher {
+        changes: store.watch(),
+        store,
+        nodes,
+        scope,
+        account,
+        diff: ClusterDiff::default(),
+        updated_at: None,
+    };
     Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
         let next = watcher.next().await;
         next.map(|update| Some((update, watcher)))
@@ -63,7 +72,7 @@ impl Watcher {
                 diff
             };
 
-            self.diff = blocking::run(advance).await?;
+            self.diff = blocking::run(self.account.clone(), advance).await?;
             self.updated_at = Some(Instant::now());
         } else {
             // A large update must not delay heartbeats that run on the same thread.

@@ -76,6 +76,7 @@ use crate::dispatcher::AckTracker;
 use crate::error::Error;
 use crate::leader::NodeMonitor;
 use crate::middleware::{Actor, RequestBytes, RequestId};
+use crate::pacing::Account;
 use crate::state::certificates::CertificateChange;
 use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
@@ -99,8 +100,7 @@ pub struct ControlApi {
     request_meta: RequestMeta,
     request_bytes: usize,
     admin_writes: WriteBudget,
-    /// A separate budget, so that deployers cannot get an admin's changes refused.
-    deployer_writes: WriteBudget,
+    account: Account,
     /// The caller's stacks, if the caller is a deployer.
     scope: Option<Scope>,
     /// Held during each proposal: exclusively for a deployer, and shared for an admin.
@@ -123,7 +123,7 @@ impl ControlApi {
         swarm: SwarmStore,
     ) -> Self {
         let (request_meta, scope, admission_lock, settings_lock) = Default::default();
-        let (request_bytes, admin_writes, deployer_writes) = Default::default();
+        let (request_bytes, admin_writes, account) = Default::default();
         let plan_slots = Arc::new(Semaphore::new(plan::MAX_CONCURRENT));
         Self {
             store,
@@ -132,7 +132,7 @@ impl ControlApi {
             request_meta,
             request_bytes,
             admin_writes,
-            deployer_writes,
+            account,
             scope,
             admission_lock,
             settings_lock,
@@ -146,10 +146,11 @@ impl ControlApi {
     /// request.
     fn for_request<T>(&self, request_id: &Request<T>) -> Self {
         let scope = request_id.extensions().get::<Scope>().cloned();
+        let account = account_of(request_id);
         let actor = request_id.extensions().get::<Actor>().map(|Actor(actor)| actor.clone()).unwrap_or_default();
         let request_bytes = request_id.extensions().get::<RequestBytes>().map_or(0, |RequestBytes(bytes)| *bytes);
         let request_id = request_id.extensions().get::<RequestId>().map_or(0, |RequestId(number)| *number);
-        Self { request_meta: RequestMeta { actor, request_id }, request_bytes, scope, ..self.clone() }
+        Self { request_meta: RequestMeta { actor, request_id }, request_bytes, scope, account, ..self.clone() }
     }
 
     async fn propose(&self, command: Command) -> Result<crate::raft::Applied, Status> {
@@ -164,7 +165,10 @@ impl ControlApi {
     ) -> Result<Response<T>, Status> {
         let store = self.store.clone();
         let scope = read_scope::of(&request);
-        blocking::run(move || build(&store.snapshot().view(&scope), request.into_inner())).await?.map(Response::new)
+        let account = account_of(&request);
+        blocking::run(account, move || build(&store.snapshot().view(&scope), request.into_inner()))
+            .await?
+            .map(Response::new)
     }
 
     /// Fails if the caller is a deployer of other stacks. It must precede any error that describes `stack`.
@@ -176,6 +180,10 @@ impl ControlApi {
     fn is_already_applied(&self) -> bool {
         self.store.snapshot().requests.contains(self.request_meta.request_id)
     }
+}
+
+fn account_of<T>(request: &Request<T>) -> Account {
+    request.extensions().get::<Account>().cloned().unwrap_or_default()
 }
 
 /// Waits until the state satisfies the condition or the timeout expires.
@@ -545,7 +553,8 @@ impl Control for ControlApi {
         &self,
         request: Request<WatchClusterRequest>,
     ) -> Result<Response<Self::WatchClusterStream>, Status> {
-        Ok(Response::new(cluster_watch::watch(self.store.clone(), self.nodes.clone(), read_scope::of(&request))))
+        let scope = read_scope::of(&request);
+        Ok(Response::new(cluster_watch::watch(self.store.clone(), self.nodes.clone(), scope, account_of(&request))))
     }
 
     async fn watch_stack(
@@ -553,12 +562,18 @@ impl Control for ControlApi {
         request: Request<WatchStackRequest>,
     ) -> Result<Response<Self::WatchStackStream>, Status> {
         let scope = read_scope::of(&request);
+        let account = account_of(&request);
         let WatchStackRequest { stack, services } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         if !services.is_empty() {
-            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services), scope)));
+            return Ok(Response::new(watch::watch(
+                self.store.clone(),
+                WatchTarget::Services(services),
+                scope,
+                account,
+            )));
         }
         model::check_project_name(&stack).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack), scope)))
+        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack), scope, account)))
     }
 }

@@ -29,10 +29,10 @@ pub async fn simulate(
     api: ControlApi,
     work: impl FnOnce(&ControlApi) -> Result<PlanResponse, Status> + Send + 'static,
 ) -> Result<PlanResponse, Status> {
-    let permit = api.plan_slots.clone().acquire_owned().await;
+    let permits = (api.account.turn().await, api.plan_slots.clone().acquire_owned().await);
     let task = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        work(&api)
+        let _permits = permits;
+        api.account.measure(|| work(&api)).0
     });
     task.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
 }

@@ -24,7 +24,7 @@ pub async fn rebalance(
     let (stay, movable): (Vec<_>, Vec<_>) = selected.partition(|service| service.spec.rebalance_blocker().is_some());
     let snapshot = state.clone();
     let ids = Vec::from_iter(movable.iter().map(|service| service.id));
-    let moves = super::blocking::run(move || plan_moves(&snapshot, &ids)).await?;
+    let moves = super::blocking::run(api.account.clone(), move || plan_moves(&snapshot, &ids)).await?;
     let moving: BTreeSet<ServiceId> =
         moves.iter().filter_map(|found| Some(state.tasks.get(&found.task)?.service)).collect();
     let to_rebalance = movable.into_iter().filter(|service| moving.contains(&service.id));

@@ -88,13 +88,16 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     loop {
         let state = api.store.snapshot();
         let apply = ApplyStack { expected_version: Some(state.version), ..declared.clone() };
-        let mut command = Command::ApplyStack(Box::new(apply));
-        api.admit(&state, std::slice::from_mut(&mut command))?;
+        let command = Command::ApplyStack(Box::new(apply));
         let now = {
             let state = state.clone();
             let stack = stack.clone();
-            let command = command.clone();
-            plan::simulate(api.clone(), move |_| plan::dry_run_reply(&state, &stack, command)).await?
+            let mut command = command.clone();
+            let dry_run = move |api: &ControlApi| {
+                api.admit(&state, std::slice::from_mut(&mut command))?;
+                plan::dry_run_reply(&state, &stack, command)
+            };
+            plan::simulate(api.clone(), dry_run).await?
         };
 
         let drift = describe_drift(&state, &saved, &now);

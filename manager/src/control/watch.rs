@@ -14,6 +14,7 @@ use tonic::Status;
 
 use super::blocking;
 use super::stack_diff::{StackDiff, WatchTarget};
+use crate::pacing::Account;
 use crate::store::Store;
 
 /// The stream of stack states sent to a client.
@@ -29,17 +30,19 @@ struct Watcher {
     store: Arc<Store>,
     changes: Receiver<u64>,
     diff: StackDiff,
+    account: Account,
     /// The earliest time of the next comparison, or `None` before the first.
     due: Option<Instant>,
 }
 
 /// Streams the state of the watched stack or services whenever it changes. Omits what has not changed.
-pub fn watch(store: Arc<Store>, target: WatchTarget, scope: ReadScope) -> StackStream {
-    let watcher = Watcher { changes: store.watch(), store, diff: StackDiff::new(target).within(scope), due: None };
+pub fn watch(store: Arc<Store>, target: WatchTarget, scope: ReadScope, account: Account) -> StackStream {
+    let watcher =
+        Watcher { changes: store.watch(), store, diff: StackDiff::new(target).within(scope), account, due: None };
     Box::pin(futures::stream::unfold(watcher, |mut watcher| async move {
         loop {
             watcher.wait().await?;
-            match blocking::run(move || (watcher.next_message(), watcher)).await.ok()? {
+            match blocking::run(watcher.account.clone(), move || (watcher.next_message(), watcher)).await.ok()? {
                 (Some(message), next) => return Some((Ok(message), next)),
                 (None, next) => watcher = next,
             }

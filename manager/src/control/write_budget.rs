@@ -1,4 +1,4 @@
-//! Bounds the users' changes that wait for Raft (ADR 76). Node states, task statuses and the leader's plans are not
+//! Bounds the admins' changes that wait for Raft (ADR 76). Node states, task statuses and the leader's plans are not
 //! counted, so they are never refused and wait behind a bounded amount of work.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub const MAX_WRITES: usize = 256;
 /// so that small requests cannot starve a large one.
 const MAX_BYTES: usize = 8 << 20;
 
-/// The changes that one class of users has in progress.
+/// The changes that admins have in progress.
 #[derive(Clone, Default)]
 pub struct WriteBudget(Arc<Mutex<Usage>>);
 

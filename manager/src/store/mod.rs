@@ -174,8 +174,13 @@ impl Store {
     /// # Errors
     /// Same as [`propose`](Self::propose).
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
-        let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
         let commands = self.apply_to_copy(meta, commands).await?;
+        self.propose_checked(meta, commands).await
+    }
+
+    /// Like [`propose_for`](Self::propose_for), for commands that the caller has applied to a copy of the state.
+    pub(crate) async fn propose_checked(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
+        let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
         let _turn = self.turn.read().await;
         self.commit(meta, commands).await
     }

@@ -109,10 +109,8 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
 
     reads::limit(principal, &mut request)?;
 
-    // The scope also keeps a request to another node from using the tunnels that are reserved for admins.
-    if rule.role == Role::Deployer || request.headers().contains_key(api::tunnel::NODE_HEADER) {
-        request.extensions_mut().insert(Scope(principal.stacks.clone()));
-    }
+    // The scope also marks a viewer's request, which the leader paces and keeps off the tunnels reserved for admins.
+    request.extensions_mut().insert(Scope(principal.stacks.clone()));
 
     let limit = if rule.role == Role::Viewer { Limit::READ } else { Limit::CHANGE };
     request.headers_mut().remove(http::header::CONTENT_LENGTH);
