@@ -19,6 +19,7 @@
 
 mod audit;
 pub mod backup;
+mod call_limits;
 mod caller;
 mod clients;
 mod conditions;
@@ -33,6 +34,7 @@ mod node;
 mod policy;
 mod quota;
 mod reexec;
+mod relay;
 mod reload;
 mod router;
 pub mod sd_notify;

@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use api::client::{NOT_A_MANAGER, PROJECTS_HEADER};
 use api::missing::Missing;
 use http::{Request, Response};
-use http_body_util::BodyExt;
 use manager::middleware::{self, Actor, AuthProxyLayer};
 use model::access::{Principal, ReadScope, Role};
 use tokio::sync::watch;
@@ -20,15 +19,13 @@ use tower_service::Service;
 use tracing::Instrument;
 
 use crate::audit::Recorder;
-use crate::quota::Quota;
+use crate::call_limits::CallLimits;
 use crate::{policy, start_reserve};
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
 const MANAGER_UNAVAILABLE: &str =
     "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
-
-const TOO_MANY_CALLS: &str = "too many requests are in progress: close some streams, such as logs, and try again";
 
 /// The requests that remove the containers of a project. They need disk space before they free any.
 const REMOVALS: [&str; 2] = ["/orca.control.v1.Control/RemoveStack", "/orca.control.v1.Control/ControlTasks"];
@@ -52,7 +49,7 @@ pub struct Router {
     projects: Option<watch::Receiver<Option<AuthProxyLayer>>>,
     node_services: Option<Routes>,
     audit: Recorder,
-    calls: Quota,
+    limits: CallLimits,
     reserve_dir: Option<PathBuf>,
 }
 
@@ -65,7 +62,7 @@ impl Router {
             projects: None,
             node_services: None,
             audit: Recorder::default(),
-            calls: Quota::for_calls(),
+            limits: CallLimits::default(),
             reserve_dir: None,
         }
     }
@@ -83,7 +80,7 @@ impl Router {
             projects: None,
             node_services: Some(services),
             audit,
-            calls: Quota::for_calls(),
+            limits: CallLimits::default(),
             reserve_dir: None,
         }
     }
@@ -103,12 +100,20 @@ impl Router {
         policy::authorize_route(&self.audit, principal, route, name)
     }
 
-    async fn serve_client(mut self, mut principal: Principal, request: Request<Body>) -> Response<Body> {
-        let call = match (principal.role != Role::Admin).then(|| self.calls.admit(principal.clone())) {
-            Some(None) => return Status::resource_exhausted(TOO_MANY_CALLS).into_http(),
-            call => call.flatten(),
-        };
+    /// Returns the limits of viewers and deployers.
+    pub fn limits(&self) -> CallLimits {
+        self.limits.clone()
+    }
 
+    async fn serve_client(self, principal: Principal, request: Request<Body>) -> Response<Body> {
+        if principal.role == Role::Admin {
+            return self.serve_as(principal, request).await;
+        }
+        let response = self.limits().grpc(principal.clone(), request, |request| self.serve_as(principal, request));
+        response.await.unwrap_or_else(|status| status.into_http())
+    }
+
+    async fn serve_as(mut self, mut principal: Principal, request: Request<Body>) -> Response<Body> {
         if request.headers().contains_key(PROJECTS_HEADER)
             && let Some(projects) = self.projects.take().filter(|projects| projects.borrow().is_some())
         {
@@ -124,22 +129,8 @@ impl Router {
             }
         }
 
-        let is_for_manager = is_manager_path(request.uri().path());
         let audit = self.audit.clone();
-        let response = policy::enforce(&audit, principal, request, |request| self.route(request)).await;
-        let Some(call) = call else { return response };
-        // A response with its status in the headers has no body.
-        if is_for_manager && Status::from_header_map(response.headers()).is_none() {
-            return response.map(|body| call.charge_by_size(body));
-        }
-
-        // A stream counts until its body is dropped.
-        response.map(|body| {
-            Body::new(body.map_frame(move |frame| {
-                let _held = &call;
-                frame
-            }))
-        })
+        policy::enforce(&audit, principal, request, |request| self.route(request)).await
     }
 
     async fn route(self, request: Request<Body>) -> Response<Body> {
@@ -225,7 +216,8 @@ mod tests {
 
         assert_eq!(open.len(), 512);
         assert!(call(Role::Admin).await.is_some());
-        open.pop();
+        let mut body = open.pop().unwrap().into_body();
+        while http_body_util::BodyExt::frame(&mut body).await.is_some() {}
         assert!(call(Role::Viewer).await.is_some());
     }
 }

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::client::Transport;
-use model::access::Principal;
+use axum::response::Response;
+use futures::future::BoxFuture;
+use model::access::{Principal, Role};
 use tonic::Status;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
@@ -36,6 +38,18 @@ impl docker_api::http::Caller for RestCaller {
 
     fn authorize(&self, route: &str, name: &str) -> Result<(), Status> {
         self.router.authorize_route(&self.principal, route, name)
+    }
+
+    fn limit(
+        &self,
+        route: &'static str,
+        body_bytes: Option<u64>,
+        handler: BoxFuture<'static, Response>,
+    ) -> BoxFuture<'static, Response> {
+        if self.principal.role == Role::Admin {
+            return handler;
+        }
+        Box::pin(self.router.limits().rest(self.principal.name.clone(), route, body_bytes, handler))
     }
 
     fn temp_dir(&self) -> &Path {

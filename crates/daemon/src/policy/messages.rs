@@ -23,7 +23,10 @@ pub async fn filter_request(
     principal: &Principal,
 ) -> Result<Body, Status> {
     let body = Limited::new(body, limit.bytes).collect().await;
-    let body = body.map_err(|error| Status::invalid_argument(format!("cannot read the request: {error}")))?;
+    let body = body.map_err(|error| match error.downcast::<Status>() {
+        Ok(status) => *status,
+        Err(error) => Status::invalid_argument(format!("cannot read the request: {error}")),
+    })?;
     Ok(Body::new(Full::new(drain(&mut body.to_bytes().into(), limit, filter, principal)?)))
 }
 

@@ -1,5 +1,6 @@
 //! Limits the requests of viewers and deployers.
 
+use api::control;
 use api::image::PullRequest;
 use api::node::{EventsRequest, ListContainersRequest, ListVolumesRequest, LogsRequest, TopContainerRequest};
 use model::compose_label::CONFIG_HASH;
@@ -13,6 +14,25 @@ pub trait Restrict {
     /// Removes the parts that require the admin role, or fails if the request makes no sense without them.
     fn restrict(&mut self) -> Result<(), Status>;
 }
+
+/// Turns a request for a whole list, whose size has no limit, into one for the first page.
+macro_rules! restrict_to_page {
+    ($request:ty) => {
+        impl Restrict for $request {
+            fn restrict(&mut self) -> Result<(), Status> {
+                self.page_token.get_or_insert_default();
+                Ok(())
+            }
+        }
+    };
+}
+
+restrict_to_page!(control::GetClusterRequest);
+restrict_to_page!(control::ListConfigsRequest);
+restrict_to_page!(control::ListNetworksRequest);
+restrict_to_page!(control::ListSecretsRequest);
+restrict_to_page!(control::ListServicesRequest);
+restrict_to_page!(control::ListTasksRequest);
 
 impl Restrict for LogsRequest {
     /// The details include the environment variables that the logging options select.

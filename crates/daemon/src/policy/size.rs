@@ -8,6 +8,9 @@ use std::ops::Range;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use tonic::Status;
 
+/// The depth of the services in a request for a plan.
+const OUTER_DEPTH: usize = 3;
+
 /// The maximum size of one message.
 #[derive(Clone, Copy)]
 pub struct Limit {
@@ -16,18 +19,20 @@ pub struct Limit {
     fields: usize,
     /// The number of those at the top level.
     top_fields: usize,
+    /// The number of those down to [`OUTER_DEPTH`], each of which could be a service.
+    outer_fields: usize,
 }
 
 impl Limit {
     /// For a request that a viewer may make.
     pub const READ: Self = Self::new(128 << 10, 10_000);
     /// For the other requests of a deployer.
-    pub const CHANGE: Self = Self::new(16 << 20, 100_000);
+    pub const CHANGE: Self = Self { outer_fields: 25_000, ..Self::new(16 << 20, 100_000) };
     /// For a response from this node or from the leader.
     pub const TRUSTED: Self = Self::new(api::client::MESSAGE_MAX, usize::MAX);
 
     const fn new(bytes: usize, fields: usize) -> Self {
-        Self { bytes, fields, top_fields: fields }
+        Self { bytes, fields, top_fields: fields, outer_fields: usize::MAX }
     }
 
     /// Returns the limit for another node's response to the RPC at `path`.
@@ -40,7 +45,7 @@ impl Limit {
     /// Checks the number of fields in an encoded message.
     pub fn check_fields(self, message: &[u8]) -> Result<(), Status> {
         // A field takes at least two bytes, so the chunks of a stream need no scan.
-        if message.len() / 2 > self.top_fields && self.is_exceeded_by(message) {
+        if message.len() / 2 > self.top_fields.min(self.outer_fields) && self.is_exceeded_by(message) {
             return Err(Status::out_of_range("the gRPC message has too many fields"));
         }
         Ok(())
@@ -51,21 +56,23 @@ impl Limit {
     fn is_exceeded_by(self, message: &[u8]) -> bool {
         let mut pending = Vec::new();
         let mut is_counted = vec![false; message.len()];
-        pending.push(0..message.len());
+        pending.push((0..message.len(), 1));
+        let mut outer_fields = 0;
         let mut fields = 0;
         let mut max = self.top_fields;
         let mut steps = 0;
-        while let Some(Range { start: mut at, end }) = pending.pop() {
+        while let Some((Range { start: mut at, end }, depth)) = pending.pop() {
             while at < end
                 && let Some((kind, value)) = field_at(message, at)
             {
                 if kind == WireType::LengthDelimited && !std::mem::replace(&mut is_counted[at], true) {
                     fields += 1;
-                    pending.push(value.clone());
+                    pending.push((value.clone(), depth + 1));
                 }
+                outer_fields += usize::from(kind == WireType::LengthDelimited && depth <= OUTER_DEPTH);
                 (at, steps) = (value.end, steps + 1);
                 // Ranges may overlap, so the work needs its own bound.
-                if fields > max || steps > 4 * message.len() {
+                if fields > max || outer_fields > self.outer_fields || steps > 4 * message.len() {
                     return true;
                 }
             }

@@ -15,15 +15,27 @@ pub fn find(operation: &str) -> Option<Rule> {
 
 pub const TABLE: &[(&str, Rule)] = &[
     // Cluster state. The leader limits a deployer to its stacks.
-    ("/orca.control.v1.Control/GetCluster", VIEWER.redact::<control::GetClusterResponse>()),
+    (
+        "/orca.control.v1.Control/GetCluster",
+        VIEWER.restrict::<control::GetClusterRequest>().redact::<control::GetClusterResponse>(),
+    ),
     ("/orca.control.v1.Control/WatchAuditLog", VIEWER.redact::<api::types::AuditEvent>()),
     ("/orca.control.v1.Control/ListReleases", VIEWER),
     ("/orca.control.v1.Control/GetRelease", VIEWER.redact::<api::types::Release>()),
-    ("/orca.control.v1.Control/ListSecrets", VIEWER),
-    ("/orca.control.v1.Control/ListConfigs", VIEWER.redact::<control::ListConfigsResponse>()),
-    ("/orca.control.v1.Control/ListServices", VIEWER.redact::<control::ListServicesResponse>()),
-    ("/orca.control.v1.Control/ListTasks", VIEWER.redact::<control::ListTasksResponse>()),
-    ("/orca.control.v1.Control/ListNetworks", VIEWER),
+    ("/orca.control.v1.Control/ListSecrets", VIEWER.restrict::<control::ListSecretsRequest>()),
+    (
+        "/orca.control.v1.Control/ListConfigs",
+        VIEWER.restrict::<control::ListConfigsRequest>().redact::<control::ListConfigsResponse>(),
+    ),
+    (
+        "/orca.control.v1.Control/ListServices",
+        VIEWER.restrict::<control::ListServicesRequest>().redact::<control::ListServicesResponse>(),
+    ),
+    (
+        "/orca.control.v1.Control/ListTasks",
+        VIEWER.restrict::<control::ListTasksRequest>().redact::<control::ListTasksResponse>(),
+    ),
+    ("/orca.control.v1.Control/ListNetworks", VIEWER.restrict::<control::ListNetworksRequest>()),
     ("/orca.control.v1.Control/WatchStack", VIEWER.redact::<control::StackState>()),
     ("/orca.control.v1.Control/WatchCluster", VIEWER.redact::<control::ClusterUpdate>()),
     ("/orca.control.v1.Control/LocateContainer", VIEWER),

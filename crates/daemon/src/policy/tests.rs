@@ -220,6 +220,7 @@ async fn request_with_huge_decoded_size_is_rejected() {
         let request = Request::post("/orca.control.v1.Control/ApplyStack").body(body_of(&message)).unwrap();
         admit(&deployer("shop"), request).await.is_ok()
     };
+    assert!(!is_admitted(field(1, field(2, Vec::new()).repeat(30_000))).await);
     let services = field(2, Vec::new()).repeat(200_000);
     assert!(!is_admitted(field(1, services.clone())).await);
     // The outer field claims a length of one byte.

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use model::access::Role;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -28,6 +29,8 @@ const LINGER: Duration = Duration::from_secs(2);
 const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 /// How long a hijacked session waits for its client to read the response headers.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The size in bytes of the read and write buffers of a viewer or deployer, which can have hundreds of connections.
+const LIMITED_BUFFER: usize = 64 << 10;
 
 /// A client's connection.
 pub struct Link {
@@ -44,6 +47,11 @@ pub struct Link {
 /// Serves requests until the client disconnects or a hijacked session ends.
 pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     let Link { stream, mut closed, drained, allows_half_close } = link;
+    let mut builder = http1::Builder::new();
+    if caller.principal().role != Role::Admin {
+        builder.max_buf_size(LIMITED_BUFFER);
+    }
+
     let (hijack, hijacked) = oneshot::channel();
     let hijack = Arc::new(Mutex::new(Some(hijack)));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
@@ -63,7 +71,7 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
         .boxed()
     });
 
-    let mut connection = http1::Builder::new()
+    let mut connection = builder
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
         .half_close(allows_half_close)

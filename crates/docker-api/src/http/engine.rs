@@ -9,7 +9,9 @@ use api::control::LocateContainerRequest;
 use api::node::{Container, InspectContainerRequest};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use axum::response::Response;
 use client::http_error::{ApiError, Result};
+use futures::future::BoxFuture;
 use model::access::Principal;
 use tonic::{Code, Status};
 
@@ -26,6 +28,14 @@ pub trait Caller: Send + Sync {
     /// # Errors
     /// Returns `PermissionDenied` if it may not.
     fn authorize(&self, route: &str, name: &str) -> Result<(), Status>;
+
+    /// Applies the client's limits to the handler of a route. `body_bytes` is the length of the request, if known.
+    fn limit(
+        &self,
+        route: &'static str,
+        body_bytes: Option<u64>,
+        handler: BoxFuture<'static, Response>,
+    ) -> BoxFuture<'static, Response>;
 
     /// Returns a directory for temporary files that only root can read, and that is emptied when the daemon starts.
     fn temp_dir(&self) -> &Path;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use axum::body::HttpBody;
 use axum::extract::{FromRequestParts, Request};
 use axum::handler::Handler;
 use axum::http::request::Parts;
@@ -82,8 +83,10 @@ impl Routes {
         extensions.extend(self.state.clone());
         extensions.insert(Name(name.to_owned()));
         extensions.insert(query);
-        extensions.insert(caller);
-        Ok(handler(request).await)
+        extensions.insert(caller.clone());
+
+        let body_bytes = request.body().size_hint().exact();
+        Ok(caller.limit(route, body_bytes, handler(request)).await)
     }
 }
 
