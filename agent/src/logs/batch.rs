@@ -6,6 +6,8 @@ use super::line::Line;
 
 /// The approximate size of a text batch, in bytes.
 const TEXT_BATCH_BYTES: usize = 256 * 1024;
+/// The same for a client that may leave hundreds of streams unread.
+const SMALL_BATCH_BYTES: usize = 8 * 1024;
 
 /// Collects log lines into batches.
 pub trait LogBatcher: Send + 'static {
@@ -15,6 +17,10 @@ pub trait LogBatcher: Send + 'static {
     fn push(&mut self, line: Line<'_>);
     /// Returns whether the batch should be sent before more lines are read.
     fn is_full(&self) -> bool;
+    /// Returns the approximate size of a batch in bytes, which is also the size of each read.
+    fn batch_bytes(&self) -> usize {
+        TEXT_BATCH_BYTES
+    }
     /// Takes the current batch. Returns `None` if it is empty.
     fn take(&mut self) -> Option<Self::Batch>;
 }
@@ -33,6 +39,7 @@ pub struct TextChunk {
 pub struct Text {
     timestamps: bool,
     details: bool,
+    small_batches: bool,
     runs: Vec<TextChunk>,
     size: usize,
     /// For each stream, whether the last record ended mid-line. If so, the next record gets no prefix.
@@ -46,6 +53,11 @@ impl Text {
     /// each line is prefixed with its labels, environment variables and tag.
     pub fn new(timestamps: bool, details: bool) -> Self {
         Self { timestamps, details, ..Self::default() }
+    }
+
+    /// Selects small batches, which use less memory while they wait for a client.
+    pub fn with_small_batches(self, small_batches: bool) -> Self {
+        Self { small_batches, ..self }
     }
 
     /// Formats and caches the attributes as Docker shows them: sorted `key=value` pairs, URL-encoded and separated by
@@ -91,7 +103,11 @@ impl LogBatcher for Text {
     }
 
     fn is_full(&self) -> bool {
-        self.size >= TEXT_BATCH_BYTES
+        self.size >= self.batch_bytes()
+    }
+
+    fn batch_bytes(&self) -> usize {
+        if self.small_batches { SMALL_BATCH_BYTES } else { TEXT_BATCH_BYTES }
     }
 
     fn take(&mut self) -> Option<Vec<TextChunk>> {

@@ -16,8 +16,6 @@ use super::line::{Decoder, Line, MAX_LINE_BYTES};
 use super::{Query, tail};
 use crate::{Error, Result};
 
-/// The size of each read, in bytes.
-const CHUNK: usize = 256 * 1024;
 /// The tolerance for file modification times. They come from a coarser clock than line timestamps and can lag slightly
 /// behind.
 const CLOCK_SLACK: Duration = Duration::from_secs(1);
@@ -109,7 +107,7 @@ impl Reader {
     fn read_current(&mut self, out: &mut impl LogBatcher) -> Result<Option<Progress>> {
         let Some(position) = &mut self.current else { return Ok(None) };
         let query = &self.query;
-        let step = position.read(&mut self.decoder, &mut |line| {
+        let step = position.read(out.batch_bytes(), &mut self.decoder, &mut |line| {
             // A timestamp in the future means that the clock was set back, so matching lines may still follow.
             if query.is_after(&line) && line.at <= crate::clock::wall() {
                 return ControlFlow::Break(());
@@ -152,10 +150,15 @@ impl Position {
         Ok(Self { id: file.id, source: file.source(offset)?, buffer: Vec::new(), partial: 0, skipping: false })
     }
 
-    /// Reads up to one chunk and passes each complete line to `take`. Corrupt lines are skipped.
-    fn read(&mut self, decoder: &mut Decoder, take: &mut impl FnMut(Line<'_>) -> ControlFlow<()>) -> io::Result<Step> {
+    /// Reads up to `bytes` bytes and passes each complete line to `take`. Corrupt lines are skipped.
+    fn read(
+        &mut self,
+        bytes: usize,
+        decoder: &mut Decoder,
+        take: &mut impl FnMut(Line<'_>) -> ControlFlow<()>,
+    ) -> io::Result<Step> {
         self.handle_truncation()?;
-        self.buffer.resize(self.partial + CHUNK, 0);
+        self.buffer.resize(self.partial + bytes, 0);
         let count = self.source.read(&mut self.buffer[self.partial..])?;
         let filled = self.partial + count;
         if count == 0 {

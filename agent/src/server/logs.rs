@@ -21,7 +21,7 @@ pub async fn logs_batched(
     service: &NodeService,
     request: wire::LogsRequest,
 ) -> Result<ResponseStream<wire::LogBatch>, Status> {
-    let collect = Text::new(request.timestamps, request.details);
+    let collect = Text::new(request.timestamps, request.details).with_small_batches(request.small_batches);
     Ok(forward(open(service, &request, collect)?))
 }
 

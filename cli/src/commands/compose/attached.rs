@@ -402,5 +402,6 @@ fn logs_request(container: ContainerId, since: Timestamp) -> LogsRequest {
         timestamps: true,
         details: false,
         until_exit: false,
+        small_batches: false,
     }
 }

@@ -63,6 +63,7 @@ impl LogsFlags {
             timestamps: self.timestamps,
             details: false,
             until_exit: false,
+            small_batches: false,
         })
     }
 }

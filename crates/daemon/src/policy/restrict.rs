@@ -38,6 +38,7 @@ impl Restrict for LogsRequest {
     /// The details include the environment variables that the logging options select.
     fn restrict(&mut self) -> Result<(), Status> {
         self.details = false;
+        self.small_batches = true;
         Ok(())
     }
 }

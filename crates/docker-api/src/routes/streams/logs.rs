@@ -43,6 +43,7 @@ pub fn request(query: &Query) -> Result<LogsRequest> {
         timestamps: query.flag("timestamps"),
         details: query.flag("details"),
         until_exit: false,
+        small_batches: false,
     })
 }
 
