@@ -24,7 +24,7 @@ const TOO_MANY_BYTES: &str = "too many large responses are in progress: try agai
 
 /// How long a client may read nothing of a response that keeps cluster state in memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The bytes that a watch counts as at least, because a follower buffers it on a connection of its own.
+/// The bytes that a watch counts as at least, because a follower buffers it on a separate connection.
 const WATCH_BYTES: usize = 768 << 10;
 /// What a buffered frame costs in addition to its content, in bytes.
 const FRAME_BYTES: usize = 64;
