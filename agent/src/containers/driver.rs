@@ -205,6 +205,10 @@ impl ContainerManagerInner {
     async fn prepare(&self, id: ContainerId) -> Result<()> {
         self.check_quarantine(id)?;
         let Some(record) = self.record(id) else { return Ok(()) };
+        if record.image_id.is_empty() {
+            self.executor.check_image_names(&record.spec).await?;
+        }
+
         let reference = if record.image_id.is_empty() { &record.spec.image } else { &record.image_id };
         let image = match record.task {
             Some(_) => {

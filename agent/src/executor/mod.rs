@@ -39,7 +39,7 @@ use registry::Requester;
 
 use crate::bundle::HostInfo;
 use crate::health::{Check, Probe, truncate_output};
-use crate::images::ImageSources;
+use crate::images::{ImageSources, check_lookup};
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
@@ -206,6 +206,18 @@ impl Executor {
         let images = self.images.clone();
         let reference = reference.to_owned();
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
+    }
+
+    /// Checks that a task's container may name the images in its spec.
+    ///
+    /// # Errors
+    /// Returns [`image::Error::NoSuchImage`].
+    pub async fn check_image_names(&self, spec: &ContainerSpec) -> Result<()> {
+        let requester = Requester::of_container(&spec.labels);
+        let store = self.images.clone();
+        let names = Vec::from_iter(spec.images().map(str::to_owned));
+        let check = move || Ok(names.iter().try_for_each(|name| check_lookup(&store, &requester, name))?);
+        blocking("looking up an image", check).await
     }
 
     /// Looks up a task's image. If the image is missing and `reference` includes a digest, pulls the image from other

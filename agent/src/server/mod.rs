@@ -35,7 +35,7 @@ mod volume_backup;
 mod volumes;
 mod wait;
 
-pub use images::{ImagesService, credentials};
+pub use images::{ImageAccess, ImagesService, TenantSource, credentials};
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -82,11 +82,13 @@ pub struct NodeService {
     execs: Arc<exec::ActiveExecs>,
     pipe_broker: Arc<PipeBroker>,
     scope: Arc<ReadScope>,
+    image_access: ImageAccess,
 }
 
 impl NodeService {
     pub fn new(parts: NodeParts) -> Self {
         Self {
+            image_access: ImageAccess::new(&parts.node, &Request::new(())),
             parts: Arc::new(parts),
             execs: Arc::default(),
             pipe_broker: Arc::default(),
@@ -120,7 +122,11 @@ impl NodeService {
 
     /// Returns a copy of the service that shows only what the client of `request` may read.
     fn for_request<T>(&self, request: &Request<T>) -> Self {
-        Self { scope: Arc::new(api::read_scope::of(request)), ..self.clone() }
+        Self {
+            scope: Arc::new(api::read_scope::of(request)),
+            image_access: ImageAccess::new(self.node(), request),
+            ..self.clone()
+        }
     }
 
     fn visible(&self) -> Visible {
@@ -156,14 +162,6 @@ macro_rules! delegate {
             type StatsStream = ResponseStream<wire::StatsResponse>;
             type ExportVolumeStream = ResponseStream<wire::VolumeChunk>;
             type EventsStream = ResponseStream<wire::Event>;
-
-            async fn missing_images(
-                &self,
-                request: Request<wire::MissingImagesRequest>,
-            ) -> RpcResult<wire::MissingImagesResponse> {
-                let requester = registry::Requester::of_call(request.extensions());
-                images::missing_images(self, &requester, request.into_inner()).await.map(Response::new)
-            }
 
             $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
                 let service = self.for_request(&request);
@@ -210,6 +208,7 @@ delegate! {
     images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageResponse;
     images::list_images(wire::ListImagesRequest) -> wire::ListImagesResponse;
     images::inspect_image(wire::InspectImageRequest) -> wire::Image;
+    images::missing_images(wire::MissingImagesRequest) -> wire::MissingImagesResponse;
     images::remove_image(wire::RemoveImageRequest) -> wire::RemoveImageResponse;
     volumes::list_volumes(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
     volumes::create_volume(wire::CreateVolumeRequest) -> wire::Volume;

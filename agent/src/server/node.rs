@@ -6,7 +6,6 @@ use api::node as wire;
 use model::ContainerPhase;
 use tonic::Status;
 
-use super::images::VisibleImages;
 use super::{NodeService, blocking};
 use crate::bundle::HostInfo;
 use crate::record::BUILD_LABEL;
@@ -16,7 +15,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let mut containers = service.visible().containers();
     containers.retain(|view| !view.labels.contains_key(BUILD_LABEL));
     let store = parts.node.images.clone();
-    let visible = VisibleImages::new(&parts.node, &service.scope);
+    let visible = service.image_access.visible();
     let images = blocking("listing images", move || Ok(visible.among(store.list()?).len())).await?;
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);

@@ -113,8 +113,16 @@ impl Router {
         response.await.unwrap_or_else(|status| status.into_http())
     }
 
-    async fn serve_as(mut self, mut principal: Principal, request: Request<Body>) -> Response<Body> {
+    async fn serve_as(mut self, mut principal: Principal, mut request: Request<Body>) -> Response<Body> {
+        let is_for_images = policy::tenant::is_image_path(request.uri().path());
+        if is_for_images && let Err(status) = policy::tenant::attach(&self.manager, &principal, &mut request) {
+            return status.into_http();
+        }
+
+        // Projects and stacks share the node's images, so `compose build` keeps its client's role.
+        let is_for_local_images = is_for_images && !request.headers().contains_key(api::tunnel::NODE_HEADER);
         if request.headers().contains_key(PROJECTS_HEADER)
+            && !is_for_local_images
             && let Some(projects) = self.projects.take().filter(|projects| projects.borrow().is_some())
         {
             self.manager = projects;

@@ -90,6 +90,7 @@ pub mod start_failure;
 mod task;
 mod task_counts;
 mod templating;
+pub mod tenant;
 mod time;
 pub mod time_spec;
 mod unlock_key;

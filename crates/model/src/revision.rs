@@ -35,11 +35,18 @@ impl Revision {
 impl ServiceSpec {
     /// Returns the images that the revision runs or mounts.
     pub fn images(&self) -> impl Iterator<Item = &str> {
-        let mounted = self.container.mounts.iter().filter_map(|mount| match &mount.source {
+        self.container.images()
+    }
+}
+
+impl crate::ContainerSpec {
+    /// Returns the images that the container runs or mounts.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        let mounted = self.mounts.iter().filter_map(|mount| match &mount.source {
             MountSource::Image { image, .. } => Some(image),
             _ => None,
         });
-        mounted.chain([&self.container.image]).map(String::as_str)
+        mounted.chain([&self.image]).map(String::as_str)
     }
 }
 

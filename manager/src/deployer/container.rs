@@ -149,7 +149,7 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
         // This includes the API sockets.
         MountSource::Bind { path, .. } => Err(Forbidden::entry("volumes", "a bind mount of the host path", path)),
         MountSource::VolumesOf { .. } => Err(Forbidden::new("volumes_from", "volumes_from")),
-        MountSource::Image { image: _, id: _, subpath: _ } => Ok(()),
+        MountSource::Image { image: _, id, subpath: _ } => forbid([(id.is_some(), "volumes", "an image mount by ID")]),
         MountSource::Tmpfs { options, size: _, mode: _, long_syntax: _ } => {
             let is_unsafe = |it: &&String| !model::is_tmpfs_option(it) || *it == "dev" || it.ends_with("shared");
             let found = options.iter().find(is_unsafe);

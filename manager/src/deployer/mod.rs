@@ -6,6 +6,7 @@
 mod container;
 mod grants;
 mod identity;
+mod images;
 mod limits;
 mod network;
 mod ownership;
@@ -21,6 +22,8 @@ use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
 use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
 
+pub use self::container::check as check_container;
+pub use self::images::tenant;
 pub(crate) use self::ownership::ScopeChecks;
 use self::ownership::{Object, check_name};
 pub use self::quota::usage;
@@ -153,6 +156,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
 fn confine(state: &State, scope: &Scope, spec: &mut ServiceSpec) -> Result<(), Refusal> {
     let stack = scope.stack_of(&*spec)?.to_owned();
     service::check_settings(spec, &stack).map_err(|setting| spec.forbids(setting))?;
+    images::check(state, scope, spec, &stack).map_err(|setting| spec.forbids(setting))?;
     // The state machine parses these secrets, and its errors describe their content.
     service::check_route_secrets(state, spec, &stack)?;
     spec.labels.insert(CONFINED_LABEL.into(), stack);

@@ -102,6 +102,16 @@ impl ScopeChecks for Scope {
     }
 }
 
+/// Returns the stacks that have an object or a user, with repetitions.
+pub fn known_stacks(state: &State) -> impl Iterator<Item = &str> {
+    let owners = (state.services.values().map(|it| it.spec.owning_stack()))
+        .chain(state.networks.values().map(|it| it.spec.owning_stack()))
+        .chain(state.secrets.values().map(|it| it.spec.owning_stack()))
+        .chain(state.configs.values().map(|it| it.spec.owning_stack()));
+    let granted = state.users.by_name.values().flat_map(|user| &user.stacks).map(String::as_str);
+    owners.flatten().chain(granted)
+}
+
 /// Checks that `stack` may take a new name. The name `a_b_c` fits the stacks `a` and `a_b`, and belongs to `a_b` if
 /// that stack has any object or a deployer.
 pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<(), Refusal> {
@@ -111,22 +121,12 @@ pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<
         return Err(Refusal::Unprefixed { object, stack: stack.to_owned() });
     }
 
-    let owners = (state.services.values().map(|it| it.spec.owning_stack()))
-        .chain(state.networks.values().map(|it| it.spec.owning_stack()))
-        .chain(state.secrets.values().map(|it| it.spec.owning_stack()))
-        .chain(state.configs.values().map(|it| it.spec.owning_stack()));
-    let granted = state.users.by_name.values().flat_map(|user| &user.stacks).map(String::as_str);
-
     // DNS ignores letter case.
     let has_prefix = |other: &str| {
         name.split_at_checked(other.len())
             .is_some_and(|(head, rest)| head.eq_ignore_ascii_case(other) && rest.starts_with('_'))
     };
-    match owners
-        .flatten()
-        .chain(granted)
-        .find(|other| *other != stack && other.len() >= stack.len() && has_prefix(other))
-    {
+    match known_stacks(state).find(|other| *other != stack && other.len() >= stack.len() && has_prefix(other)) {
         Some(other) => Err(Refusal::ReservedName { object, other: other.to_owned() }),
         None => Ok(()),
     }

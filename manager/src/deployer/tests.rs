@@ -83,6 +83,38 @@ fn assert_denied(result: Result<(), Refusal>, expected: &str) {
 }
 
 #[test]
+fn images_of_other_stacks_cannot_be_run_or_mounted() {
+    let mut world = cluster();
+    let mounting = |image: &str, id: Option<String>| {
+        stack([web(|it| {
+            it.container.mounts = vec![mount(MountSource::Image { image: image.into(), id, subpath: None })]
+        })])
+    };
+
+    for image in ["shop_eu_db", "docker.io/library/shop_eu_db:1", "registry.orca/shop_eu/db"] {
+        assert_denied(
+            deploy(&mut world, stack([web(|it| it.container.image = image.into())])),
+            "another stack's image",
+        );
+        assert_denied(deploy(&mut world, mounting(image, None)), "another stack's image");
+    }
+    assert_denied(deploy(&mut world, mounting("busybox", Some("ab".into()))), "an image mount by ID");
+    deploy(&mut world, stack([web(|it| it.container.image = "shop_us_db".into())])).unwrap();
+}
+
+#[test]
+fn tags_that_other_services_use_are_reserved() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].container.image = "shop_base:1".into();
+    world.up(other).unwrap();
+    deploy(&mut world, stack([web(|it| it.container.image = "shop_web".into())])).unwrap();
+
+    let found = tenant(&world.state, &[STACK.into()].into(), model::NodeId::from_random(1));
+    assert_eq!(Vec::from_iter(found.reserved_tags), ["docker.io/library/shop_base:1"]);
+}
+
+#[test]
 fn deployer_deploys_rolls_back_and_removes_its_stack() {
     let mut world = cluster();
     for image in ["one", "two"] {

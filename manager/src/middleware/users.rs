@@ -1,12 +1,14 @@
 //! Authenticates users. A manager that is cut off from the leader may have missed a revocation, so it trusts its own
 //! state only after comparing the version with the leader's (ADR 64).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::control::ListUsersRequest;
 use api::control::control_client::ControlClient;
 use model::ApiUser;
+use model::tenant::Tenant;
 use tokio::time::{sleep, timeout};
 
 use super::{AuthProxyLayer, LEADER_TIMEOUT, RETRY_DELAY};
@@ -20,6 +22,12 @@ impl AuthProxyLayer {
     /// Returns the user CA, or `None` if no user has been created.
     pub fn user_ca(&self) -> Option<Arc<UserCa>> {
         self.shared.store.snapshot().users.ca.clone()
+    }
+
+    /// Returns what the local state means for the images and builds of a user with these `stacks`.
+    pub fn tenant(&self, stacks: &BTreeSet<String>) -> Tenant {
+        let store = &self.shared.store;
+        crate::deployer::tenant(&store.snapshot(), stacks, store.node())
     }
 
     /// Returns the user `name` if `certificate` (PEM) is its own. Sees every change committed before the call.

@@ -1,6 +1,7 @@
 //! Image RPCs. This file implements the image RPCs of the node service. `orca.image.v1.Images` is in [`server`], with
 //! handlers in [`names`], [`save`], [`remote`], [`registry_tunnel`] and [`registry`].
 
+mod access;
 mod names;
 mod registry;
 mod registry_tunnel;
@@ -24,13 +25,13 @@ use oci::Reference;
 use oci::manifest::{Platform, RunConfig};
 use tonic::{Status, Streaming};
 
+pub use access::{ImageAccess, TenantSource};
 pub use registry::credentials;
 pub use server::ImagesService;
-pub use visible::VisibleImages;
 
 use super::upload;
 use super::{NodeService, blocking};
-use crate::images::is_cluster_image;
+use crate::images::{check_lookup, is_cluster_image};
 use crate::{Error, Result, clock};
 
 fn now_seconds() -> i64 {
@@ -125,7 +126,7 @@ pub async fn list_images(
     let wanted = request.reference.filter(|text| !text.is_empty());
     let wanted = wanted.map(|text| text.parse::<Reference>()).transpose().map_err(Error::from)?;
     let users = container_counts(service);
-    let visible = VisibleImages::new(service.node(), &service.scope);
+    let visible = service.image_access.visible();
     let store = service.node().images.clone();
     let mut images = blocking("listing images", move || {
         let is_match = |names: &[String]| {
@@ -150,7 +151,7 @@ fn matches_reference(name: &str, wanted: &Reference) -> bool {
 
 pub async fn inspect_image(service: &NodeService, request: wire::InspectImageRequest) -> Result<wire::Image, Status> {
     let users = container_counts(service);
-    let visible = VisibleImages::new(service.node(), &service.scope);
+    let visible = service.image_access.visible();
     let store = service.node().images.clone();
     let read = move || {
         let name = visible.resolve(&store, request.image)?;
@@ -167,15 +168,16 @@ const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 pub async fn missing_images(
     service: &NodeService,
-    requester: &::registry::Requester,
     request: wire::MissingImagesRequest,
 ) -> Result<wire::MissingImagesResponse, Status> {
     let store = service.node().images.clone();
     let wanted = request.images;
+    let requester = service.image_access.requester();
+    let client = requester.clone();
     let absent = blocking("looking for images", move || {
         let is_absent = |text: &String| match text.parse::<Reference>().ok().as_ref().and_then(Reference::digest) {
             Some(digest) => store.by_digest(digest).is_err() && store.get(text).is_err(),
-            None => store.get(text).is_err(),
+            None => check_lookup(&store, &client, text).is_err() || store.get(text).is_err(),
         };
         Ok(wanted.into_iter().filter(is_absent).collect::<Vec<String>>())
     })
@@ -237,6 +239,13 @@ pub async fn remove_image(
     service: &NodeService,
     request: wire::RemoveImageRequest,
 ) -> Result<wire::RemoveImageResponse, Status> {
+    let is_admin = *service.image_access.requester() == ::registry::Requester::Operator;
+    if !is_admin {
+        service.image_access.check_write(&request.image.parse::<Reference>().map_err(Error::from)?)?;
+    }
+
+    // A deployer's tag may be the last name of an image that another stack needs.
+    let force = request.force && is_admin;
     let wanted = platform(request.platform.as_deref())?;
     let node = service.node().clone();
     let removals = blocking("removing an image", move || {
@@ -244,7 +253,7 @@ pub async fn remove_image(
         if let Some(wanted) = wanted {
             store.check_platform(&request.image, &wanted)?;
         }
-        Ok(store.remove(&request.image, request.force, || node.containers.image_users())?)
+        Ok(store.remove(&request.image, force, || node.containers.image_users())?)
     })
     .await?;
 

@@ -14,12 +14,14 @@ use tonic::Status;
 use super::server::{ImagesService, ResponseStream};
 use super::{blocking, now_seconds, platform};
 use crate::Error;
-use crate::images::is_cluster_image;
+use crate::images::{is_cluster_image, may_use_tag};
 
 /// Timeout for resolving a tag at its registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of progress events buffered for a slow client.
 const CHANNEL_CAPACITY: usize = 64;
+/// Maximum number of images that a client can push as one index.
+const PLATFORMS_MAX: usize = 64;
 
 pub async fn pull(
     service: &ImagesService,
@@ -62,6 +64,31 @@ pub async fn pull(
 }
 
 pub async fn push(
+    service: &ImagesService,
+    mut request: wire::PushRequest,
+) -> Result<ResponseStream<wire::Progress>, Status> {
+    if request.images.len() > PLATFORMS_MAX || (request.all_tags && !request.images.is_empty()) {
+        return Err(Status::invalid_argument(format!(
+            "a push takes either all tags or at most {PLATFORMS_MAX} images"
+        )));
+    }
+
+    let access = service.access();
+    let name = request.reference.parse::<Reference>().map_err(Error::from)?;
+    if request.images.is_empty() || !access.is_remote_only(&name)? {
+        access.check_write(&name)?;
+    }
+
+    for image in &mut request.images {
+        let source = access.source(std::mem::take(image)).await?;
+        let store = service.node().images.clone();
+        *image = blocking("looking up an image", move || Ok(store.get(&source)?.id.to_string())).await?;
+    }
+    start_push(service, request)
+}
+
+/// Starts a push without checking the client's access to its name and images.
+pub fn start_push(
     service: &ImagesService,
     request: wire::PushRequest,
 ) -> Result<ResponseStream<wire::Progress>, Status> {
@@ -212,6 +239,8 @@ async fn resolve_for_cluster(
     name: Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Resolved, Status> {
+    service.access().check_read(&name)?;
+
     let store = service.node().images.clone();
     let wanted = name.clone();
     if is_cluster_image(&name) {
@@ -230,6 +259,7 @@ async fn resolve_for_cluster(
         return Ok(known.digest.into());
     }
 
+    let known = known.filter(|known| may_use_tag(service.access().requester(), &name, known));
     let response = tokio::time::timeout(RESOLVE_TIMEOUT, service.registries().resolve(&name, credentials)).await;
     let reason = match (response, known) {
         (Ok(Ok(resolved)), _) => return Ok(resolved),

@@ -7,10 +7,10 @@ use ::registry::{Registries, Requester};
 use api::dispatcher::TunnelData;
 use api::image as wire;
 use api::image::images_server::{Images, ImagesServer};
-use model::access::ReadScope;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::access::ImageAccess;
 use super::visible::VisibleImages;
 use super::{names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
@@ -24,15 +24,14 @@ pub struct ImagesService {
     node: Arc<Node>,
     copies: Arc<LocalServer>,
     /// The client of the call in progress. Each call has its own copy of the service.
-    requester: Requester,
-    scope: Arc<ReadScope>,
+    access: ImageAccess,
 }
 
 impl ImagesService {
     /// Creates the service for the image store of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         let copies = Arc::new(LocalServer::new(Arc::clone(&node.images)));
-        Self { node, copies, requester: Requester::Operator, scope: Arc::new(ReadScope::All) }
+        Self { access: ImageAccess::new(&node, &Request::new(())), node, copies }
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -46,16 +45,27 @@ impl ImagesService {
     }
 
     /// Returns a copy of the service that acts for the client of `request`.
-    fn for_request<T>(&self, request: &Request<T>) -> Self {
-        Self {
-            requester: Requester::of_call(request.extensions()),
-            scope: Arc::new(api::read_scope::of(request)),
-            ..self.clone()
-        }
+    pub fn for_request<T>(&self, request: &Request<T>) -> Self {
+        Self { access: ImageAccess::new(&self.node, request), ..self.clone() }
+    }
+
+    /// Returns the rights of the client.
+    pub fn access(&self) -> &ImageAccess {
+        &self.access
+    }
+
+    /// Starts to pull a base image for the client's build, which has checked the name.
+    pub async fn pull_base(&self, request: wire::PullRequest) -> Result<ResponseStream<wire::Progress>, Status> {
+        registry::pull(self, request).await
+    }
+
+    /// Starts to push the result of the client's build, which has checked the name. The images must be IDs.
+    pub fn push_built(&self, request: wire::PushRequest) -> Result<ResponseStream<wire::Progress>, Status> {
+        registry::start_push(self, request)
     }
 
     pub(super) fn visible(&self) -> VisibleImages {
-        VisibleImages::new(&self.node, &self.scope)
+        self.access.visible()
     }
 
     pub(super) fn copies(&self) -> &Arc<LocalServer> {
@@ -63,10 +73,11 @@ impl ImagesService {
     }
 
     pub(super) fn requester(&self) -> Requester {
-        self.requester.clone()
+        self.access.requester().clone()
     }
 
-    pub(super) fn registries(&self) -> Registries {
+    /// Returns a registry client that acts on behalf of the client.
+    pub fn registries(&self) -> Registries {
         self.node.image_sources.registries().on_behalf_of(self.requester())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use image::Store;
 use image::store::ImageSummary;
 use model::access::ReadScope;
-use model::confinement::is_own_image;
+use model::tenant::ImageOwners;
 use oci::Reference;
 
 use crate::Result;
@@ -15,7 +15,8 @@ use crate::server::visible::Visible;
 
 /// The images that have a name of the client's stacks, or that their containers use.
 pub struct VisibleImages {
-    scope: Arc<ReadScope>,
+    /// `None` if the client reads all images.
+    owners: Option<ImageOwners>,
     used_ids: BTreeSet<String>,
     used_names: BTreeSet<Reference>,
 }
@@ -32,18 +33,23 @@ fn is_part_of(name: &Reference, reference: &Reference) -> bool {
 }
 
 impl VisibleImages {
-    pub fn new(node: &Arc<Node>, scope: &Arc<ReadScope>) -> Self {
+    /// Creates the view of `scope`, without the names that belong to the stacks `others`.
+    pub fn new(node: &Arc<Node>, scope: &Arc<ReadScope>, others: BTreeSet<String>) -> Self {
         let visible = Visible::new(node, scope);
         let containers = if visible.is_all() { Vec::new() } else { visible.containers() };
         Self {
-            scope: scope.clone(),
+            owners: match &**scope {
+                ReadScope::All => None,
+                ReadScope::Stacks(own) => Some(ImageOwners { own: own.clone(), others }),
+            },
             used_names: containers.iter().filter_map(|view| parse(&view.spec.image)).collect(),
             used_ids: containers.into_iter().map(|view| view.image_id).collect(),
         }
     }
 
     fn is_own(&self, name: &str) -> bool {
-        self.scope.any(|stack| parse(name).is_some_and(|name| is_own_image(stack, &name.familiar_name())))
+        let Some(owners) = &self.owners else { return true };
+        parse(name).is_some_and(|name| owners.own_stack(&name.familiar_name()).is_some())
     }
 
     /// Returns whether the client may see this name of an image. Another stack may have tagged the same image.
@@ -63,7 +69,7 @@ impl VisibleImages {
         images.retain_mut(|image| {
             image.repo_tags.retain(|name| self.has_name(name));
             image.repo_digests.retain(|name| self.has_name(name));
-            *self.scope == ReadScope::All
+            self.owners.is_none()
                 || self.used_ids.contains(&image.id.to_string())
                 || image.repo_tags.iter().any(|name| self.is_own(name))
         });
@@ -73,7 +79,7 @@ impl VisibleImages {
     /// Returns the text by which the store finds the image that the client calls `text`. For a limited client, that is
     /// the ID, because a tag can move after the check.
     pub fn resolve(&self, store: &Store, text: String) -> Result<String> {
-        if *self.scope == ReadScope::All {
+        if self.owners.is_none() {
             return Ok(text);
         }
         let found = find(&self.among(store.list()?), &text);
@@ -113,11 +119,11 @@ mod tests {
     #[test]
     fn only_own_and_used_images_and_names_are_found() {
         let used = tagged(&["busybox:test", "busybox:bank"]);
-        let own = tagged(&["shop_web:latest", "registry.orca/shop/web:1", "bank_web:1"]);
+        let own = tagged(&["shop_web:latest", "registry.orca/shop/web:1", "bank_web:1", "shop_eu_web:1"]);
         let other = tagged(&["shopping_web:1", "shop_x/web:1", "registry.orca/shop_eu/web:1", "a.test/shop/web:1"]);
         let [used_id, own_id, other_id] = [&used, &own, &other].map(|image| image.id.to_string());
         let visible = VisibleImages {
-            scope: Arc::new(ReadScope::Stacks(["shop".into()].into())),
+            owners: Some(ImageOwners { own: ["shop".into()].into(), others: ["shop_eu".into()].into() }),
             used_ids: [used_id.clone()].into(),
             used_names: [parse(&format!("busybox:test@{used_id}")).unwrap()].into(),
         };

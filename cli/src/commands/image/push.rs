@@ -22,11 +22,19 @@ pub struct PushArgs {
     quiet: bool,
     /// Image to push: NAME[:TAG]
     image: String,
+    /// Push the image under this name, without tagging it locally
+    #[arg(conflicts_with = "all_tags")]
+    destination: Option<String>,
 }
 
 /// Pushes an image.
 pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
-    let reference = parse(&args.image)?;
+    let (target, images) = match args.destination {
+        Some(destination) => (destination, vec![args.image]),
+        None => (args.image, Vec::new()),
+    };
+
+    let reference = parse(&target)?;
     let with_tag = reference.tag().is_none() && !args.all_tags;
     let client = Client::connect(host).await?;
     let mut bars = ProgressBars::stdout(args.quiet, true);
@@ -36,10 +44,10 @@ pub async fn push(host: &DaemonTarget, args: PushArgs) -> Result<()> {
 
     let request = PushRequest {
         credentials: credentials(&reference)?,
-        reference: args.image,
+        reference: target,
         all_tags: args.all_tags,
         platform: args.platform,
-        images: Vec::new(),
+        images,
     };
 
     bars.follow(client::images::push(&client, request).await?).await?;

@@ -11,6 +11,7 @@ mod restrict;
 mod rule;
 mod size;
 mod table;
+pub mod tenant;
 #[cfg(test)]
 mod tests;
 

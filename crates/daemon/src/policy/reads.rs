@@ -6,7 +6,7 @@ use http::Request;
 use model::access::{Principal, ReadScope};
 use tonic::Status;
 
-use self::Reads::{Change, Denied, ImageLookup, Public, Redacted, Scoped};
+use self::Reads::{Change, Denied, ImageLookup, OwnImages, Public, Redacted, Scoped};
 
 /// How an RPC keeps the objects of other stacks from a user that reads only its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,8 @@ enum Reads {
     Change,
     /// The response describes an image that the deployer names in order to run it.
     ImageLookup,
+    /// The handler checks each name with [`agent::server::ImageAccess`].
+    OwnImages,
     /// The response describes only the node or the cluster.
     Public,
     /// The response depends on all stacks, and cannot be limited.
@@ -93,6 +95,10 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.node.v1.Node/InspectVolume", Scoped),
     ("/orca.node.v1.Node/ListVolumeSnapshots", Scoped),
     ("/orca.node.v1.Node/MissingImages", ImageLookup),
+    ("/orca.node.v1.Node/RemoveImage", OwnImages),
+    ("/orca.image.v1.Images/Tag", OwnImages),
+    ("/orca.image.v1.Images/Push", OwnImages),
+    ("/orca.image.v1.Images/Login", Public),
     ("/orca.image.v1.Images/History", Scoped),
     ("/orca.image.v1.Images/ListPulls", Scoped),
     ("/orca.image.v1.Images/GetRegistries", Public),

@@ -71,11 +71,12 @@ mod transfer;
 mod upload;
 mod web;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use url::Url;
 
@@ -106,7 +107,7 @@ use oci::reference::Reference;
 
 /// Maximum number of concurrent layer downloads across all pulls of one requester (Docker's default).
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;
-/// Maximum number of concurrent layer uploads across all pushes (Docker's default).
+/// Maximum number of concurrent layer uploads across all pushes of one requester (Docker's default).
 const MAX_CONCURRENT_UPLOADS: usize = 5;
 
 /// The daemon's registry configuration.
@@ -136,7 +137,7 @@ pub struct Registries {
     cluster: Option<TunnelDialer>,
     #[cfg(target_os = "linux")]
     transfers: Arc<transfer::Transfers>,
-    uploads: Arc<Semaphore>,
+    uploads: Arc<Mutex<HashMap<Requester, Arc<Semaphore>>>>,
 }
 
 /// An image reference with the credentials for its registry.
@@ -171,7 +172,7 @@ impl Registries {
             cluster: None,
             #[cfg(target_os = "linux")]
             transfers: Arc::new(transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
-            uploads: Arc::new(Semaphore::new(MAX_CONCURRENT_UPLOADS)),
+            uploads: Arc::default(),
         }
     }
 
@@ -195,6 +196,12 @@ impl Registries {
         let mut registries = self.clone();
         registries.egress.requester = requester;
         registries
+    }
+
+    /// Returns the requester's upload slots. With shared slots, a deployer's slow registry could stall every push.
+    fn upload_slots(&self) -> Arc<Semaphore> {
+        let new = || Arc::new(Semaphore::new(MAX_CONCURRENT_UPLOADS));
+        self.uploads.lock().entry(self.egress.requester.clone()).or_insert_with(new).clone()
     }
 
     /// Returns the current settings.

@@ -43,8 +43,8 @@ pub struct PushRequest {
     pub all_tags: bool,
     /// If set, the platform that the image must match.
     pub platform: Option<Platform>,
-    /// Image IDs, one per platform. If not empty, an index of these images is pushed instead of the local image that
-    /// `reference` resolves to.
+    /// Image IDs, one per platform. If not empty, the image or an index of the images is pushed, and `reference` does
+    /// not need to be a local name.
     pub images: Vec<Digest>,
     /// Credentials for the registry.
     pub credentials: Option<Credentials>,
@@ -74,14 +74,15 @@ impl Registries {
 
         let tags =
             if all_tags { store.tags_of(&reference) } else { vec![reference.clone().with_default_tag().to_string()] };
-        let found = tags.iter().all(|tag| store.resolve(tag).is_some());
+        let found = !images.is_empty() || tags.iter().all(|tag| store.resolve(tag).is_some());
         if tags.is_empty() || !found {
             let name = if all_tags { reference } else { reference.with_default_tag() };
             return Err(Error::NoLocalImage(name.familiar()));
         }
 
         if let Some(platform) = &platform {
-            tags.iter().try_for_each(|tag| store.check_platform(tag, platform))?;
+            let sources = if images.is_empty() { tags.clone() } else { images.iter().map(Digest::to_string).collect() };
+            sources.iter().try_for_each(|source| store.check_platform(source, platform))?;
         }
 
         let message = format!("The push refers to repository [{}]", reference.name());
@@ -95,8 +96,9 @@ impl Registries {
             let push = Push { registries: self, repository, store, reporter, reference: &reference };
             let index_digest = if platform.is_none() { store.index_digest(&tag) } else { None };
             let pushed = match (images.as_slice(), index_digest) {
-                ([], None) => push.push_image(&tag).await,
+                ([], None) => push.push_image(&tag, &tag).await,
                 ([], Some(root)) => push.push_stored_index(&tag, root).await,
+                ([id], _) => push.push_image(&tag, &id.to_string()).await,
                 (images, _) => push.push_new_index(&tag, images).await,
             };
             pushed.map_err(|error| error.for_push(&reference))?;
@@ -106,8 +108,8 @@ impl Registries {
 }
 
 impl Push<'_> {
-    async fn push_image(&self, tag: &str) -> Result<()> {
-        let (id, document, _lease) = self.push_content(tag).await?;
+    async fn push_image(&self, tag: &str, source: &str) -> Result<()> {
+        let (id, document, _lease) = self.push_content(source).await?;
         self.push_tag(tag, document, id).await
     }
 
@@ -124,7 +126,6 @@ impl Push<'_> {
 
         let bytes = Index::write(&listed)?;
         let store = Arc::clone(self.store);
-        let text = tag.to_owned();
         let index_bytes = bytes.clone();
 
         // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
@@ -132,12 +133,12 @@ impl Push<'_> {
             let digest = Digest::sha256(&index_bytes);
             let lease = store.lease([digest]);
             store.put_document(&index_bytes)?;
-            Ok((digest, lease, store.resolve(&text)))
+            Ok((digest, lease))
         };
 
-        let (digest, _lease, local_id) = blocking("storing an index", store_index).await?;
+        let (digest, _lease) = blocking("storing an index", store_index).await?;
         let descriptor = Descriptor::new(MEDIA_INDEX, digest, bytes.len() as u64);
-        self.push_tag(tag, Document { bytes, descriptor }, local_id.unwrap_or(digest)).await
+        self.push_tag(tag, Document { bytes, descriptor }, images.first().copied().unwrap_or(digest)).await
     }
 
     /// Pushes a locally stored index unchanged, together with the images of all its platforms.
@@ -164,8 +165,8 @@ impl Push<'_> {
         self.push_tag(tag, document(last.bytes, root), id).await
     }
 
-    /// Uploads the manifest or index under `tag`, and records its digest for the local image `id`. The registry must
-    /// already have everything that the document references.
+    /// Uploads the manifest or index under `tag`, and records its digest for the local image `id` if it has that tag.
+    /// The registry must already have everything that the document references.
     async fn push_tag(&self, tag: &str, document: Document, id: Digest) -> Result<()> {
         let name = tag.rsplit(':').next().unwrap_or_default();
         let digest = document.descriptor.digest;
@@ -173,7 +174,10 @@ impl Push<'_> {
         self.repository.put_manifest(name, &document).await?;
         let store = Arc::clone(self.store);
         let reference = self.reference.clone();
-        blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
+        if store.resolve(tag) == Some(id) {
+            blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
+        }
+
         let done = TransferResult { reference: tag.to_owned(), digest, changed: true, id, size };
         self.reporter.emit(Event::Done(done)).await;
         Ok(())
@@ -224,7 +228,7 @@ impl Push<'_> {
 
     async fn push_layer(&self, layer: &Descriptor) -> Result<()> {
         // The semaphore is never closed.
-        let _slot = self.registries.uploads.acquire().await;
+        let _slot = self.registries.upload_slots().acquire_owned().await;
         let digest = layer.digest;
         let size = layer.size;
         if self.repository.has_blob(&digest).await? {

@@ -1,0 +1,135 @@
+//! Decides which image names the client of a call may use and change (ADR 96).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::access::ReadScope;
+use model::tenant::Tenant;
+use oci::Reference;
+use registry::Requester;
+use tonic::{Request, Status};
+
+use super::visible::VisibleImages;
+use crate::images::{check_lookup, is_cluster_image};
+use crate::node::Node;
+use crate::offload::blocking;
+use crate::server::visible::Visible;
+
+/// The extension of a deployer's request that reads the local manager's state. Each check reads it again, because a
+/// client can keep a request open. It returns `None` if the manager has stopped.
+#[derive(Clone)]
+pub struct TenantSource(pub Arc<dyn Fn() -> Option<Tenant> + Send + Sync>);
+
+/// The rights of one call's client to the images of a node. Every check passes for an admin.
+#[derive(Clone)]
+pub struct ImageAccess {
+    node: Arc<Node>,
+    requester: Requester,
+    reads: Arc<ReadScope>,
+    nested: BTreeSet<String>,
+    tenant: Option<TenantSource>,
+}
+
+fn denied(reason: &str) -> Status {
+    Status::permission_denied(format!("permission denied: {reason}"))
+}
+
+impl ImageAccess {
+    /// Returns the rights of the client of `request`.
+    pub(crate) fn new<T>(node: &Arc<Node>, request: &Request<T>) -> Self {
+        Self {
+            node: node.clone(),
+            requester: Requester::of_call(request.extensions()),
+            reads: Arc::new(api::read_scope::of(request)),
+            nested: api::read_scope::nested(request),
+            tenant: request.extensions().get().cloned(),
+        }
+    }
+
+    /// Returns the party on whose behalf the call contacts registries.
+    pub fn requester(&self) -> &Requester {
+        &self.requester
+    }
+
+    pub(crate) fn visible(&self) -> VisibleImages {
+        VisibleImages::new(&self.node, &self.reads, self.nested.clone())
+    }
+
+    /// Returns the client's current share of the cluster, or `None` for an admin.
+    ///
+    /// # Errors
+    /// Fails if a deployer's request came through another node.
+    pub fn tenant(&self) -> Result<Option<Tenant>, Status> {
+        if self.requester == Requester::Operator {
+            return Ok(None);
+        }
+        let tenant = self.tenant.as_ref().and_then(|source| (source.0)());
+        tenant.map(Some).ok_or_else(|| denied("a deployer can do this only on the manager that it is connected to"))
+    }
+
+    /// Checks that `name` does not belong to another stack. The result does not depend on whether the image exists.
+    pub fn check_read(&self, name: &Reference) -> Result<(), Status> {
+        let repository = name.familiar_name();
+        if self.tenant()?.is_some_and(|tenant| tenant.images.is_foreign(&repository)) {
+            return Err(denied(&format!(
+                "the image {repository} belongs to another stack; an admin can share it by tagging it with a name of \
+                 no stack"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks that the client may create, move or remove the tag `name`.
+    pub fn check_write(&self, name: &Reference) -> Result<(), Status> {
+        let Some(Tenant { images, reserved_tags, builds: _ }) = self.tenant()? else { return Ok(()) };
+        let name = name.clone().with_default_tag();
+        if name.digest().is_some() || images.own_stack(&name.familiar_name()).is_none() {
+            let stack = images.own.first().map_or("STACK", String::as_str);
+            return Err(denied(&format!(
+                "{} is not a tag of your stacks; use {stack}_NAME or registry.orca/{stack}/NAME, or push to another \
+                 registry with `orca build --push` or `orca push IMAGE DESTINATION`",
+                name.familiar()
+            )));
+        }
+
+        if reserved_tags.contains(&name.to_string()) || self.is_used_outside(images.own, &name) {
+            return Err(denied(&format!(
+                "a service or container that you do not control uses {}; choose another tag",
+                name.familiar()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether a container that is not of `stacks` names `tag`. The managers know neither this node's projects
+    /// nor its standalone containers.
+    fn is_used_outside(&self, stacks: BTreeSet<String>, tag: &Reference) -> bool {
+        let own = Visible::new(&self.node, &Arc::new(ReadScope::Stacks(stacks)));
+        let is_tag = |text: &str| text.parse::<Reference>().is_ok_and(|name| name.with_default_tag() == *tag);
+        self.node.containers.list().iter().any(|view| !own.has_container(view) && view.spec.images().any(is_tag))
+    }
+
+    /// Returns whether the client may push to `name` but not store it, because it is a name in an outside registry.
+    pub fn is_remote_only(&self, name: &Reference) -> Result<bool, Status> {
+        let is_not_own = |tenant: Tenant| tenant.images.own_stack(&name.familiar_name()).is_none();
+        Ok(self.tenant()?.is_some_and(is_not_own) && !is_cluster_image(name))
+    }
+
+    /// Returns the text by which the store finds the image that the client wants to tag or push. A deployer can use an
+    /// ID only for the images that its stacks own or run.
+    pub(super) async fn source(&self, text: String) -> Result<String, Status> {
+        let Some(Tenant { images, .. }) = self.tenant()? else { return Ok(text) };
+        if let Ok(name) = text.parse::<Reference>() {
+            self.check_read(&name)?;
+        }
+
+        let own = VisibleImages::new(&self.node, &Arc::new(ReadScope::Stacks(images.own)), images.others);
+        let store = self.node.images.clone();
+        let requester = self.requester.clone();
+        let find = move || match check_lookup(&store, &requester, &text) {
+            Ok(()) => Ok(text),
+            Err(_) => own.resolve(&store, text),
+        };
+        Ok(blocking("looking up an image", find).await?)
+    }
+}

@@ -1,0 +1,35 @@
+//! Tells the handlers of images and builds what only a manager knows about their client (ADR 96).
+
+use std::sync::Arc;
+
+use agent::server::TenantSource;
+use http::Request;
+use manager::middleware::AuthProxyLayer;
+use model::access::{Principal, ReadScope, Role};
+use tokio::sync::watch;
+use tonic::Status;
+
+/// Returns whether the RPC at `path` is about images or builds.
+pub fn is_image_path(path: &str) -> bool {
+    path.starts_with("/orca.image.v1.") || path.ends_with("Image") || path.ends_with("Images")
+}
+
+/// Adds the client's share of the cluster to a request about images or builds.
+pub fn attach<B>(
+    manager: &watch::Receiver<Option<AuthProxyLayer>>,
+    principal: &Principal,
+    request: &mut Request<B>,
+) -> Result<(), Status> {
+    if let ReadScope::Stacks(stacks) = &principal.reads {
+        let manager = manager.borrow().clone().ok_or_else(|| Status::unavailable("this manager has stopped"))?;
+        api::read_scope::set_nested(request.headers_mut(), &manager.tenant(stacks).images.nested())?;
+    }
+
+    if principal.role == Role::Deployer {
+        let manager = manager.clone();
+        let stacks = principal.stacks.clone();
+        let read = move || manager.borrow().as_ref().map(|manager| manager.tenant(&stacks));
+        request.extensions_mut().insert(TenantSource(Arc::new(read)));
+    }
+    Ok(())
+}

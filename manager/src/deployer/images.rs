@@ -1,0 +1,80 @@
+//! Divides image names among stacks, and decides where a stack may build (ADR 96).
+
+use std::collections::BTreeSet;
+
+use model::confinement::CONFINED_LABEL;
+use model::grants::{Quota, command};
+use model::tenant::{ImageOwners, Tenant};
+use model::{NodeId, ServiceSpec};
+use oci::Reference;
+
+use super::ownership::known_stacks;
+use super::{Forbidden, Scope, Verdict, container, network};
+use crate::state::State;
+
+/// Describes the user of `stacks` to the manager `node`.
+pub fn tenant(state: &State, stacks: &BTreeSet<String>, node: NodeId) -> Tenant {
+    let images = owners(state, stacks);
+    Tenant {
+        reserved_tags: reserved_tags(state, &images),
+        builds: stacks.iter().map(|stack| (stack.clone(), build_quota(state, stack, node))).collect(),
+        images,
+    }
+}
+
+/// Checks that a service of `stack` names no image of another stack, except one that an admin has given to `stack`.
+pub fn check(state: &State, scope: &Scope, spec: &ServiceSpec, stack: &str) -> Verdict {
+    let owners = owners(state, &scope.0);
+    let is_foreign = |image: &str| image.parse::<Reference>().is_ok_and(|it| owners.is_foreign(&it.familiar_name()));
+    let deployed = state.service_specs().filter(|known| known.owning_stack() == Some(stack));
+    let given = BTreeSet::from_iter(deployed.flat_map(|known| known.images()));
+
+    let found = spec.images().find(|image| !given.contains(image) && is_foreign(image));
+    found.map_or(Ok(()), |image| Err(Forbidden::entry("image,volumes", "another stack's image", image)))
+}
+
+fn owners(state: &State, own: &BTreeSet<String>) -> ImageOwners {
+    let known = BTreeSet::from_iter(known_stacks(state).chain(state.grants.keys().map(String::as_str)));
+    let others = known.into_iter().filter(|stack| !own.contains(*stack));
+    ImageOwners { own: own.clone(), others: others.map(str::to_owned).collect() }
+}
+
+fn reserved_tags(state: &State, owners: &ImageOwners) -> BTreeSet<String> {
+    let deployed = state.service_specs().flat_map(|spec| spec.images().map(move |image| (spec, image)));
+    // A rollback restores the digest of a release, so it follows only the tags that have none.
+    let released = state.release_specs().flat_map(|spec| spec.images().map(move |image| (spec, image)));
+
+    let mut reserved = BTreeSet::new();
+    for (spec, image) in deployed.chain(released.filter(|(_, image)| !image.contains('@'))) {
+        let (tag, is_pinned) = image.split_once('@').map_or((image, false), |(tag, _)| (tag, true));
+        if let Ok(tag) = tag.parse::<Reference>()
+            && owners.own_stack(&tag.familiar_name()).is_some()
+            && !may_supply(owners, spec, is_pinned)
+        {
+            reserved.insert(tag.with_default_tag().to_string());
+        }
+    }
+    reserved
+}
+
+/// Returns whether the user may decide what a tag in `spec` means. Without a digest, the next task would run the new
+/// image, so it must be confined.
+fn may_supply(owners: &ImageOwners, spec: &ServiceSpec, is_pinned: bool) -> bool {
+    let Some(stack) = spec.owning_stack().filter(|stack| owners.own.contains(*stack)) else { return false };
+    let is_isolated =
+        container::check(&spec.container, stack).and_then(|()| network::check_mode(&spec.network)).is_ok();
+    is_isolated && (is_pinned || spec.labels.contains_key(CONFINED_LABEL))
+}
+
+fn build_quota(state: &State, stack: &str, node: NodeId) -> Result<Quota, String> {
+    let granted = state.grants_of(stack);
+    let node = state.nodes.get(&node);
+    match granted.nodes.iter().find(|constraint| node.is_none_or(|node| !constraint.is_met(node))) {
+        None => Ok(granted.quota),
+        Some(unmet) => Err(format!(
+            "stack {stack} is limited to nodes with {unmet}, so it cannot build on this manager; connect to a manager \
+             that matches, or build elsewhere and push to a registry; an admin can allow it with `{}`",
+            command(stack, "node-rm", &unmet.to_string())
+        )),
+    }
+}
