@@ -8,7 +8,7 @@ use registry::Requester;
 
 use super::cluster_registry::is_cluster_image;
 
-/// Returns whether `requester` may use a stored tag. Somebody else's credentials may have pulled it, so a confined
+/// Returns whether `requester` may use a stored tag. Another user's credentials may have pulled it, so a confined
 /// requester has to ask the registry instead.
 pub fn may_use_tag(requester: &Requester, name: &Reference, tag: &TagInfo) -> bool {
     let Requester::Confined(scope) = requester else { return true };

@@ -10,12 +10,13 @@ use crate::{cache, solve};
 /// The implementation of the `orca.image.v1.Builder` gRPC service.
 pub struct BuilderService {
     images: ImagesService,
+    queues: solve::BuildQueues,
 }
 
 impl BuilderService {
     /// Creates a service that pulls and pushes through `images`, and runs build steps on the same node.
     pub fn new(images: ImagesService) -> Self {
-        Self { images }
+        Self { images, queues: solve::BuildQueues::default() }
     }
 
     /// Wraps the service in a tonic server with the same message size limit as clients use.
@@ -32,7 +33,8 @@ impl Builder for BuilderService {
         &self,
         request: Request<Streaming<wire::BuildInput>>,
     ) -> Result<Response<Self::BuildStream>, Status> {
-        solve::build(&self.images, request.into_inner()).await.map(Response::new)
+        let images = self.images.for_request(&request);
+        solve::build(&images, &self.queues, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_build_cache(

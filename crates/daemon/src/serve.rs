@@ -188,7 +188,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         .add_service(node.into_server())
         .add_service(BuilderService::new(images.clone()).into_server())
         .add_service(images.into_server());
-    let clients = ApiServer::start(cluster.client_router(services, audit.clone()), &data_dir, &mut servers)?;
+    let registries = agent.node().image_sources.registries().clone();
+    let clients =
+        ApiServer::start(cluster.client_router(services, audit.clone()), registries, &data_dir, &mut servers)?;
     servers.spawn_listener(clients.clone().serve_containers(container_sockets));
     servers.spawn_listener(clients.clone().serve_local(listener));
     if let Some(tcp) = tcp {

@@ -49,7 +49,8 @@ pub enum Error {
     #[error("archive exceeds the limit of {limit} {what}")]
     LimitExceeded { what: &'static str, limit: u64 },
     #[error(
-        "the build context has more than 2,000,000 files or 256 MiB of file names: exclude files with .dockerignore"
+        "the build context has more than 2,000,000 files or 256 MiB of file names (for a deployer, 200,000 or \
+         32 MiB): exclude files with .dockerignore"
     )]
     ContextTooLarge,
 

@@ -40,7 +40,7 @@ impl ImageOwners {
 #[derive(Debug, Clone, Default)]
 pub struct Tenant {
     pub images: ImageOwners,
-    /// The canonical tags among the user's names that it may not change, because a service beyond its control uses them.
+    /// The user's canonical tags that it may not change, because a service beyond its control uses them.
     pub reserved_tags: BTreeSet<String>,
     /// For each of the user's stacks, the quota of its builds, or the reason why it may not build on this manager.
     pub builds: BTreeMap<String, Result<Quota, String>>,

@@ -115,6 +115,11 @@ impl ImageAccess {
         Ok(self.tenant()?.is_some_and(is_not_own) && !is_cluster_image(name))
     }
 
+    /// Checks that the client may push to `name`. A push without a separate source reads the local tag.
+    pub fn check_push(&self, name: &Reference, has_source: bool) -> Result<(), Status> {
+        if has_source && self.is_remote_only(name)? { Ok(()) } else { self.check_write(name) }
+    }
+
     /// Returns the text by which the store finds the image that the client wants to tag or push. A deployer can use an
     /// ID only for the images that its stacks own or run.
     pub(super) async fn source(&self, text: String) -> Result<String, Status> {

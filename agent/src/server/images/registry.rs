@@ -75,9 +75,7 @@ pub async fn push(
 
     let access = service.access();
     let name = request.reference.parse::<Reference>().map_err(Error::from)?;
-    if request.images.is_empty() || !access.is_remote_only(&name)? {
-        access.check_write(&name)?;
-    }
+    access.check_push(&name, !request.images.is_empty())?;
 
     for image in &mut request.images {
         let source = access.source(std::mem::take(image)).await?;

@@ -172,7 +172,8 @@ impl BuildArgs {
         let named = self.file.as_ref().map(|file| file.to_string_lossy().into_owned());
         let name = named.as_deref().filter(|name| *name != "-").unwrap_or(DOCKERFILE);
         if self.path == "-" {
-            return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, &std::env::temp_dir())?);
+            let fetcher = builder::client::Fetcher::for_user(crate::output::options::warn);
+            return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, &fetcher)?);
         }
 
         let text = match &self.file {

@@ -165,6 +165,74 @@ fn port_that_the_host_used_stays_closed_until_it_is_granted() {
 }
 
 #[test]
+fn deployer_builds_and_deploys_only_its_own_images() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let orca = |line: &str| {
+        let mut command = as_user(node.host_command(orca_binary()), &ci, &words(line));
+        command.current_dir(node.files());
+        command
+    };
+    node.ok(&words("stack grant shop_eu --replicas 1"));
+    let step = "echo >>/c/runs; (echo runs=$(wc -l </c/runs); grep CapBnd /proc/self/status) >/seen";
+    node.file("Dockerfile", &format!("FROM busybox\nRUN --mount=type=cache,target=/c {step}\n"));
+    node.ok(&words("build -t shop_eu_web ."));
+
+    // Neither the admin's step nor its cache mount is reused, and NET_RAW (0x2000) is missing.
+    node.file("ci.yaml", &STACK.replace("image: busybox", "image: shop_web\n    build: ."));
+    run(orca("compose -p shop -f ci.yaml build")).unwrap();
+    run(orca("stack deploy --detach -c ci.yaml shop")).unwrap();
+    let seen = node.ok(&words("run --rm shop_web cat /seen"));
+    assert!(seen.contains("runs=1"), "{seen}");
+    assert!(seen.contains("a80405fb"), "{seen}");
+    for command in ["tag shop_web", "push", "rmi"] {
+        run(orca(&format!("{command} registry.orca/shop/web:1"))).unwrap();
+    }
+
+    node.ok(&words("tag busybox shop_tool"));
+    node.ok(&words("create shop_tool true"));
+    node.file("Thief", "FROM shop_eu_web\n");
+    for (command, reason) in [
+        ("build -t busybox .", "not a tag of your stacks"),
+        ("rmi shop_eu_web", "not a tag of your stacks"),
+        ("push shop_web registry.orca/shop_eu/web", "not a tag of your stacks"),
+        ("build -t shop_tool .", "you do not control"),
+        ("build -f Thief .", "another stack"),
+        ("tag shop_eu_web shop_copy", "another stack"),
+        ("push shop_eu_web registry.example/copy", "another stack"),
+        ("service update --detach --image shop_eu_web shop_web", "another stack"),
+        ("build --network host .", "a network other than"),
+    ] {
+        assert_fails(orca(command), reason);
+    }
+    let id = node.ok(&words("image ls -q shop_eu_web"));
+    assert_fails(orca(&format!("tag {} shop_copy", id.trim())), "o such image");
+    assert!(!run(orca("image ls")).unwrap().contains("shop_eu_web"));
+
+    node.ok(&words("stack grant shop --node node.role==worker"));
+    assert_fails(orca("build ."), "--node-rm");
+}
+
+#[test]
+fn build_of_a_deployer_cannot_reach_the_loopback_of_the_node() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    node.file("Pull", "FROM 127.0.0.1:5000/base\n");
+    node.file("Push", "FROM busybox\n");
+
+    for line in ["build -f Pull .", "build -f Push --push -t 127.0.0.1:5000/app .", "push busybox 127.0.0.1:5000/app"] {
+        let mut command = as_user(node.host_command(orca_binary()), &ci, &words(line));
+        command.current_dir(node.files());
+        assert_fails(command, "--deployer-registry");
+    }
+    assert!(!node.ok(&words("image ls")).contains("127.0.0.1"));
+
+    for (file, reason) in [("context.tar", "--deployer-registry"), ("app.git", "clone it first")] {
+        assert_fails(curl(&node, &ci, &format!("/build?remote=http://127.0.0.1:5000/{file}"), &["-X", "POST"]), reason);
+    }
+}
+
+#[test]
 fn refusal_names_the_line_and_the_grant_that_allows_it() {
     let node = start_manager();
     let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);

@@ -13,6 +13,7 @@ use api::image::{BuildFile, BuildFileKind, BuildFileXattr};
 use image::content::Spool;
 
 use super::error::{Error, Result};
+use super::fetcher::Fetcher;
 use crate::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
 use crate::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, is_context_xattr, read_archive};
 
@@ -102,10 +103,10 @@ impl BuildContext {
     }
 
     /// Creates a context by reading an entire archive into a temporary file.
-    pub fn from_archive(source: impl Read, temp_dir: &Path) -> Result<BuildContext> {
-        let spool = spool(temp_dir)?;
+    pub fn from_archive(source: impl Read, fetcher: &Fetcher) -> Result<BuildContext> {
+        let spool = spool(&fetcher.temp_dir)?;
         let mut writer = BufWriter::new(Spool::new(&spool));
-        let files = read_archive(source, &mut writer)
+        let files = read_archive(source, &mut writer, fetcher.context_limits())
             .map_err(|error| Error::Input(format!("cannot read the build context: {error}")))?;
         writer.flush().map_err(Error::file("write", Path::new(SPOOL_NAME)))?;
         drop(writer);

@@ -66,9 +66,7 @@ impl BuildSources {
     ) -> Result<BuildSources> {
         match remote {
             Remote::Repository(_) => BuildSources::from_archive(remote.fetch(keep_git_dir, fetcher)?, name, text),
-            Remote::File(url) => {
-                BuildSources::from_reader(BufReader::new(fetcher.download(url)?), name, text, &fetcher.temp_dir)
-            }
+            Remote::File(url) => BuildSources::from_reader(BufReader::new(fetcher.download(url)?), name, text, fetcher),
         }
     }
 
@@ -78,13 +76,13 @@ impl BuildSources {
         mut source: impl Read,
         file: &str,
         text: Option<Dockerfile>,
-        temp_dir: &Path,
+        fetcher: &Fetcher,
     ) -> Result<BuildSources> {
         let failed = |source| Error::file("read", "the build context")(source);
         let mut head = Vec::new();
         source.by_ref().take(512).read_to_end(&mut head).map_err(failed)?;
         if is_archive(&head) {
-            let tree = BuildContext::from_archive(std::io::Cursor::new(head).chain(source), temp_dir)?;
+            let tree = BuildContext::from_archive(std::io::Cursor::new(head).chain(source), fetcher)?;
             return BuildSources::from_archive(tree, file, text);
         }
 

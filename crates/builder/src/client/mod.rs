@@ -18,7 +18,7 @@ mod session;
 
 pub use context::{BuildContext, LazyContext, ignore_rules, spool};
 pub use error::{Error, Result};
-pub use fetcher::Fetcher;
+pub use fetcher::{ConfinedFetch, Fetcher};
 pub use images::{BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
 pub use input::{BuildSources, DOCKERFILE, Dockerfile, archive_ignore_rules, keeps_git_dir, lowercase_fallback};
 pub use progress::layer_status;

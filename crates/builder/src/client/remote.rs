@@ -8,7 +8,6 @@ use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use registry::direct_client;
 use sys::git::GitRef;
 use sys::redact::redact_url;
 use sys::watchdog::{REMOVE_DIRECTORY, Watchdog};
@@ -32,6 +31,14 @@ impl Remote {
     /// Parses a git reference or an HTTP URL. Returns `None` if `text` is a local path.
     pub fn parse(text: &str, fetcher: &Fetcher) -> Option<Result<Remote>> {
         if let Some(repository) = GitRef::parse(text) {
+            // git makes its own connections, to addresses that the daemon cannot check.
+            if fetcher.confined.is_some() {
+                return Some(Err(Error::Unsupported {
+                    what: format!("the git source {} in a deployer's Docker build", redact_url(text)),
+                    instead: "clone it first, or use `orca build`, which fetches it on the client".into(),
+                }));
+            }
+
             let repository = repository.and_then(|found| found.with_access(fetcher.access));
             return Some(repository.map(Remote::Repository).map_err(Error::from));
         }
@@ -55,7 +62,7 @@ impl Remote {
     pub fn pin(&mut self, fetcher: &Fetcher) -> Result<Option<String>> {
         match self {
             Remote::Repository(repository) => Ok(Some(repository.pin(fetcher.warn)?)),
-            Remote::File(url) => fetcher.run(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
+            Remote::File(url) => fetcher.run(async { Ok(fetcher.registries(Vec::new()).web_file(url).await?.version) }),
         }
     }
 
@@ -69,7 +76,7 @@ impl Remote {
         if !is_archive(&head) {
             return Ok(fetched);
         }
-        BuildContext::from_archive(BufReader::new(fetched.open(0)?), &fetcher.temp_dir)
+        BuildContext::from_archive(BufReader::new(fetched.open(0)?), fetcher)
     }
 
     /// Fetches the repository's files or the single file. `.git` is included only if `keep_git_dir` is set.
@@ -83,7 +90,7 @@ impl Remote {
             }
             Remote::File(url) => {
                 let spool = spool(&fetcher.temp_dir)?;
-                let file = fetcher.run(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
+                let file = fetcher.run(async { Ok(fetcher.registries(Vec::new()).download(url, &spool).await?) })?;
                 let size = spool.metadata().map_err(Error::file("read", "the download"))?.len();
 
                 // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.

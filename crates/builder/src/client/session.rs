@@ -76,7 +76,7 @@ impl Session {
             let known = daemon.images.clone().get_registries(GetRegistriesRequest {}).await?.into_inner().insecure;
             insecure.extend(known.iter().filter_map(|name| InsecureRegistry::parse(name).ok()));
         }
-        let registries = registry::direct_client(insecure).with_cluster(registry_dialer(daemon));
+        let registries = resources.fetcher.registries(insecure).with_cluster(registry_dialer(daemon));
         Ok(Session(Arc::new(Mutex::new(Responder { resources, remotes: BTreeMap::new(), registries }))))
     }
 

@@ -116,7 +116,7 @@ pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -
         let outputs = Outputs::parse(request)?;
         reject_policy(frontend, request, &solve.fetcher).await?;
         let client = frontend.client(&request.session, &solve.fetcher).await?;
-        let _permit = frontend.state.running.acquire().await;
+        let _permit = frontend.wait_for_turn().await;
         let load = Box::pin(inputs::load(frontend, request, client, start, None));
         let job = solve.progress.step("[internal] load build definition", load).await?;
         let metadata = match job.start.check {
@@ -166,7 +166,7 @@ async fn solve_source(frontend: &Frontend, solve: Arc<Solve>, definition: Defini
     let input = llb::parse(&definition)?;
     let id = Digest::sha256(&definition.encode_to_vec()).hex();
     let reference = Some(Reference { id: id.clone(), definition: Some(definition) });
-    let _permit = frontend.state.running.acquire().await;
+    let _permit = frontend.wait_for_turn().await;
     blocking(move || {
         let files = fetch(input, &solve.fetcher)?;
         *solve.source.lock() = Some((id, files));

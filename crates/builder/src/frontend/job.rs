@@ -80,8 +80,8 @@ impl Job {
                 let _ = sender.send(Ok(chunk)).await;
             }
         };
-        let temp_dir = self.client.fetcher.temp_dir.clone();
-        let read = blocking(move || BuildContext::from_archive(upload, &temp_dir));
+        let fetcher = self.client.fetcher.clone();
+        let read = blocking(move || BuildContext::from_archive(upload, &fetcher));
         let (built, (), archive) = tokio::join!(self.run(run, progress, Some(output)), forward, read);
         Ok((built?, archive?))
     }

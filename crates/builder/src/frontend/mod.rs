@@ -32,10 +32,10 @@ use std::sync::Arc;
 
 use docker_api::http::Routes;
 
-/// Adds the Engine API's routes for builds.
-pub fn routes(routes: Routes) -> Routes {
+/// Adds the Engine API's routes for builds. `registries` is the node's client, which fetches the inputs of deployers.
+pub fn routes(routes: Routes, registries: registry::Registries) -> Routes {
     routes
-        .with(Arc::new(state::State::default()))
+        .with(Arc::new(state::State::new(registries)))
         .route("POST /build", rest::build)
         .route("POST /build/cancel", rest::cancel)
         .route("POST /build/prune", prune::prune)

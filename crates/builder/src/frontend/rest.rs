@@ -55,7 +55,7 @@ pub async fn build(
     let (progress, events) = Progress::channel();
     let client =
         Client { logins: RegistryConfig::from_headers(&headers), ..frontend.client(&request.session, &fetcher).await? };
-    let permit = frontend.state.running.clone().acquire_owned().await;
+    let permit = frontend.wait_for_turn().await;
     let load = Box::pin(load(&frontend, request, client, format, query.get("remote"), body));
     let job = unless_cancelled(&cancel, progress.step("[internal] load build definition", load)).await?;
     let (finished, last) = oneshot::channel();

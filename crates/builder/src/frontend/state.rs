@@ -2,11 +2,14 @@
 
 use std::sync::{Arc, OnceLock};
 
+use agent::keyed_lock::KeyedLocks;
 use axum::body::Body;
 use docker_api::http::Engine;
+use model::access::{Role, Scope};
 use parking_lot::Mutex;
+use registry::{Registries, Requester};
 use sys::git::Access;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -15,7 +18,8 @@ use super::proto::{Attrs, SolveRequest};
 use super::session::Client;
 use super::status::{Events, Progress};
 use super::table::Table;
-use crate::client::{BuildContext, Fetcher};
+use crate::client::{BuildContext, ConfinedFetch, Fetcher};
+use crate::layer::ContextLimits;
 
 /// The number of concurrent builds. Others wait, because each may occupy threads while its client is slow.
 const RUNNING_MAX: usize = 64;
@@ -30,11 +34,14 @@ pub struct State {
     pub cancels: Table<Arc<Notify>>,
     /// Passes a context to the `POST /build` that waits for it, which drops the sender when it has read the body.
     pub uploads: Table<mpsc::Sender<(Body, oneshot::Sender<()>)>>,
-    pub running: Arc<Semaphore>,
+    running: Arc<Semaphore>,
+    /// The lock that each deployer's running build holds, so that one user cannot take all of `running`.
+    deployers: KeyedLocks<String, tokio::sync::Mutex<()>>,
+    registries: Registries,
 }
 
-impl Default for State {
-    fn default() -> State {
+impl State {
+    pub fn new(registries: Registries) -> State {
         State {
             sessions: Table::new("session"),
             solves: Table::new("build"),
@@ -42,6 +49,8 @@ impl Default for State {
             cancels: Table::new("build"),
             uploads: Table::new("build"),
             running: Arc::new(Semaphore::new(RUNNING_MAX)),
+            deployers: KeyedLocks::default(),
+            registries,
         }
     }
 }
@@ -67,14 +76,32 @@ pub struct Frontend {
 }
 
 impl Frontend {
+    /// Returns whether the caller is a deployer.
+    pub fn is_confined(&self) -> bool {
+        self.engine.caller().role != Role::Admin
+    }
+
+    /// Waits until the caller may start a build. Hold the guards while it runs.
+    pub async fn wait_for_turn(&self) -> (Option<OwnedMutexGuard<()>>, Option<OwnedSemaphorePermit>) {
+        let own = self.state.deployers.get(self.engine.caller().name.clone());
+        let turn = if self.is_confined() { Some(own.lock_owned().await) } else { None };
+        // The semaphore is never closed.
+        (turn, self.state.running.clone().acquire_owned().await.ok())
+    }
+
     /// Returns a fetcher that has none of the daemon's git credentials, and a guard that cancels it when dropped.
     pub fn fetcher(&self) -> (Fetcher, watch::Sender<()>) {
         let (guard, cancel) = watch::channel(());
+        let requester = Requester::Confined(Scope(self.engine.caller().stacks.clone()));
         let fetcher = Fetcher {
             temp_dir: self.engine.temp_dir().to_owned(),
             access: Access::NONE,
             cancel: Some(cancel),
             warn: |warning| tracing::warn!(warning, "a build uses an insecure source"),
+            confined: self.is_confined().then(|| ConfinedFetch {
+                registries: self.state.registries.on_behalf_of(requester),
+                context_limits: ContextLimits::for_deployer(),
+            }),
         };
         (fetcher, guard)
     }

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::access::Principal;
+use model::access::{Principal, Role};
 use tokio::sync::watch;
 use tonic::Status;
 
-/// The maximum number of objects in a table.
+/// The maximum number of an admin's objects in a table.
 const CAPACITY: usize = 1024;
+/// The same for a deployer.
+const DEPLOYER_CAPACITY: usize = 64;
 /// The maximum length of an ID, in bytes.
 const ID_MAX: usize = 256;
 /// Clients send related requests concurrently. This is how long one of them waits for another.
@@ -35,7 +37,7 @@ impl<T: Clone> Table<T> {
         Self { kind, entries: watch::Sender::new(BTreeMap::new()) }
     }
 
-    /// Adds an object. Fails if the ID is invalid or in use, or if the table is full.
+    /// Adds an object. Fails if the ID is invalid or in use, or if the owner has too many.
     pub fn register(&self, owner: &Principal, id: &str, value: T) -> Result<Registration<T>, Status> {
         let kind = self.kind;
         let key = (owner.name.clone(), id.to_owned());
@@ -43,12 +45,13 @@ impl<T: Clone> Table<T> {
             return Err(Status::invalid_argument(format!("a {kind} needs an ID of 1 to {ID_MAX} bytes")));
         }
 
+        let capacity = if owner.role == Role::Admin { CAPACITY } else { DEPLOYER_CAPACITY };
         let mut added = Ok(());
         self.entries.send_modify(|entries| {
             if entries.contains_key(&key) {
                 added = Err(Status::already_exists(format!("{kind} {id} already exists")));
-            } else if entries.len() >= CAPACITY {
-                added = Err(Status::resource_exhausted(format!("the daemon has {CAPACITY} {kind}s: try again later")));
+            } else if entries.keys().filter(|(name, _)| *name == owner.name).count() >= capacity {
+                added = Err(Status::resource_exhausted(format!("you have {capacity} {kind}s: try again later")));
             } else {
                 entries.insert(key.clone(), value);
             }
@@ -78,8 +81,6 @@ impl<T> Drop for Registration<T> {
 
 #[cfg(test)]
 mod tests {
-    use model::access::Role;
-
     use super::*;
 
     #[test]
@@ -93,5 +94,6 @@ mod tests {
         assert_eq!(table.get(&ann, "id"), None);
         let held: Vec<_> = (0..=CAPACITY).filter_map(|id| table.register(&ann, &id.to_string(), 0).ok()).collect();
         assert_eq!(held.len(), CAPACITY);
+        assert!(table.register(&bob, "id", 0).is_ok());
     }
 }

@@ -32,7 +32,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
 /// Stores an archive, which may be compressed, in an anonymous file. Its paths are never used on this host.
 pub async fn receive_archive(mut chunks: Chunks, fetcher: &Fetcher) -> Result<BuildContext> {
     let (sender, upload) = ChunkReader::channel();
-    let temp_dir = fetcher.temp_dir.clone();
+    let fetcher = fetcher.clone();
     let forward = async move {
         let stalled = |_| Error::Input(format!("received no data of the archive for {} s", IDLE_TIMEOUT.as_secs()));
         while let Some(chunk) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(stalled)? {
@@ -42,6 +42,6 @@ pub async fn receive_archive(mut chunks: Chunks, fetcher: &Fetcher) -> Result<Bu
         Ok(())
     };
 
-    let read = blocking(move || BuildContext::from_archive(upload, &temp_dir));
+    let read = blocking(move || BuildContext::from_archive(upload, &fetcher));
     Ok(tokio::try_join!(forward, read)?.1)
 }

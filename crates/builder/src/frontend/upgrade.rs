@@ -25,6 +25,12 @@ use super::table::Registration;
 const BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of concurrent calls on a connection. Each target of a bake makes three.
 const STREAMS_MAX: u32 = 4096;
+/// The same for a deployer.
+const DEPLOYER_STREAMS_MAX: u32 = 256;
+/// The maximum size of a request in bytes, which is gRPC's default.
+const MESSAGE_MAX: usize = 4 << 20;
+/// The same for a deployer.
+const DEPLOYER_MESSAGE_MAX: usize = 128 << 10;
 /// The interval between HTTP/2 pings, and the time to answer one.
 const PING_INTERVAL: Duration = Duration::from_secs(120);
 
@@ -33,12 +39,13 @@ pub async fn grpc(engine: Engine, Extension(state): Extension<Arc<State>>, hijac
     require_h2c(&hijack)?;
     let frontend = Frontend { engine, state };
     let (inner, outer) = tokio::io::duplex(BUFFER_BYTES);
+    let message_max = if frontend.is_confined() { DEPLOYER_MESSAGE_MAX } else { MESSAGE_MAX };
     let server = Server::builder()
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(if frontend.is_confined() { DEPLOYER_STREAMS_MAX } else { STREAMS_MAX })
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_INTERVAL))
-        .add_service(ControlServer::new(frontend.clone()))
-        .add_service(LlbBridgeServer::new(frontend));
+        .add_service(ControlServer::new(frontend.clone()).max_decoding_message_size(message_max))
+        .add_service(LlbBridgeServer::new(frontend).max_decoding_message_size(message_max));
 
     // This returns once it has started a task for the connection.
     server.serve_with_incoming(tokio_stream::once(io::Result::Ok(inner))).await.map_err(ApiError::internal)?;

@@ -21,14 +21,13 @@ pub struct TarFile {
 ///
 /// # Errors
 /// Fails if the archive is invalid, or with [`Error::Io`].
-pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<TarFile>> {
+pub fn read_archive(source: impl Read, spool: &mut impl Write, mut limits: ContextLimits) -> Result<Vec<TarFile>> {
     let decoder = decode_xz_or_bzip2(source)
         .and_then(Decoder::detect)
         .map_err(|error| Error::io("read", "the archive", error))?;
     let mut tar = TarReader::new(decoder, Limits::default());
     let mut files = Vec::new();
     let mut offset = 0;
-    let mut limits = ContextLimits::default();
     while let Some(entry) = tar.next_entry()? {
         let kind = match entry.kind {
             Kind::Directory => ContextKind::Directory,

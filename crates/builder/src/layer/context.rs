@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use image::archive::Kind;
 use image::content::Spool;
@@ -17,8 +18,12 @@ use parking_lot::Mutex;
 use super::files::{FileInfo, FileTree};
 
 /// The remaining quota of files and path bytes for a build context. It limits the memory used for metadata.
+/// Clones share the quota.
 #[derive(Clone, Debug)]
-pub struct ContextLimits {
+pub struct ContextLimits(Arc<Mutex<Remaining>>);
+
+#[derive(Debug)]
+struct Remaining {
     files: usize,
     name_bytes: usize,
 }
@@ -33,7 +38,12 @@ impl Default for ContextLimits {
 impl ContextLimits {
     /// Creates a quota of `files` files and directories, and `name_bytes` bytes of paths, link targets and xattrs.
     pub fn new(files: usize, name_bytes: usize) -> ContextLimits {
-        ContextLimits { files, name_bytes }
+        ContextLimits(Arc::new(Mutex::new(Remaining { files, name_bytes })))
+    }
+
+    /// Creates the quota for all contexts of a deployer's build.
+    pub fn for_deployer() -> ContextLimits {
+        ContextLimits::new(200_000, 32 << 20)
     }
 
     /// Deducts one file with `name_bytes` bytes of path data from the quota.
@@ -41,8 +51,9 @@ impl ContextLimits {
     /// # Errors
     /// Returns [`Error::ContextTooLarge`] if the quota is exhausted.
     pub fn consume(&mut self, name_bytes: usize) -> Result<()> {
-        let left = self.files.checked_sub(1).zip(self.name_bytes.checked_sub(name_bytes));
-        (self.files, self.name_bytes) = left.ok_or(Error::ContextTooLarge)?;
+        let mut remaining = self.0.lock();
+        let left = remaining.files.checked_sub(1).zip(remaining.name_bytes.checked_sub(name_bytes));
+        (remaining.files, remaining.name_bytes) = left.ok_or(Error::ContextTooLarge)?;
         Ok(())
     }
 }
@@ -89,7 +100,7 @@ pub enum ContextKind {
 
 /// The files of a client's build context.
 pub struct Context {
-    pub(super) limits: ContextLimits,
+    pub(crate) limits: ContextLimits,
     files: BTreeMap<Vec<u8>, (u32, FileInfo)>,
     children: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     /// Directory that holds the file contents, each named by its file number.

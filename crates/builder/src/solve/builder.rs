@@ -44,6 +44,11 @@ impl Deref for Builder {
 
 /// Runs a build for all its platforms and exports the result.
 pub async fn run(job: Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
+    let _turn = match &job.confinement {
+        Some(stack) => Some(stack.admit(&job.client, job.file.stages.len() * job.platforms.len()).await?),
+        None => None,
+    };
+
     let done = build_and_export(&job, names).await;
     done.map_err(|failure| failure.with_excerpt(&job.start.name, &job.text))
 }

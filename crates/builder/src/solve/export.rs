@@ -58,14 +58,15 @@ impl Builder {
         names: &[Reference],
     ) -> Result<wire::BuildDone> {
         let Some((own, others)) = targets.split_first() else { return Ok(wire::BuildDone::default()) };
-        let (id, digest) = self.store_image(own, names.to_vec()).await?;
+        let local = self.local_names(names)?;
+        let (id, digest) = self.store_image(own, local.clone()).await?;
         let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
         self.node.events.record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
 
         let mut digest = digest.to_string();
         if self.start.push {
-            digest = self.push_images(step, id, others, &shown).await?.unwrap_or(digest);
+            digest = self.push_images(step, id, others, names, &local).await?.unwrap_or(digest);
         } else if !others.is_empty() {
             let others: Vec<String> = others.iter().map(|other| other.config.platform().to_string()).collect();
             let text = format!(
@@ -94,19 +95,20 @@ impl Builder {
     }
 
     /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
-    /// registry.
+    /// registry. Only the names in `local` are tags on the node.
     async fn push_images(
         &self,
         step: u32,
         id: Digest,
         others: &[Arc<StageState>],
-        names: &[String],
+        names: &[Reference],
+        local: &[Reference],
     ) -> Result<Option<String>> {
         if names.is_empty() {
             return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
         }
 
-        let mut images = Vec::new();
+        let mut images = vec![id.to_string()];
         let mut temporary = TemporaryImages { node: self.node.clone(), ids: Vec::new() };
         for other in others {
             let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
@@ -116,13 +118,10 @@ impl Builder {
             images.push(self.store_image(other, Vec::new()).await?.0.to_string());
         }
 
-        if !images.is_empty() {
-            images.insert(0, id.to_string());
-        }
-
         let mut digest = None;
         for name in names {
-            digest = self.push(step, name, images.clone()).await?;
+            let sources = if others.is_empty() && local.contains(name) { Vec::new() } else { images.clone() };
+            digest = self.push(step, &name.to_string(), sources).await?;
         }
 
         blocking("removing images", move || {

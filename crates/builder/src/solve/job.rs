@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent::Node;
-use agent::images::is_cluster_image;
+use agent::images::{check_lookup, is_cluster_image};
 use agent::offload::blocking;
 use agent::server::ImagesService;
 use agent::{Error, clock};
 use api::image as wire;
-use api::image::images_server::Images;
 use image::Store;
 use image::layout::SCHEME;
 use image::store::{CacheKey, CacheRecord, Image, Lease, ScratchDir, TempImage};
@@ -23,10 +22,11 @@ use sys::redact::redact_url;
 use tokio::sync::OnceCell;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Status};
+use tonic::Status;
 use wire::build_output::Output;
 use wire::progress::Event;
 
+use super::confinement::Confinement;
 use super::error::{BuildError, Result};
 use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
@@ -38,8 +38,10 @@ pub type SharedCell<T> = Arc<OnceCell<T>>;
 
 /// The state of one build, shared by all its platforms.
 pub struct BuildJob {
-    /// Pulls base images and pushes results.
+    /// Pulls base images and pushes results, on behalf of the client.
     service: ImagesService,
+    /// `None` for an admin's build.
+    pub(super) confinement: Option<Confinement>,
     pub(super) node: Arc<Node>,
     pub(super) store: Arc<Store>,
     pub(super) client: BuildSession,
@@ -70,7 +72,12 @@ pub struct BuildJob {
 
 impl BuildJob {
     /// Parses the Dockerfile and the build options.
-    pub fn new(service: ImagesService, client: BuildSession, mut start: wire::BuildStart) -> Result<BuildJob> {
+    pub fn new(
+        service: ImagesService,
+        client: BuildSession,
+        mut start: wire::BuildStart,
+        confinement: Option<Confinement>,
+    ) -> Result<BuildJob> {
         let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
         let text = text.map_err(|_| BuildError::invalid(format!("{} is not UTF-8", start.name)))?;
         let file =
@@ -90,6 +97,7 @@ impl BuildJob {
             scratch: store.scratch()?,
             now: start.source_date_epoch.unwrap_or_else(|| clock::wall().0.div_euclid(1_000_000_000)),
             service,
+            confinement,
             node,
             store,
             client,
@@ -108,6 +116,27 @@ impl BuildJob {
         })
     }
 
+    /// Returns those of the result's `names` that the node stores. A deployer's other names are only pushed.
+    ///
+    /// # Errors
+    /// Fails if the client may not set one of the tags.
+    pub(super) fn local_names(&self, names: &[Reference]) -> Result<Vec<Reference>> {
+        let access = self.service.access();
+        let mut local = Vec::new();
+        for name in names {
+            if !(self.start.push && access.is_remote_only(name)?) {
+                access.check_write(name)?;
+                local.push(name.clone());
+            }
+        }
+        Ok(local)
+    }
+
+    /// Moves a cache key into the client's part of the cache. A client can import any result for its keys.
+    pub(super) fn own_key(&self, key: CacheKey) -> CacheKey {
+        self.confinement.as_ref().map_or(key, |stack| stack.cache_key(&key))
+    }
+
     /// Returns the build context for `origin`, requesting its file list from the client on first use.
     pub(super) async fn context(&self, origin: &Origin) -> Result<Arc<Context>> {
         if *origin == Origin::default()
@@ -121,6 +150,10 @@ impl BuildJob {
             let spool = self.scratch.path().join(format!("context-{}", agent::random::bits128()?));
             tokio::fs::create_dir_all(&spool).await.map_err(Error::io("create", &spool))?;
             let mut context = Context::new(spool);
+            if let Some(stack) = &self.confinement {
+                context.limits = stack.context_limits.clone();
+            }
+
             let title = match (origin.remote, origin.name.as_str()) {
                 (true, source) => format!("[internal] fetch {}", redact_url(source)),
                 (false, "") => "[internal] load build context".to_owned(),
@@ -185,6 +218,10 @@ impl BuildJob {
 
     /// Returns the local image with this name, or pulls it if it is missing or `--pull` is set.
     async fn find_or_pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
+        if let Ok(name) = name.parse::<Reference>() {
+            self.service.access().check_read(&name)?;
+        }
+
         let found = if self.start.pull { None } else { self.find_local(name, platform).await? };
         match found {
             Some(image) => Ok(image),
@@ -196,7 +233,9 @@ impl BuildJob {
         let store = self.store.clone();
         let name = name.to_owned();
         let platform = platform.clone();
-        let found = blocking("looking up an image", move || match store.get(&name) {
+        let requester = self.service.access().requester().clone();
+        let get = move || check_lookup(&store, &requester, &name).and_then(|()| store.get(&name));
+        let found = blocking("looking up an image", move || match get() {
             Ok(image) => Ok(Some(image).filter(|image| platform.can_run(&image.config.platform()))),
             Err(image::Error::NoSuchImage(_)) => Ok(None),
             Err(error) => Err(error.into()),
@@ -205,11 +244,11 @@ impl BuildJob {
     }
 
     /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
-    /// image for the node's platform.
+    /// image for the node's platform. So is a deployer's image, because others use the same tag.
     async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
         let credentials = self.client.credentials(name).await?;
         let mut reference = name.to_owned();
-        if *platform != Platform::host() {
+        if *platform != Platform::host() || self.confinement.is_some() {
             let named = name.parse::<Reference>()?;
             if is_cluster_image(&named) {
                 return self.cluster_image(named.with_default_tag(), platform).await;
@@ -218,20 +257,24 @@ impl BuildJob {
                 reference: named.clone(),
                 credentials: credentials.clone().map(agent::server::credentials),
             };
-            let found =
-                self.node.image_sources.registries().remote_image(&location, platform).await.map_err(Error::from)?;
-            reference = named.at_digest(found.manifest.descriptor.digest).to_string();
+            let registries = self.service.registries();
+            let digest = if *platform == Platform::host() {
+                registries.resolve(&named, location.credentials.as_ref()).await.map(|found| found.digest)
+            } else {
+                registries.remote_image(&location, platform).await.map(|found| found.manifest.descriptor.digest)
+            };
+            reference = named.at_digest(digest.map_err(Error::from)?).to_string();
         }
 
         let wanted = Some(platform.to_string());
         let request =
             wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
-        self.forward_progress(step, self.service.pull(Request::new(request)).await?.into_inner()).await?;
+        self.forward_progress(step, self.service.pull_base(request).await?).await?;
         let missing = || BuildError::invalid(format!("{name}: not found for {platform}"));
         self.find_local(&reference, platform).await?.ok_or_else(missing)
     }
 
-    /// Resolves a cluster registry image for another platform. If that platform is not stored locally, fetches all
+    /// Resolves a cluster registry image without tagging it. If the platform is not stored locally, fetches all
     /// platforms of the image from peers. Managers already store all platforms.
     async fn cluster_image(&self, name: Reference, platform: &Platform) -> Result<Image> {
         let sources = &self.node.image_sources;
@@ -255,12 +298,15 @@ impl BuildJob {
         Ok(blocking("reading an image", move || Ok(store.image_for(&name, &top, &wanted)?)).await?)
     }
 
-    /// Pushes the local image `name`, or an index of `images` if there are several. Returns the digest in the registry.
+    /// Pushes `images` as `name`, or the local image `name` if there are none. Returns the digest in the registry.
     pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
         let reference = name.to_owned();
         let credentials = self.client.credentials(name).await?;
+        // The client can delay its answer until the name is no longer its own.
+        self.service.access().check_push(&name.parse::<Reference>()?, !images.is_empty())?;
+
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
-        self.forward_progress(step, self.service.push(Request::new(request)).await?.into_inner()).await
+        self.forward_progress(step, self.service.push_built(request)?).await
     }
 
     /// Forwards layer progress to the client. Returns the digest of the last completed image.

@@ -10,9 +10,11 @@
 //! - [`stage`], [`state`]: one stage and its result so far.
 //! - [`copy`], [`run`], [`mounts`]: the steps.
 //! - [`export`]: build outputs.
+//! - [`confinement`]: the limits of a deployer's build.
 //! - [`lint`]: Dockerfile lint checks.
 
 mod builder;
+mod confinement;
 mod copy;
 mod error;
 mod export;
@@ -39,6 +41,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+pub use self::confinement::BuildQueues;
+use self::confinement::Confinement;
 pub use self::error::FailureParts;
 use self::job::BuildJob;
 pub use self::run::has_emulator;
@@ -51,16 +55,25 @@ const CHANNEL_CAPACITY: usize = 64;
 pub type OutputStream = ReceiverStream<Result<wire::BuildOutput, Status>>;
 
 /// Starts a build in the background. Dropping the returned stream cancels the build.
-pub async fn build(images: &ImagesService, mut inputs: Streaming<wire::BuildInput>) -> Result<OutputStream, Status> {
+pub async fn build(
+    images: &ImagesService,
+    queues: &BuildQueues,
+    mut inputs: Streaming<wire::BuildInput>,
+) -> Result<OutputStream, Status> {
     use wire::build_input::Input;
     let Some(Input::Start(start)) = inputs.message().await?.and_then(|message| message.input) else {
         return Err(Status::invalid_argument("invalid build stream: the first build message must be a start message"));
     };
     let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
     let names = names.map_err(Error::from)?;
+    let confinement = Confinement::new(images.access(), queues, &names)?;
+
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let client = BuildSession::new(inputs, sender.clone());
-    let job = Arc::new(BuildJob::new(images.clone(), client, start)?);
+    let job = Arc::new(BuildJob::new(images.clone(), client, start, confinement)?);
+    if job.start.export() == wire::BuildExport::Image {
+        job.local_names(&names)?;
+    }
     let store = images.node().images.clone();
 
     tokio::spawn(async move {

@@ -108,6 +108,9 @@ impl Builder {
             {
                 *id = Some(format!("{namespace}/{}", id.as_ref().unwrap_or(&target)));
             }
+            if let (MountKind::Cache { id, .. }, Some(stack)) = (&mut mount.kind, &self.confinement) {
+                *id = Some(stack.cache_id(id.as_ref().unwrap_or(&target)));
+            }
             mounts.push((mount, target));
         }
 

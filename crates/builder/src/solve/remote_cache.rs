@@ -81,16 +81,19 @@ impl BuildJob {
             .map_err(|_| BuildError::invalid("invalid OCI layout reference from the client: expected a number"))?;
         let (config, layers) = self.fetch_image_metadata(number, platform).await?;
         for layer in &layers {
-            let key = layer.descriptor.digest;
+            let digest = layer.descriptor.digest;
+            let key = self.own_key(digest);
             if self.lookup_cache(&key).await?.is_none() {
                 let description = "layer of an OCI layout".to_owned();
                 let record = CacheRecord::new(description, Some(layer.clone()), None, self.now);
                 self.client.import_step(number, &self.store, &key, record).await?;
             }
-            let known = self.lookup_cache(&key).await?;
-            self.hold_lease(
-                known.ok_or_else(|| BuildError::invalid(format!("layer {key} is missing from the build cache")))?.1,
-            );
+
+            // Only the record has been verified. The layout may claim any diff ID for a layer that is already cached.
+            let is_same = |known: &BuiltLayer| known.descriptor.digest == digest && known.diff_id == layer.diff_id;
+            let known = self.lookup_cache(&key).await?.filter(|(record, _)| record.layer.as_ref().is_some_and(is_same));
+            let invalid = || BuildError::invalid(format!("layer {digest} is missing or does not match its image"));
+            self.hold_lease(known.ok_or_else(invalid)?.1);
         }
         Ok(image::Store::assemble(&config, &layers)?)
     }

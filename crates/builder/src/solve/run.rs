@@ -146,7 +146,7 @@ impl Builder {
 
         let mut env = self.run_env(&state);
         env.extend(mounted.env.clone());
-        let spec = ContainerSpec {
+        let mut spec = ContainerSpec {
             image,
             entrypoint: Some(Vec::new()),
             command: Some(mounted.command(&args)),
@@ -162,6 +162,11 @@ impl Builder {
             healthcheck: Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() }),
             log: model::LogConfig { driver: model::LogDriver::None, ..model::LogConfig::default() },
             ..self.template.clone()
+        };
+
+        let _turn = match &self.confinement {
+            Some(stack) => Some(stack.admit_run(&mut spec, &network).await?),
+            None => None,
         };
 
         let contents = SecretPayloads { secrets: mounted.secret_data.clone(), configs: mounted.config_data.clone() };

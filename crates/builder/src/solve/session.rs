@@ -83,7 +83,7 @@ impl BuildSession {
     }
 
     async fn next(inputs: &mut Streaming<wire::BuildInput>) -> Result<Input> {
-        let message = inputs.message().await.map_err(|_| disconnected())?.ok_or_else(disconnected)?;
+        let message = inputs.message().await?.ok_or_else(disconnected)?;
         match message.input.ok_or_else(|| BuildError::invalid("the client sent an empty response"))? {
             Input::Failed(reason) => Err(BuildError::invalid(reason)),
             input => Ok(input),

@@ -264,7 +264,7 @@ impl Builder {
         mut step: Step<'_>,
         build_layer: impl FnOnce(u32) -> F,
     ) -> Result<()> {
-        step.key = self.key_with_epoch(step.key);
+        step.key = self.stored_key(step.key);
         let key = step.key;
         let created_by = std::mem::take(&mut step.created_by);
         let stage = cursor.stage.name.clone().unwrap_or_else(|| cursor.index.to_string());
@@ -292,8 +292,8 @@ impl Builder {
         Ok(())
     }
 
-    fn key_with_epoch(&self, key: CacheKey) -> CacheKey {
-        self.start.source_date_epoch.map_or(key, |epoch| key_with_epoch(&key, epoch))
+    fn stored_key(&self, key: CacheKey) -> CacheKey {
+        self.own_key(self.start.source_date_epoch.map_or(key, |epoch| key_with_epoch(&key, epoch)))
     }
 
     /// Returns a step's result from the cache or by building it, and whether it was a cache hit.
@@ -311,7 +311,7 @@ impl Builder {
         }
 
         let content_key = match content_key {
-            Some(content_key) => Some(self.key_with_epoch(content_key.await?)),
+            Some(content_key) => Some(self.stored_key(content_key.await?)),
             None => None,
         };
         if let Some(content_key) = content_key.filter(|_| !no_cache)

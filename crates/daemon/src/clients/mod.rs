@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use docker_api::http::{Link, RawStream, Routes};
 use model::access::{Principal, Role};
+use registry::Registries;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -36,9 +37,9 @@ const LIMITED_STREAMS: u32 = 512;
 /// The HTTP/2 flow-control window of such a connection, in bytes.
 const LIMITED_WINDOW: u32 = 1 << 20;
 
-/// Returns every route of the Engine API.
-pub fn rest_routes() -> Routes {
-    builder::frontend::routes(docker_api::routes::all())
+/// Returns every route of the Engine API. `registries` is the node's registry client.
+pub fn rest_routes(registries: Registries) -> Routes {
+    builder::frontend::routes(docker_api::routes::all(), registries)
 }
 
 /// The API server, which any number of listeners can share.
@@ -54,7 +55,7 @@ pub struct ApiServer {
 
 impl ApiServer {
     /// Starts the gRPC servers, and deletes the temporary files of the previous daemon.
-    pub fn start(router: Router, data_dir: &Path, servers: &mut Servers) -> Result<Self> {
+    pub fn start(router: Router, registries: Registries, data_dir: &Path, servers: &mut Servers) -> Result<Self> {
         let temp_dir = data_dir.join(TEMP_DIR);
         clear_dir(&temp_dir).map_err(|source| Error::File { action: "clear", path: temp_dir.clone(), source })?;
         let mut start_grpc = |server: Server| {
@@ -73,7 +74,7 @@ impl ApiServer {
             ),
             quota: Quota::new(descriptors.unwrap_or(u64::MAX)),
             router,
-            routes: Arc::new(rest_routes()),
+            routes: Arc::new(rest_routes(registries)),
             temp_dir: temp_dir.into(),
         })
     }

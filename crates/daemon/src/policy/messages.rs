@@ -14,6 +14,8 @@ use super::rule::Filter;
 use super::size::Limit;
 
 const HEADER_LEN: usize = 5;
+/// The maximum total size of a streamed request.
+const STREAM_BYTES: u64 = 8 << 30;
 
 /// Reads a whole request, and filters its messages.
 pub async fn filter_request(
@@ -30,8 +32,23 @@ pub async fn filter_request(
     Ok(Body::new(Full::new(drain(&mut body.to_bytes().into(), limit, filter, principal)?)))
 }
 
-/// Filters each message of a response as soon as it is complete. No byte is passed on unfiltered.
-pub fn filter_response(body: Body, limit: Limit, filter: Option<Filter>, principal: Principal) -> Body {
+/// Filters the messages of a streamed request as they arrive, and limits their total size.
+pub fn filter_upload(body: Body, filter: Option<Filter>, principal: Principal) -> Body {
+    let mut total = 0;
+    let frames = BodyStream::new(body).map(move |frame| {
+        let frame = frame?;
+        total += frame.data_ref().map_or(0, |data| data.len() as u64);
+        if total > STREAM_BYTES {
+            let limit = STREAM_BYTES >> 30;
+            return Err(Status::out_of_range(format!("a deployer can send at most {limit} GiB to one build")));
+        }
+        Ok(frame)
+    });
+    filter_stream(Body::new(StreamBody::new(frames)), Limit::STREAMED, filter, principal)
+}
+
+/// Filters each message of a body as soon as it is complete. No byte is passed on unfiltered.
+pub fn filter_stream(body: Body, limit: Limit, filter: Option<Filter>, principal: Principal) -> Body {
     let mut buffer = BytesMut::new();
     let frames = BodyStream::new(body).map(move |frame| match frame?.into_data() {
         Ok(data) => {

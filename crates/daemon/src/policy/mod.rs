@@ -4,6 +4,7 @@
 //! RPCs with their client's role, so [`redact`] and [`restrict`] cover both protocols. The leader decides which changes
 //! a deployer may make: see [`manager::deployer`]. [`reads`] limits a user to the objects of its stacks.
 
+mod build;
 mod messages;
 mod reads;
 mod redact;
@@ -90,7 +91,7 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     }
 
     let limit = if is_proxied { Limit::of_node(uri.path()) } else { Limit::TRUSTED };
-    response.map(|body| messages::filter_response(body, limit, filter, principal))
+    response.map(|body| messages::filter_stream(body, limit, filter, principal))
 }
 
 /// Returns whether the dashboard polls the RPC at `path`. It often runs on a manager, whose memory a worker's response
@@ -116,6 +117,10 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
     let limit = if rule.role == Role::Viewer { Limit::READ } else { Limit::CHANGE };
     request.headers_mut().remove(http::header::CONTENT_LENGTH);
     let body = std::mem::take(request.body_mut());
-    *request.body_mut() = messages::filter_request(body, limit, rule.request, principal).await?;
+    *request.body_mut() = if rule.is_streamed {
+        messages::filter_upload(body, rule.request, principal.clone())
+    } else {
+        messages::filter_request(body, limit, rule.request, principal).await?
+    };
     Ok((rule, request))
 }

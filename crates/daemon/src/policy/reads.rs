@@ -106,6 +106,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.image.v1.Images/Resolve", ImageLookup),
     ("/orca.image.v1.Images/Pin", ImageLookup),
     ("/orca.image.v1.Images/InspectDistribution", ImageLookup),
+    ("/orca.image.v1.Builder/Build", OwnImages),
     ("/orca.image.v1.Builder/ListBuildCache", Redacted),
     ("/orca.network.v1.Networks/ListNetworks", Scoped),
     ("/orca.network.v1.Networks/InspectNetwork", Scoped),

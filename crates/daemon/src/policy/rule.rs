@@ -18,17 +18,24 @@ pub struct Rule {
     pub role: Role,
     /// Whether the node records the RPC in its audit log. The managers record changes to the cluster state.
     pub is_audited: bool,
+    /// Whether the request is a stream whose messages depend on the response.
+    pub is_streamed: bool,
     pub request: Option<Filter>,
     pub response: Option<Filter>,
 }
 
-pub const VIEWER: Rule = Rule { role: Role::Viewer, is_audited: false, request: None, response: None };
+pub const VIEWER: Rule =
+    Rule { role: Role::Viewer, is_audited: false, is_streamed: false, request: None, response: None };
 pub const DEPLOYER: Rule = Rule { role: Role::Deployer, ..VIEWER };
 pub const ADMIN: Rule = Rule { role: Role::Admin, ..VIEWER };
 
 impl Rule {
     pub const fn audited(self) -> Self {
         Self { is_audited: true, ..self }
+    }
+
+    pub const fn streamed(self) -> Self {
+        Self { is_streamed: true, ..self }
     }
 
     /// Limits the request, which has the type `M`.

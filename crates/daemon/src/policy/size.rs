@@ -28,6 +28,8 @@ impl Limit {
     pub const READ: Self = Self::new(128 << 10, 10_000);
     /// For the other requests of a deployer.
     pub const CHANGE: Self = Self { outer_fields: 25_000, ..Self::new(16 << 20, 100_000) };
+    /// For each message of a deployer's build. A chunk of a file is too short to have this many fields.
+    pub const STREAMED: Self = Self::new(4 << 20, 150_000);
     /// For a response from this node or from the leader.
     pub const TRUSTED: Self = Self::new(api::client::MESSAGE_MAX, usize::MAX);
 

@@ -1,4 +1,4 @@
-//! Tells the handlers of images and builds what only a manager knows about their client (ADR 96).
+//! Passes the cluster state that image and build handlers need to check their client (ADR 96).
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ fn rpcs() -> BTreeMap<String, String> {
 #[test]
 fn table_has_exactly_one_row_for_each_rpc_and_route() {
     let rpcs = rpcs();
-    let routes = crate::clients::rest_routes();
+    let routes = crate::clients::rest_routes(registry::direct_client(Vec::new()));
     let served: BTreeSet<String> = rpcs.into_keys().chain(routes.names().map(String::from)).collect();
     let listed: BTreeSet<String> = TABLE.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert!(served == listed, "missing rows: {:?}; stale rows: {:?}", &served - &listed, &listed - &served);
@@ -43,10 +43,13 @@ fn table_has_exactly_one_row_for_each_rpc_and_route() {
 }
 
 #[test]
-fn lesser_roles_cannot_stream_input_and_unknown_operations_are_denied() {
+fn lesser_roles_stream_only_filtered_input_and_unknown_operations_are_denied() {
     for (path, declaration) in rpcs() {
         let streams_input = declaration.split("returns").next().unwrap().contains("(stream ");
-        assert!(!streams_input || decide(&deployer("shop"), &path).is_err(), "{path}");
+        if let Ok(rule) = decide(&deployer("shop"), &path) {
+            assert_eq!(rule.is_streamed, streams_input, "{path}");
+            assert!(!streams_input || rule.request.is_some(), "{path}");
+        }
     }
     let admin = Principal::new("root", Role::Admin);
     assert!(decide(&admin, "/orca.node.v1.Node/Future").is_err());

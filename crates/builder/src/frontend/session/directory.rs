@@ -16,7 +16,7 @@ use tonic::Streaming;
 use super::{Client, stat};
 use crate::client::{BuildContext, Error, LazyContext, Result, spool};
 use crate::frontend::proto::session::{Packet, PacketKind};
-use crate::layer::{ContextKind, ContextLimits, TarFile};
+use crate::layer::{ContextKind, TarFile};
 
 /// The maximum number of ignore patterns. Each is sent in a header.
 const PATTERNS_MAX: usize = 10_000;
@@ -115,7 +115,7 @@ impl Transfer {
         let mut packets = client.call("/moby.filesync.v1.FileSync/DiffCopy", metadata, ids).await?;
         let mut files = Vec::new();
         let mut missing = BTreeMap::new();
-        let mut limits = ContextLimits::default();
+        let mut limits = client.fetcher.context_limits();
         let mut end = 0_u64;
         for id in 0_u32.. {
             let Some(stat) = next_packet(&mut packets, PacketKind::Stat).await?.stat else { break };
