@@ -1,4 +1,5 @@
 //! Nodes announce their shutdown, go down and return: one after another, all together, and all in quick succession.
+//! Finally, a node disappears while there is no leader to notify.
 
 use std::time::Duration;
 
@@ -52,8 +53,30 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
         // This may time out, because a replacement does not start once its own node is stopping.
         evacuate(world, &all)?;
         reboot(world, &all)?;
+        expect_replicas(world, &services)?;
+
+        survive_outage(world)?;
         expect_replicas(world, &services)
     })
+}
+
+/// Checks that a task with a writable bind waits for a node that was lost in an outage, also under a later leader.
+fn survive_outage(world: &mut World) -> Result<(), String> {
+    const TERM: Duration = Duration::from_secs(20);
+
+    let files = world.state().service_named("files").ok_or("service files is gone")?;
+    let task = world.state().tasks_of(files.id).find(|task| task.is_live()).ok_or("service files has no task")?;
+    let node = world.nodes.iter().position(|node| Some(node.id) == task.node).ok_or("service files has no node")?;
+    let id = task.id;
+
+    world.lose_in_outage(node, TERM * 2);
+    for _ in 0..2 {
+        if poll(world, TERM, |world| world.state().tasks.get(&id).is_none_or(|task| task.status.state.is_terminal()))? {
+            return Err("service files left its data on a node that was lost in an outage".into());
+        }
+        world.depose_leader();
+    }
+    Ok(())
 }
 
 /// Generates a service that can move, three that are bound to their nodes, and one that fits on only one node.

@@ -14,6 +14,8 @@ pub enum Bug {
     EvictsWithoutDestination,
     /// The leader does nothing while a node is stopping.
     NeverEvacuates,
+    /// A node that disappeared while there was no leader counts as crashed.
+    ForgetsOutage,
 }
 
 impl Bug {
@@ -34,6 +36,7 @@ impl Bug {
                 super::stop_first(tasks.filter(is_constrained), TaskState::Shutdown, commands);
             }
             Self::NeverEvacuates => commands.clear(),
+            Self::ForgetsOutage => {}
         }
     }
 }

@@ -16,7 +16,7 @@ use super::faults::KillPoint;
 use super::invariants::Observation;
 use super::session::Session;
 use crate::event::{Author, Event, Proposal};
-use crate::mutant::Mutant;
+use crate::mutant::{Mutant, shutdown};
 
 /// How long the real leader loop waits for further changes before it plans.
 const COALESCE: Duration = Duration::from_millis(5);
@@ -295,7 +295,7 @@ impl World {
     }
 
     /// Removes the current leader with all of its in-memory state, and schedules an election.
-    pub(super) fn depose_leader(&mut self) {
+    pub(crate) fn depose_leader(&mut self) {
         let state = self.manager.state.clone();
         let term = self.manager.term + 1;
         let ids = self.manager.ids;
@@ -363,7 +363,11 @@ impl World {
         // A future deadline is already in the queue.
         self.manager.deadline = self.manager.deadline.filter(|at| *at > now);
         for Down(node) in liveness::step(&mut self.manager.liveness, liveness::Event::Tick, now) {
-            self.commit(Author::Nodes, vec![Command::SetNodeState { node, state: NodeState::Down }]);
+            let is_lost_in_outage = self.manager.liveness.silence_in_outage(node).is_some()
+                && self.mutant != Some(Mutant::Shutdown(shutdown::Bug::ForgetsOutage));
+            let mut commands = vec![Command::SetNodeState { node, state: NodeState::Down }];
+            commands.extend(is_lost_in_outage.then_some(Command::NodeLostInOutage { node }));
+            self.commit(Author::Nodes, commands);
         }
 
         self.manager.orphan_check_at = self.manager.orphan_check_at.filter(|at| *at > now);

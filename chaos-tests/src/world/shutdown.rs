@@ -21,6 +21,14 @@ impl World {
         }
     }
 
+    /// Lets the node disappear for `downtime`, while the managers have no quorum.
+    pub(crate) fn lose_in_outage(&mut self, node: usize, downtime: Duration) {
+        self.trace.record(self.queue.now(), format!("node {node} disappears in an outage"));
+        self.depose_leader();
+        self.kill_daemon_for(node, downtime);
+        self.manager.liveness.end_outage(self.queue.now());
+    }
+
     /// Begins to stop all containers of the node, without changing whether they should run.
     pub(crate) fn interrupt_containers(&mut self, node: usize) {
         self.trace.record(self.queue.now(), format!("node {node} interrupts its containers"));
