@@ -93,7 +93,7 @@ impl World {
         // A service with rolling updates keeps a task history, which is ignored here.
         let is_current = |task: &&Task| !service.spec.is_swarm() || task.is_live();
         // A job's task on a node stays even if the node no longer matches the constraints.
-        let is_eligible = |node: &Node| service.spec.placement.unmet(node).is_none();
+        let is_eligible = |node: &Node| service.may_run_on(node);
         let is_past = |task: &&Task| {
             let node = task.pinned_node.map(|node| self.state().nodes.get(&node));
             service.spec.mode.is_job() && node.is_some_and(|node| node.is_none_or(|node| !is_eligible(node)))

@@ -6,6 +6,7 @@ pub mod placement;
 pub mod recovery;
 pub mod schedules;
 pub mod shutdown;
+pub mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -99,6 +100,8 @@ pub enum Mutant {
     Schedule(schedules::Bug),
     /// A bug in the shutdown of a node.
     Shutdown(shutdown::Bug),
+    /// A bug in the confinement of a deployer.
+    Tenant(tenants::Bug),
     /// The leader stops the tasks of a quarantined service. Only [`crate::quarantine`] detects this.
     StopsQuarantinedTasks,
     /// The agent treats a successful exit as a failure.
@@ -469,7 +472,7 @@ fn redirect_assignments(state: &State, commands: &mut [Command], is_chosen: impl
         let Some(service) = service.filter(|service| !service.spec.mode.is_global()) else { continue };
         let takes_tasks =
             |node: &&Node| node.state == NodeState::Ready && node.spec.availability == Availability::Active;
-        let matches = |node: &&Node| service.spec.placement.unmet(node).is_none() && is_chosen(service, node);
+        let matches = |node: &&Node| service.may_run_on(node) && is_chosen(service, node);
         if let Some(found) = state.nodes.values().filter(takes_tasks).find(matches) {
             *node = found.id;
         }

@@ -139,7 +139,7 @@ fn reboot(world: &mut World, nodes: &[usize]) -> Result<(), String> {
 }
 
 /// Advances virtual time until `is_done`, and returns whether that happened within `timeout`.
-fn poll(world: &mut World, timeout: Duration, is_done: impl Fn(&World) -> bool) -> Result<bool, String> {
+pub(crate) fn poll(world: &mut World, timeout: Duration, is_done: impl Fn(&World) -> bool) -> Result<bool, String> {
     let deadline = world.now() + timeout;
     while world.now() < deadline {
         world.run_until(world.now() + POLL_INTERVAL);

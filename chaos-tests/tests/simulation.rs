@@ -194,6 +194,25 @@ fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
 }
 
 #[test]
+fn hostile_deployer_does_not_affect_other_stacks() {
+    use chaos_tests::mutant::tenants::Bug;
+
+    let run = |seed, mutant| chaos_tests::tenants::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(6, |seed| run(seed, None)));
+
+    for (bug, reason) in [
+        (Bug::IgnoresScope, "the tasks of other stacks"),
+        (Bug::NeedsNoGrant("subnet"), "the addresses of other stacks"),
+        (Bug::NeedsNoGrant("port"), "the ports of other stacks"),
+        (Bug::NeedsNoGrant("route"), "the routes of other stacks"),
+        (Bug::ExportsAliases, "the names of other stacks"),
+    ] {
+        let mut failures = (0..20).filter_map(|seed| run(seed, Some(Mutant::Tenant(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

@@ -62,6 +62,7 @@ pub use doctor::{Diagnosis, Finding, check_conntrack};
 pub use drift::DriftReporter;
 use gateway::sort_by_preference;
 pub use local::{NetworkView, mode_network};
+pub use names::dns_tables;
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;

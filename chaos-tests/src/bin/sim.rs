@@ -91,7 +91,10 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "schedules" => Ok(schedules::simulate),
         "quarantine" => Ok(chaos_tests::quarantine::simulate),
         "shutdown" => Ok(shutdown::simulate),
-        _ => Err(format!("unknown scenario {name}; use canary, quarantine, recovery, removal, schedules or shutdown")),
+        "tenants" => Ok(chaos_tests::tenants::simulate),
+        _ => Err(format!(
+            "unknown scenario {name}; use canary, quarantine, recovery, removal, schedules, shutdown or tenants"
+        )),
     }
 }
 

@@ -73,7 +73,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "sys",
         ],
     ),
-    ("chaos-tests", &["model", "manager", "agent", "testkit"]),
+    ("chaos-tests", &["model", "manager", "agent", "net", "testkit"]),
     ("benches", &["model", "api", "agent", "compose-spec", "net"]),
     (
         "fuzz",

@@ -77,7 +77,7 @@ fn must_leave(state: &State, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     node.zip(state.services.get(&task.service)).is_some_and(|(node, service)| {
         let placement = service.placement_for(task.spec_version);
-        node.spec.availability == Availability::Drain || placement.unmet(node).is_some()
+        node.spec.availability == Availability::Drain || placement.unmet(node).or(service.unmet_grant(node)).is_some()
     })
 }
 
@@ -98,6 +98,6 @@ pub(super) fn slots(state: &State, service: &Service) -> Vec<SlotKey> {
     }
 
     let active = state.nodes.values().filter(|node| node.spec.availability == Availability::Active);
-    let eligible = active.filter(|node| node.state == NodeState::Ready && service.spec.placement.unmet(node).is_none());
+    let eligible = active.filter(|node| node.state == NodeState::Ready && service.may_run_on(node));
     eligible.map(|node| SlotKey::Node(node.id)).collect()
 }

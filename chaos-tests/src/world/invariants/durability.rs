@@ -37,6 +37,11 @@ impl Invariant for Durability {
                     Command::RollbackStack { stack, .. } => {
                         self.0.insert(stack.clone(), declared(state, stack).cloned().collect());
                     }
+                    Command::CreateService { spec, .. } if let Some(stack) = spec.owning_stack() => {
+                        self.0
+                            .entry(stack.into())
+                            .and_modify(|specs| *specs = declared(state, stack).cloned().collect());
+                    }
                     Command::RemoveStack { stack, .. } => drop(self.0.remove(stack)),
                     _ => {}
                 }
@@ -64,7 +69,10 @@ impl Invariant for Durability {
 
 /// Returns the stack of the service that `command` changes, if `author` may make that change.
 fn updated_stack<'a>(before: &'a State, author: Author, command: &Command) -> Option<&'a String> {
-    let (Command::UpdateService { service, .. } | Command::RollbackService { service, .. }) = command else {
+    let (Command::UpdateService { service, .. }
+    | Command::RollbackService { service, .. }
+    | Command::WithdrawService { service, .. }) = command
+    else {
         return None;
     };
     let service = before.services.get(service)?;

@@ -71,7 +71,7 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
         SlotKey::Slot(slot) => service.spec.mode.slots().is_some_and(|slots| service.slots.contains(slots, slot)),
         SlotKey::Node(_) => service.spec.mode.slots().is_none(),
     };
-    let may_stay = node.spec.availability != Availability::Drain && service.spec.placement.unmet(node).is_none();
+    let may_stay = node.spec.availability != Availability::Drain && service.may_run_on(node);
     let is_alone = || state.tasks_of(service.id).all(|other| other.id == task.id || other.slot_key() != key);
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
     let container = task.status.container.as_ref();

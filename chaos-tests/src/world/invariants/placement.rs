@@ -43,13 +43,14 @@ pub fn ineligibility(state: &State, node: &Node, task: &Task) -> Option<String> 
         return Some("shutting down".into());
     }
 
-    let placement = state.services.get(&task.service)?.placement_for(task.spec_version);
+    let service = state.services.get(&task.service)?;
+    let placement = service.placement_for(task.spec_version);
     if placement.node.is_some_and(|pinned| pinned != node.id) || task.pinned_node.is_some_and(|bound| bound != node.id)
     {
         return Some("not the node that the task is pinned to".into());
     }
 
-    if let Some(constraint) = placement.unmet(node) {
+    if let Some(constraint) = placement.unmet(node).or(service.unmet_grant(node)) {
         return Some(format!("not matched by the constraint {constraint}"));
     }
 

@@ -77,7 +77,8 @@ fn awaits_volume(world: &World, task: &Task) -> bool {
 /// last to write to the slot's volume.
 fn awaits_rollback(world: &World, service: &Service, task: &Task) -> bool {
     let placement = service.placement_for(task.spec_version);
-    let fits_nowhere = world.state().nodes.values().all(|node| placement.unmet(node).is_some());
+    let fits_nowhere =
+        world.state().nodes.values().all(|node| placement.unmet(node).or(service.unmet_grant(node)).is_some());
     let is_broken = fits_nowhere || !works(&task.spec.container);
 
     let serving = &service.serving_spec().container.image;

@@ -1,0 +1,34 @@
+//! Bugs in the confinement of a deployer. Only [`crate::tenants`] detects them.
+
+use manager::deployer::Refusal;
+use model::Assignments;
+
+/// A bug that [`super::Mutant::Tenant`] injects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    /// A deployer may change any stack.
+    IgnoresScope,
+    /// A deployer needs no grant of this kind, such as `port`.
+    NeedsNoGrant(&'static str),
+    /// Nodes publish the names of a confined service to every stack.
+    ExportsAliases,
+}
+
+impl Bug {
+    /// Returns whether the leader proposes a request despite `refusal`.
+    pub(crate) fn ignores(self, refusal: &Refusal) -> bool {
+        match (self, refusal) {
+            (Self::IgnoresScope, Refusal::OutOfScope { .. }) => true,
+            (Self::NeedsNoGrant(kind), Refusal::NotGranted { command, .. }) => command.contains(&format!("--{kind} ")),
+            _ => false,
+        }
+    }
+
+    /// Mutates the assignments from which a node builds its DNS tables.
+    pub(crate) fn break_names(self, assigned: &mut Assignments) {
+        for endpoint in assigned.endpoints.values_mut().filter(|_| self == Self::ExportsAliases) {
+            endpoint.labels.clear();
+            endpoint.serving_labels = None;
+        }
+    }
+}
