@@ -92,7 +92,7 @@ impl Claims<'_> {
             let mut attachments = spec.network.attachments().iter().filter(|on| !is_held(on));
 
             (ports.find_map(|port| self.address(port).or_else(|| self.port(port))))
-                .or_else(|| self.assigned_port(spec).filter(|_| service.wants_containers()))
+                .or_else(|| self.assigned_port(service, spec).filter(|_| service.wants_containers()))
                 .or_else(|| routes.find_map(|route| self.route(route)))
                 .or_else(|| attachments.find_map(|on| self.static_address(on)))
         })
@@ -127,14 +127,20 @@ impl Claims<'_> {
     }
 
     /// The allocator gives a declared port precedence over one that it assigned, or that an old revision still has.
-    fn assigned_port(&self, spec: &ServiceSpec) -> Option<Missing> {
+    /// Two services may declare the same host-mode port, but a waiting task gets it when the other task is replaced.
+    fn assigned_port(&self, service: &Service, spec: &ServiceSpec) -> Option<Missing> {
         let declares = |spec: &ServiceSpec, port: &PortSpec| {
             spec.ports.iter().any(|it| it.published == port.published && it.protocol == port.protocol)
+        };
+        let competes = |port: &PortSpec| {
+            let conflicts = |it: &PortSpec| it.conflicts_with(port);
+            spec.ports.iter().any(conflicts) && !service.endpoint.ports.iter().any(conflicts)
         };
 
         let mut others = self.after.services.values().filter(|it| it.spec.owning_stack() != Some(self.stack));
         let taken = others.find_map(|other| {
-            let taken = other.endpoint.ports.iter().filter(|port| declares(spec, port) && !declares(&other.spec, port));
+            let wanted = other.endpoint.ports.iter().filter(|port| declares(spec, port));
+            let taken = wanted.filter(|port| !declares(&other.spec, port) || !other.removing && competes(port));
             taken.filter_map(|port| port.published).map(PortRange::single).find(|ports| !self.has_ports(*ports))
         })?;
         Some((Grant::Port(taken), "a service outside the stack uses it"))
