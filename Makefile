@@ -22,7 +22,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale leaks partition faults power-cuts chaos man deny
+	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -165,6 +165,10 @@ bench-scale: build ## Benchmark three managers with stub agents (needs root): ma
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(BUILD_BENCHES) --bin stub_agents --bin overload
 	@tools/benches/run scale $(ORCA) $(ARGS)
+
+bench-tenants: build ## Benchmark a leader while a deployer attacks it (needs root): make bench-tenants [ARGS=replicas]
+	@tools/scripts/need $(TEST_PACKAGES) nghttp2-client
+	@tools/benches/run tenants $(ORCA) $(ARGS)
 
 leaks: ## Start and remove 200 containers and check for leaked resources
 	ORCA_LEAKS=200 cargo test --locked -q -p orca --test e2e -- leaks::

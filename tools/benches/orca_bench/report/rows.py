@@ -83,6 +83,14 @@ STANDALONE = [
     Metric("dashboard change", "ms", "Dashboard: show a change", "ms", "target_ms"),
     Metric("dashboard pages", "added_percent", "Dashboard: CPU added to the leader", "% of a core", "target_percent"),
     Metric("dashboard logs", "lag_ms", "Dashboard: log delay at 10,000 lines per second", "ms"),
+    *(
+        Metric(attack, path, f"Hostile deployer, `{attack}`: {label}", unit, target)
+        for attack in ("services", "replicas", "configs", "refused", "unread")
+        for path, label, unit, target in [
+            ("ratio_median", "another stack's deployment", "times as long", "target_ratio"),
+            ("peak_rss_mib", "peak RSS of the leader", "MiB", "target_mib"),
+        ]
+    ),
 ]
 # Here, `line` is a phase of `cluster`.
 CLUSTER = [
