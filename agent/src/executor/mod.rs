@@ -232,26 +232,29 @@ impl Executor {
         requester: Requester,
         on_pulled: impl FnOnce(&oci::Reference),
     ) -> Result<Image> {
-        let missing = match self.image(reference).await {
-            Err(Error::Image(error @ image::Error::NoSuchImage(_))) => error,
-            other => return other,
-        };
         let name = reference.parse::<oci::Reference>().ok();
         let Some((name, digest)) = name.and_then(|name| Some((name.clone(), *name.digest()?))) else {
-            return Err(missing.into());
+            return self.image(reference).await;
         };
-        let images = self.images.clone();
-        let find_local = move || match images.by_digest(&digest) {
-            Err(image::Error::NoSuchImage(_)) => Ok(None),
-            found => Ok(Some(found?)),
-        };
-        if let Some(image) = blocking("looking up an image", find_local).await? {
-            return Ok(image);
+
+        let is_missing = |found: &Result<Image>| matches!(found, Err(Error::Image(image::Error::NoSuchImage(_))));
+        let mut found = self.image_by_digest(digest).await;
+        if is_missing(&found) && requester == Requester::Operator {
+            // An admin may have pulled this name for another platform, as Compose does for `platform:`.
+            found = self.image(reference).await;
+        }
+        if !is_missing(&found) {
+            return found;
         }
 
         self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester).await?;
         on_pulled(&name);
-        self.image(reference).await
+        self.image_by_digest(digest).await
+    }
+
+    async fn image_by_digest(&self, digest: oci::Digest) -> Result<Image> {
+        let images = self.images.clone();
+        blocking("looking up an image", move || Ok(images.by_digest(&digest)?)).await
     }
 
     /// Unpacks a container's layers and creates its directories. Also [initializes](Self::initialize) the container

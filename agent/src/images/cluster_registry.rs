@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode, Uri};
-use image::catalog::{ImageUsers, TagRecord, missed_updates};
+use image::catalog::{ImageUsers, TagRecord, Writer, missed_updates};
 use image::store::TagInfo;
 use image::{Store, Unpacker};
 use oci::reference::CLUSTER_DOMAIN;
@@ -17,8 +17,8 @@ use registry::server::peer::CallerRole;
 use registry::server::route::{self, Route, TagOrDigest};
 use registry::server::{HttpResponse, response};
 use registry::{
-    DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Requester, Result, SINCE_PARAM,
-    TransferResult,
+    DEPLOYER_PARAM, DIGEST_PARAM, Error, Event, NAMESPACE_PARAM, PullRequest, PushRequest, Reporter, Requester, Result,
+    SINCE_PARAM, TransferResult,
 };
 
 use super::peers::ImageSources;
@@ -49,11 +49,11 @@ async fn resolve_locally(store: &Arc<Store>, name: &Reference) -> Option<TagInfo
 }
 
 impl ImageSources {
-    /// Resolves `name` on all managers, including this node if it is one, and returns the newest result.
+    /// Resolves `name` on all managers, including this node if it is one. Prefers an admin's tag, then the newest.
     pub async fn resolve_cluster_tag(&self, store: &Arc<Store>, name: &Reference) -> Option<TagInfo> {
         let own = if self.peers().is_manager() { resolve_locally(store, name).await } else { None };
         let others = self.resolve_on_managers(name).await;
-        own.into_iter().chain(others).max_by_key(|known| (known.tagged_at, known.digest))
+        own.into_iter().chain(others).max_by_key(|known| (known.writer, known.tagged_at, known.digest))
     }
 
     /// Pushes a local image, with all its platforms, to the cluster registry by replicating it to the other managers.
@@ -61,7 +61,13 @@ impl ImageSources {
     /// # Errors
     /// Fails if this node is not a cluster manager, the reference has a digest, or the image is missing. Managers that
     /// fail to replicate the image are reported as progress messages, not as errors.
-    pub async fn push_to_cluster(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
+    pub async fn push_to_cluster(
+        &self,
+        store: &Arc<Store>,
+        request: PushRequest,
+        writer: Writer,
+        reporter: &Reporter,
+    ) -> Result<()> {
         let PushRequest { reference, all_tags: _, platform, images, credentials: _ } = request;
         let name = reference.with_default_tag();
         if !self.is_cluster_manager() {
@@ -79,7 +85,7 @@ impl ImageSources {
         let wanted = name.clone();
         let lookup = move || {
             if !images.is_empty() {
-                own.create_index(&wanted, &images, now())?;
+                own.create_index(writer, &wanted, &images, now())?;
             }
             let known = own.resolve_tag(&wanted).ok_or_else(|| Error::NoLocalImage(wanted.familiar()))?;
             let text = wanted.to_string();
@@ -91,8 +97,8 @@ impl ImageSources {
         let lookup_result = blocking("looking up an image", move || Ok(lookup())).await;
         let (digest, id, size) = lookup_result.map_err(|_| Error::Internal("looking up an image"))??;
         let managers = self.peers().managers();
-        let record = TagRecord { since: self.next_timestamp(store, &name).await, digest: Some(digest) };
-        store.tag(&name.to_string(), &name, record.since)?;
+        let record = TagRecord { since: self.next_timestamp(store, &name).await, digest: Some(digest), writer };
+        store.tag_as(writer, &name.to_string(), &name, record.since)?;
 
         let mut replicas = 1;
         for (address, result) in self.registries().replicate_tag(&name, &record, &managers).await {
@@ -130,16 +136,16 @@ impl ImageSources {
     }
 
     /// Removes a tag on the other managers after it was removed on this one. Offline managers catch up later.
-    pub async fn remove_cluster_tag(&self, store: &Arc<Store>, name: &Reference) {
+    pub async fn remove_cluster_tag(&self, store: &Arc<Store>, name: &Reference, writer: Writer) {
         if !self.is_cluster_manager() || name.tag().is_none() || name.digest().is_some() {
             return;
         }
 
-        let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None };
+        let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None, writer };
         let own = store.clone();
         let removed = name.clone();
         let stored = blocking("removing an image", move || {
-            Ok(own.remove_cluster_tag(&removed, record.since, ImageUsers::new)?)
+            Ok(own.remove_cluster_tag(writer, &removed, record.since, ImageUsers::new)?)
         })
         .await;
         if let Err(error) = stored {
@@ -166,14 +172,14 @@ impl ImageSources {
         reporter: &Reporter,
     ) -> Result<()> {
         let name = request.reference.clone().with_default_tag();
-        // Keep the tag's original timestamp, so that a later push takes precedence.
-        let (known, named_at) = match name.digest() {
-            Some(digest) => (*digest, request.now),
+        // Keep the tag's original timestamp and writer, so that a later push takes precedence.
+        let (known, tag) = match name.digest() {
+            Some(digest) => (*digest, None),
             None => {
                 let message = "no manager has this image".to_owned();
                 let unknown = || Error::ManifestUnknown { reference: name.familiar(), message };
                 let known = self.resolve_cluster_tag(store, &name).await.ok_or_else(unknown)?;
-                (known.digest, known.tagged_at)
+                (known.digest, Some(known))
             }
         };
 
@@ -184,8 +190,8 @@ impl ImageSources {
             registries.fetch(store, unpacker, request, &self.peers().all(), reporter).await?;
         }
 
-        if name.digest().is_none() {
-            store.tag(&own, &name, named_at)?;
+        if let Some(tag) = tag {
+            store.adopt_tag(&name, &tag)?;
         }
         Ok(())
     }
@@ -204,7 +210,7 @@ impl TagReplicator {
     /// Handles a replication request from another manager. Returns `None` for other requests.
     ///
     /// `PUT …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes
-    /// the tag.
+    /// the tag. `deployer=true` marks a deployer's change.
     pub(super) async fn handle_replication(
         &self,
         caller: CallerRole,
@@ -235,12 +241,12 @@ impl TagReplicator {
             ));
         };
 
-        Some(
-            match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await {
-                Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
-                Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
-            },
-        )
+        let writer = route::query_param(uri.query(), DEPLOYER_PARAM).map_or(Writer::Admin, |_| Writer::Deployer);
+        let record = TagRecord { since, digest, writer };
+        Some(match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), record).await {
+            Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
+            Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
+        })
     }
 
     /// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
@@ -249,14 +255,14 @@ impl TagReplicator {
         let name = name.parse::<Reference>()?;
         let Some(digest) = record.digest else {
             let image_users = self.image_users.clone();
-            let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || image_users())?);
+            let removing = move || Ok(store.remove_cluster_tag(record.writer, &name, record.since, || image_users())?);
             return blocking("removing an image", removing).await.map(drop);
         };
 
         let peers = self.sources.peers().all();
         let leases = self.sources.registries().fetch_all_platforms(&store, &name.at_digest(digest), &peers).await?;
         blocking("tagging an image", move || {
-            store.tag_manifest(&name, digest, record.since)?;
+            store.tag_manifest(record.writer, &name, digest, record.since)?;
             drop(leases);
             Ok(())
         })

@@ -48,6 +48,7 @@ fn image_code(error: &image::Error) -> Code {
     use image::Error as E;
     match error {
         E::NoSuchImage(_) => Code::NotFound,
+        E::AdminTag(_) => Code::PermissionDenied,
         E::MultipleNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::Needed { .. } | E::StoreBusy { .. } => {
             Code::FailedPrecondition
         }

@@ -37,6 +37,11 @@ pub enum Error {
     Needed { reference: String, service: String },
     #[error("{reference} is a digest reference: a tag is required")]
     TagNeeded { reference: String },
+    #[error(
+        "permission denied: an admin wrote the tag {0}; choose another tag, or ask an admin to hand it over with \
+         `orca rmi {0}` on each manager that has it"
+    )]
+    AdminTag(String),
 
     #[error("blob {0} is not in the content store")]
     NoSuchBlob(Digest),

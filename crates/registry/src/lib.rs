@@ -17,9 +17,9 @@ pub use body::Body;
 #[cfg(target_os = "linux")]
 pub use client::{CopyEndpoint, Peer, PullRequest, PushRequest, WebFile};
 pub use client::{
-    Credentials, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM, NodeNetwork,
-    Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Result, SINCE_PARAM,
-    SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebError, artifact, credentials, endpoint, login,
-    lookup, masked_proxy_env,
+    Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM,
+    NodeNetwork, Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Result,
+    SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebError, artifact, credentials,
+    endpoint, login, lookup, masked_proxy_env,
 };
 pub use direct::{CERT_DIRS, block_on, direct_client};

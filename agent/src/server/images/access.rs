@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use image::catalog::Writer;
 use model::access::ReadScope;
 use model::tenant::Tenant;
 use oci::Reference;
@@ -13,7 +14,6 @@ use super::visible::VisibleImages;
 use crate::images::{check_lookup, is_cluster_image};
 use crate::node::Node;
 use crate::offload::blocking;
-use crate::server::visible::Visible;
 
 /// The extension of a deployer's request that reads the local manager's state. Each check reads it again, because a
 /// client can keep a request open. It returns `None` if the manager has stopped.
@@ -51,6 +51,11 @@ impl ImageAccess {
         &self.requester
     }
 
+    /// Returns the role that is stored with the client's tags.
+    pub fn writer(&self) -> Writer {
+        if self.requester == Requester::Operator { Writer::Admin } else { Writer::Deployer }
+    }
+
     pub(crate) fn visible(&self) -> VisibleImages {
         VisibleImages::new(&self.node, &self.reads, self.nested.clone())
     }
@@ -80,8 +85,8 @@ impl ImageAccess {
     }
 
     /// Checks that the client may create, move or remove the tag `name`.
-    pub fn check_write(&self, name: &Reference) -> Result<(), Status> {
-        let Some(Tenant { images, reserved_tags, builds: _ }) = self.tenant()? else { return Ok(()) };
+    pub async fn check_write(&self, name: &Reference) -> Result<(), Status> {
+        let Some(Tenant { images, .. }) = self.tenant()? else { return Ok(()) };
         let name = name.clone().with_default_tag();
         if name.digest().is_some() || images.own_stack(&name.familiar_name()).is_none() {
             let stack = images.own.first().map_or("STACK", String::as_str);
@@ -92,21 +97,11 @@ impl ImageAccess {
             )));
         }
 
-        if reserved_tags.contains(&name.to_string()) || self.is_used_outside(images.own, &name) {
-            return Err(denied(&format!(
-                "a service or container that you do not control uses {}; choose another tag",
-                name.familiar()
-            )));
+        let known = self.node.image_sources.resolve_cluster_tag(&self.node.images, &name).await;
+        if known.is_some_and(|known| known.writer == Writer::Admin) {
+            return Err(crate::Error::from(image::Error::AdminTag(name.familiar())).into());
         }
         Ok(())
-    }
-
-    /// Returns whether a container that is not of `stacks` names `tag`. The managers know neither this node's projects
-    /// nor its standalone containers.
-    fn is_used_outside(&self, stacks: BTreeSet<String>, tag: &Reference) -> bool {
-        let own = Visible::new(&self.node, &Arc::new(ReadScope::Stacks(stacks)));
-        let is_tag = |text: &str| text.parse::<Reference>().is_ok_and(|name| name.with_default_tag() == *tag);
-        self.node.containers.list().iter().any(|view| !own.has_container(view) && view.spec.images().any(is_tag))
     }
 
     /// Returns whether the client may push to `name` but not store it, because it is a name in an outside registry.
@@ -116,8 +111,8 @@ impl ImageAccess {
     }
 
     /// Checks that the client may push to `name`. A push without a separate source reads the local tag.
-    pub fn check_push(&self, name: &Reference, has_source: bool) -> Result<(), Status> {
-        if has_source && self.is_remote_only(name)? { Ok(()) } else { self.check_write(name) }
+    pub async fn check_push(&self, name: &Reference, has_source: bool) -> Result<(), Status> {
+        if has_source && self.is_remote_only(name)? { Ok(()) } else { self.check_write(name).await }
     }
 
     /// Returns the text by which the store finds the image that the client wants to tag or push. A deployer can use an

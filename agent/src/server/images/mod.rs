@@ -17,7 +17,7 @@ use std::sync::Arc;
 use api::node as wire;
 use futures::StreamExt;
 use image::Store;
-use image::catalog::Removal;
+use image::catalog::{Removal, Writer};
 use image::store::{Image, ImageDetails, ImportOptions};
 use model::event::EventType;
 use model::rfc3339;
@@ -239,9 +239,11 @@ pub async fn remove_image(
     service: &NodeService,
     request: wire::RemoveImageRequest,
 ) -> Result<wire::RemoveImageResponse, Status> {
-    let is_admin = *service.image_access.requester() == ::registry::Requester::Operator;
+    let writer = service.image_access.writer();
+    let is_admin = writer == Writer::Admin;
     if !is_admin {
-        service.image_access.check_write(&request.image.parse::<Reference>().map_err(Error::from)?)?;
+        let name = request.image.parse::<Reference>().map_err(Error::from)?;
+        service.image_access.check_write(&name).await?;
     }
 
     // A deployer's tag may be the last name of an image that another stack needs.
@@ -253,7 +255,7 @@ pub async fn remove_image(
         if let Some(wanted) = wanted {
             store.check_platform(&request.image, &wanted)?;
         }
-        Ok(store.remove(&request.image, force, || node.containers.image_users())?)
+        Ok(store.remove_as(writer, &request.image, force, || node.containers.image_users())?)
     })
     .await?;
 
@@ -263,7 +265,7 @@ pub async fn remove_image(
                 emit_image_event(service, "untag", &id.to_string(), None);
                 // A cluster registry tag is removed on all managers.
                 if let Some(name) = name.parse().ok().filter(is_cluster_image) {
-                    service.node().image_sources.remove_cluster_tag(&service.node().images, &name).await;
+                    service.node().image_sources.remove_cluster_tag(&service.node().images, &name, writer).await;
                 }
             }
             Removal::Deleted(id) => emit_image_event(service, "delete", &id.to_string(), None),

@@ -15,13 +15,14 @@ use crate::{Error, Result};
 
 pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagResponse, Status> {
     let target = request.target.parse::<Reference>().map_err(Error::from)?.with_default_tag();
-    service.access().check_write(&target)?;
+    service.access().check_write(&target).await?;
     let source = service.access().source(request.source).await?;
 
     let store = service.node().images.clone();
     let name = target.familiar();
+    let writer = service.access().writer();
     let tagged = move || {
-        store.tag(&source, &target, now_seconds())?;
+        store.tag_as(writer, &source, &target, now_seconds())?;
         Ok(store.get(&target.to_string())?.id)
     };
     let id = blocking("tagging an image", tagged).await?;

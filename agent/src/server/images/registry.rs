@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::image as wire;
+use image::catalog::Writer;
 use oci::manifest::Platform;
 use oci::reference::DEFAULT_DOMAIN;
 use oci::{Digest, Reference};
@@ -75,7 +76,7 @@ pub async fn push(
 
     let access = service.access();
     let name = request.reference.parse::<Reference>().map_err(Error::from)?;
-    access.check_push(&name, !request.images.is_empty())?;
+    access.check_push(&name, !request.images.is_empty()).await?;
 
     for image in &mut request.images {
         let source = access.source(std::mem::take(image)).await?;
@@ -111,7 +112,7 @@ pub fn start_push(
         }
         return Ok(stream_progress(on_success, |reporter| async move {
             let node = service.node();
-            node.image_sources.push_to_cluster(&node.images, request, &reporter).await
+            node.image_sources.push_to_cluster(&node.images, request, service.access().writer(), &reporter).await
         }));
     }
 
@@ -231,7 +232,7 @@ async fn digest_and_platforms(
 /// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).
 ///
 /// Prefers an image that was built, loaded or copied on this manager, then such an image on another manager. Otherwise
-/// asks the registry, and falls back to an image that a manager pulled earlier.
+/// asks the registry, and falls back to an image that a manager pulled earlier. An admin's tag hides a deployer's.
 async fn resolve_for_cluster(
     service: &ImagesService,
     name: Reference,
@@ -248,9 +249,10 @@ async fn resolve_for_cluster(
     }
 
     let mut known = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
-    if known.is_none_or(|known| known.pulled) {
+    if known.is_none_or(|known| known.pulled || known.writer == Writer::Deployer) {
         let remote = service.node().image_sources.resolve_on_managers(&name).await;
-        known = remote.filter(|other| known.is_none() || !other.pulled).or(known);
+        // The last of equal tags wins, which is the local one.
+        known = remote.into_iter().chain(known).max_by_key(|tag| (tag.writer, !tag.pulled));
     }
 
     if let Some(known) = known.filter(|known| !known.pulled) {

@@ -190,13 +190,13 @@ fn deployer_builds_and_deploys_only_its_own_images() {
     }
 
     node.ok(&words("tag busybox shop_tool"));
-    node.ok(&words("create shop_tool true"));
     node.file("Thief", "FROM shop_eu_web\n");
     for (command, reason) in [
         ("build -t busybox .", "not a tag of your stacks"),
         ("rmi shop_eu_web", "not a tag of your stacks"),
         ("push shop_web registry.orca/shop_eu/web", "not a tag of your stacks"),
-        ("build -t shop_tool .", "you do not control"),
+        ("build -t shop_tool .", "an admin wrote"),
+        ("rmi shop_tool", "an admin wrote"),
         ("build -f Thief .", "another stack"),
         ("tag shop_eu_web shop_copy", "another stack"),
         ("push shop_eu_web registry.example/copy", "another stack"),

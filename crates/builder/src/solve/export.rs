@@ -58,7 +58,7 @@ impl Builder {
         names: &[Reference],
     ) -> Result<wire::BuildDone> {
         let Some((own, others)) = targets.split_first() else { return Ok(wire::BuildDone::default()) };
-        let local = self.local_names(names)?;
+        let local = self.local_names(names).await?;
         let (id, digest) = self.store_image(own, local.clone()).await?;
         let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
@@ -91,7 +91,9 @@ impl Builder {
         let layers = target.layers.clone();
         let config = self.final_config(target);
         let now = agent::clock::wall().0.div_euclid(1_000_000_000);
-        Ok(blocking("creating an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
+        let writer = self.service.access().writer();
+        Ok(blocking("creating an image", move || Ok(store.finish_build(writer, &config, &layers, &names, now)?))
+            .await?)
     }
 
     /// Pushes the image `id` under each name, together with the images for other platforms. Returns the digest in the
@@ -183,6 +185,12 @@ struct TemporaryImages {
 impl Drop for TemporaryImages {
     fn drop(&mut self) {
         for id in &self.ids {
+            // Another user may have named the image during the push.
+            let details = self.node.images.inspect(&id.to_string());
+            if details.is_ok_and(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty()) {
+                continue;
+            }
+
             let removed = self.node.images.remove(&id.to_string(), false, || self.node.containers.image_users());
             if let Err(error) = removed {
                 tracing::warn!(image = %id, %error, "failed to remove a temporary image after pushing it");

@@ -39,7 +39,7 @@ pub type SharedCell<T> = Arc<OnceCell<T>>;
 /// The state of one build, shared by all its platforms.
 pub struct BuildJob {
     /// Pulls base images and pushes results, on behalf of the client.
-    service: ImagesService,
+    pub(super) service: ImagesService,
     /// `None` for an admin's build.
     pub(super) confinement: Option<Confinement>,
     pub(super) node: Arc<Node>,
@@ -120,12 +120,12 @@ impl BuildJob {
     ///
     /// # Errors
     /// Fails if the client may not set one of the tags.
-    pub(super) fn local_names(&self, names: &[Reference]) -> Result<Vec<Reference>> {
+    pub(super) async fn local_names(&self, names: &[Reference]) -> Result<Vec<Reference>> {
         let access = self.service.access();
         let mut local = Vec::new();
         for name in names {
             if !(self.start.push && access.is_remote_only(name)?) {
-                access.check_write(name)?;
+                access.check_write(name).await?;
                 local.push(name.clone());
             }
         }
@@ -303,7 +303,8 @@ impl BuildJob {
         let reference = name.to_owned();
         let credentials = self.client.credentials(name).await?;
         // The client can delay its answer until the name is no longer its own.
-        self.service.access().check_push(&name.parse::<Reference>()?, !images.is_empty())?;
+        let target = name.parse::<Reference>()?;
+        self.service.access().check_push(&target, !images.is_empty()).await?;
 
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
         self.forward_progress(step, self.service.push_built(request)?).await

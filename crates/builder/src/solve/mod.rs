@@ -72,7 +72,7 @@ pub async fn build(
     let client = BuildSession::new(inputs, sender.clone());
     let job = Arc::new(BuildJob::new(images.clone(), client, start, confinement)?);
     if job.start.export() == wire::BuildExport::Image {
-        job.local_names(&names)?;
+        job.local_names(&names).await?;
     }
     let store = images.node().images.clone();
 

@@ -128,7 +128,9 @@ impl BuildJob {
         let (config, layers) = inline_cache::cache_image(images, &Platform::host());
         let store = self.store.clone();
         let now = self.now;
-        let made = blocking("creating the cache image", move || Ok(store.finish_build(&config, &layers, &[], now)?));
+        let writer = self.service.access().writer();
+        let made =
+            blocking("creating the cache image", move || Ok(store.finish_build(writer, &config, &layers, &[], now)?));
         self.client.send(Output::Cache(made.await?.0.to_string())).await
     }
 }

@@ -6,36 +6,51 @@ use oci::Digest;
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 use serde::{Deserialize, Serialize};
 
-use super::Catalog;
+use super::{Catalog, Writer};
 
 /// How long a removed tag is remembered, in seconds. A manager that stays offline for longer would bring the removed
 /// tag back when it returns.
 const TOMBSTONE_TTL_SECS: i64 = 90 * 86_400;
 
-/// The digest that a tag points to, and when it was set. If two records conflict, the greater (newer) record wins.
+/// The digest that a tag points to, and when it was set. A newer record is greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TagRecord {
     /// When the tag was set or removed, in seconds since the Unix epoch.
     pub since: i64,
     /// Digest of the manifest or index. `None` if the tag was removed.
     pub digest: Option<Digest>,
+    pub writer: Writer,
+}
+
+impl TagRecord {
+    /// Returns whether this record changes `local`. An admin's tag wins over a deployer's record of any age. Otherwise,
+    /// the newer record wins.
+    fn replaces(&self, local: &TagRecord) -> bool {
+        let outranks = |one: &TagRecord, other: &TagRecord| one.digest.is_some() && one.writer > other.writer;
+        let differs = (self.digest, self.writer) != (local.digest, local.writer);
+        outranks(self, local) || (differs && self > local && !outranks(local, self))
+    }
 }
 
 /// Tag records, keyed by canonical name.
 pub type ClusterTags = BTreeMap<String, TagRecord>;
 
-/// Returns the tag records that this manager has missed. For each tag, takes the newest record in `others`, and keeps
-/// it if `local` lacks the tag or has an older record with a different digest.
+/// Returns the tag records that this manager has missed. For each tag, takes each role's newest record in `others`, and
+/// keeps one that replaces the record in `local`, preferably the admin's.
 pub fn missed_updates(local: &ClusterTags, others: impl IntoIterator<Item = ClusterTags>) -> ClusterTags {
-    let mut newest = ClusterTags::new();
+    let mut newest: BTreeMap<(String, Writer), TagRecord> = BTreeMap::new();
     for (name, tag_record) in others.into_iter().flatten() {
-        let known = newest.entry(name).or_insert(tag_record);
+        let known = newest.entry((name, tag_record.writer)).or_insert(tag_record);
         *known = tag_record.max(*known);
     }
-    newest.retain(|name, tag_record| {
-        local.get(name).is_none_or(|local| *tag_record > *local && tag_record.digest != local.digest)
-    });
-    newest
+
+    let mut missed = ClusterTags::new();
+    for ((name, _), tag_record) in newest {
+        if local.get(&name).is_none_or(|local| tag_record.replaces(local)) {
+            missed.insert(name, tag_record);
+        }
+    }
+    missed
 }
 
 impl Catalog {
@@ -67,15 +82,15 @@ impl Catalog {
     }
 
     /// Returns the removed `registry.orca` tags with their removal times.
-    pub fn tombstones(&self) -> &BTreeMap<String, i64> {
+    pub fn tombstones(&self) -> &ClusterTags {
         &self.withdrawn
     }
 
     /// Records that the canonical tag `name` was removed at `since`.
-    pub fn add_tombstone(&mut self, name: String, since: i64) {
-        self.withdrawn.insert(name, since);
-        let newest = self.withdrawn.values().copied().max().unwrap_or_default();
-        self.withdrawn.retain(|_, since| newest - *since < TOMBSTONE_TTL_SECS);
+    pub fn add_tombstone(&mut self, writer: Writer, name: String, since: i64) {
+        self.withdrawn.insert(name, TagRecord { since, digest: None, writer });
+        let newest = self.withdrawn.values().map(|removal| removal.since).max().unwrap_or_default();
+        self.withdrawn.retain(|_, removal| newest - removal.since < TOMBSTONE_TTL_SECS);
     }
 }
 
@@ -87,8 +102,11 @@ mod tests {
     use crate::catalog::ImageUsers;
 
     fn published(records: &[(&str, i64, Option<u8>)]) -> ClusterTags {
-        let tag_record =
-            |since, digest: Option<u8>| TagRecord { since, digest: digest.map(|number| Digest::sha256(&[number])) };
+        let tag_record = |since, digest: Option<u8>| TagRecord {
+            since,
+            digest: digest.map(|number| Digest::sha256(&[number])),
+            writer: Writer::Admin,
+        };
         records.iter().map(|(name, since, digest)| ((*name).to_owned(), tag_record(*since, *digest))).collect()
     }
 
@@ -106,12 +124,25 @@ mod tests {
     }
 
     #[test]
+    fn tag_of_an_admin_wins_over_newer_records_of_a_deployer() {
+        let admin = published(&[("a", 1, Some(1)), ("b", 1, Some(1)), ("c", 1, Some(1))]);
+        let mut deployer = published(&[("a", 5, Some(2)), ("b", 5, None), ("c", 5, Some(1))]);
+        deployer.values_mut().for_each(|record| record.writer = Writer::Deployer);
+        assert_eq!(missed_updates(&admin, [deployer.clone()]), ClusterTags::new());
+        assert_eq!(missed_updates(&deployer, [admin.clone(), deployer.clone()]), admin);
+
+        let handed_over = published(&[("a", 2, None)]);
+        assert_eq!(missed_updates(&admin, [deployer.clone(), handed_over.clone()]), handed_over);
+        assert_eq!(missed_updates(&handed_over, [deployer.clone()]), deployer);
+    }
+
+    #[test]
     fn tombstones_expire() {
         let mut catalog = Catalog::default();
-        catalog.add_tombstone("registry.orca/a:1".into(), 1000);
-        catalog.add_tombstone("registry.orca/b:1".into(), 1000 + TOMBSTONE_TTL_SECS - 1);
+        catalog.add_tombstone(Writer::Admin, "registry.orca/a:1".into(), 1000);
+        catalog.add_tombstone(Writer::Admin, "registry.orca/b:1".into(), 1000 + TOMBSTONE_TTL_SECS - 1);
         assert_eq!(catalog.tombstones().len(), 2);
-        catalog.add_tombstone("registry.orca/c:1".into(), 1000 + TOMBSTONE_TTL_SECS);
+        catalog.add_tombstone(Writer::Admin, "registry.orca/c:1".into(), 1000 + TOMBSTONE_TTL_SECS);
         assert_eq!(catalog.tombstones().len(), 2);
     }
 

@@ -2,6 +2,7 @@
 
 mod cluster_tags;
 mod needed;
+mod origin;
 mod prune;
 mod remove;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster_tags::{ClusterTags, TagRecord, missed_updates};
 pub use needed::NeededImages;
+pub use origin::Writer;
 pub use prune::{EvictionCandidate, PruneOptions};
 pub use remove::{ImageUser, ImageUsers, Removal};
 
@@ -49,6 +51,12 @@ pub struct ImageRecord {
     /// When each tag was last assigned, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tag_times: BTreeMap<String, i64>,
+    /// The registry digest of each tag that was pulled or pushed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pulled_tags: BTreeMap<String, Digest>,
+    /// The tags that a deployer wrote.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deployer_tags: BTreeSet<String>,
     /// Maps a tag to its top-level digest, for tags that refer to more than this image. The digest is either that of an
     /// index, in which case all platforms are retained with the tag, or the digest on which all managers agree for a
     /// `registry.orca` tag.
@@ -64,9 +72,9 @@ pub struct ImageRecord {
 pub struct Catalog {
     version: u64,
     images: BTreeMap<Digest, ImageRecord>,
-    /// Tombstones: maps each removed `registry.orca` tag to its removal time, in seconds since the Unix epoch.
+    /// Tombstones: maps each removed `registry.orca` tag to the record of its removal.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    withdrawn: BTreeMap<String, i64>,
+    withdrawn: ClusterTags,
     /// The agent stores these with its assignments.
     #[serde(skip)]
     needed: NeededImages,
@@ -144,6 +152,8 @@ impl Catalog {
             layer_sizes,
             tagged: now,
             tag_times: BTreeMap::new(),
+            pulled_tags: BTreeMap::new(),
+            deployer_tags: BTreeSet::new(),
             whole: BTreeMap::new(),
             pinned: BTreeSet::new(),
         });
@@ -181,18 +191,21 @@ impl Catalog {
         found
     }
 
-    /// Tags image `id` as `name` at time `now`, moving the tag from any other image. The default tag is `latest`.
+    /// Tags image `id` as `name` for an admin, moving the tag from any other image. The default tag is `latest`.
     ///
     /// # Errors
     /// Returns [`Error::TagNeeded`] if `name` has a digest, or [`Error::NoSuchImage`].
     pub fn tag(&mut self, name: &Reference, id: &Digest, now: i64) -> Result<()> {
+        self.write_tag(Writer::Admin, name, id, now)
+    }
+
+    /// Writes a tag without checking its previous writer.
+    pub(crate) fn write_tag(&mut self, writer: Writer, name: &Reference, id: &Digest, now: i64) -> Result<()> {
         if name.digest().is_some() {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
-        if !self.images.contains_key(id) {
-            return Err(Error::NoSuchImage(id.to_string()));
-        }
 
+        let pulled = self.get(id).ok_or_else(|| Error::NoSuchImage(id.to_string()))?.inherited_digest(name);
         let name = name.clone().with_default_tag().to_string();
         for record in self.images.values_mut() {
             record.drop_tag(&name);
@@ -202,6 +215,10 @@ impl Catalog {
         if let Some(record) = self.images.get_mut(id) {
             record.tagged = now;
             record.tag_times.insert(name.clone(), now);
+            record.pulled_tags.extend(pulled.map(|digest| (name.clone(), digest)));
+            if writer == Writer::Deployer {
+                record.deployer_tags.insert(name.clone());
+            }
             record.tags.insert(name);
         }
         Ok(())
@@ -289,12 +306,6 @@ impl ImageRecord {
         self.whole.values().any(|candidate| candidate == digest)
     }
 
-    /// Returns the image's digests in the repository of `name`.
-    pub fn digests_of(&self, name: &Reference) -> Vec<Digest> {
-        let prefix = format!("{}@", name.name());
-        self.digests.iter().filter_map(|candidate| candidate.strip_prefix(&prefix)?.parse().ok()).collect()
-    }
-
     /// Returns when the canonical `tag` was assigned to the image.
     pub fn tagged_at(&self, tag: &str) -> i64 {
         self.tag_times.get(tag).copied().unwrap_or(self.tagged)
@@ -303,6 +314,8 @@ impl ImageRecord {
     /// Removes the canonical `tag`. Returns whether the image had it.
     fn drop_tag(&mut self, tag: &str) -> bool {
         self.tag_times.remove(tag);
+        self.pulled_tags.remove(tag);
+        self.deployer_tags.remove(tag);
         self.whole.remove(tag);
         self.tags.remove(tag)
     }

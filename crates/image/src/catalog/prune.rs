@@ -33,7 +33,7 @@ impl Catalog {
         let record = self.images.get(id).filter(|_| !users.contains_key(id) && !self.is_needed(id))?;
         let names = record.tags.iter().chain(&record.digests).map(|name| name.parse().ok());
         let names: Vec<Reference> = names.collect::<Option<_>>()?;
-        let is_remote = |name: &Reference| name.domain() != CLUSTER_DOMAIN && !record.digests_of(name).is_empty();
+        let is_remote = |name: &Reference| name.domain() != CLUSTER_DOMAIN && record.pulled_digest(name).is_some();
 
         // A pull restores neither other platforms nor earlier manifests, which services may refer to.
         let is_plain = record.whole.is_empty() && record.previous_manifests.is_empty();

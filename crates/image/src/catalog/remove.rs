@@ -139,6 +139,8 @@ impl ImageRecord {
         }
 
         self.tag_times.clear();
+        self.pulled_tags.clear();
+        self.deployer_tags.clear();
         self.whole.clear();
         Ok(std::mem::take(&mut self.tags).into_iter().chain(std::mem::take(&mut self.digests)).collect())
     }

@@ -202,7 +202,7 @@ fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
     let mut catalog = catalog();
     let unused = ImageUsers::new();
     assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "built or loaded");
-    catalog.add_digest(&name("example.com/db"), id(102), &id(2));
+    catalog.set_pulled(&name("example.com/db:2"), id(102), &id(2));
     assert_eq!(catalog.eviction_candidate(&id(2), &unused).unwrap().names.len(), 2);
 
     let users = [(id(2), ImageUser { container: "stopped".into(), running: false })].into();
@@ -226,7 +226,7 @@ fn needed_image_is_removed_only_by_force() {
     let users = ImageUsers::new();
     for reference in ["example.com/db:2".to_owned(), format!("other@{}", id(102)), id(2).to_string()] {
         let mut catalog = catalog();
-        catalog.add_digest(&name("example.com/db"), id(102), &id(2));
+        catalog.set_pulled(&name("example.com/db:2"), id(102), &id(2));
         need(&mut catalog, &reference);
 
         catalog.prune(&users, true, |_| true);

@@ -11,6 +11,7 @@ use oci::{Digest, chain_ids};
 use serde::{Deserialize, Serialize};
 
 use super::{Image, Lease, Store};
+use crate::catalog::Writer;
 use crate::content::ingest;
 use crate::error::{Error, Result};
 
@@ -173,6 +174,7 @@ impl Store {
     /// Returns [`Error::TagNeeded`] if a name contains a digest, [`oci::Error::InvalidDocument`], or [`Error::Io`].
     pub fn finish_build(
         &self,
+        writer: Writer,
         config: &ImageConfig,
         layers: &[BuiltLayer],
         names: &[Reference],
@@ -186,7 +188,7 @@ impl Store {
         let descriptors = image.manifest.layers;
         let sizes = layers.iter().map(|layer| layer.size).collect();
         let id = self.add_commit(None, &image.config, descriptors, sizes, now)?;
-        names.iter().try_for_each(|name| self.update_catalog(|catalog| catalog.tag(name, &id, now)))?;
+        names.iter().try_for_each(|name| self.update_catalog(|catalog| catalog.tag_as(writer, name, &id, now)))?;
         let (_, record) = self.find(&id.to_string())?;
         Ok((id, record.manifest.digest))
     }

@@ -6,7 +6,7 @@ use oci::manifest::Index;
 use oci::reference::Reference;
 
 use super::Store;
-use crate::catalog::{ClusterTags, ImageUsers, Removal, TagRecord};
+use crate::catalog::{ClusterTags, ImageUsers, Removal, TagRecord, Writer};
 use crate::error::Result;
 
 impl Store {
@@ -17,7 +17,6 @@ impl Store {
             let catalog = self.catalog.lock();
             (catalog.cluster_tags().cloned().collect::<Vec<_>>(), catalog.tombstones().clone())
         };
-        let removed = tombstones.into_iter().map(|(name, since)| (name, TagRecord { since, digest: None }));
         let known = names.into_iter().filter_map(|name| {
             let known =
                 self.resolve_tag(&name.parse::<Reference>().ok()?).filter(|known| self.is_complete(&known.digest))?;
@@ -25,15 +24,19 @@ impl Store {
             // a build and may be garbage-collected.
             let is_index = Index::parse("the index", &self.document(&known.digest)?).is_ok();
             let is_retained = !is_index || self.catalog.lock().top_digest(&name).is_some();
-            is_retained.then_some((name, TagRecord { since: known.tagged_at, digest: Some(known.digest) }))
+            is_retained.then_some((
+                name,
+                TagRecord { since: known.tagged_at, digest: Some(known.digest), writer: known.writer },
+            ))
         });
-        removed.chain(known).collect()
+        tombstones.into_iter().chain(known).collect()
     }
 
     /// Removes the tag `name` cluster-wide by recording its removal at time `since`. Does nothing if the tag was set
     /// after that time. The image is deleted if nothing else needs it.
     pub fn remove_cluster_tag(
         &self,
+        writer: Writer,
         name: &Reference,
         since: i64,
         users: impl FnOnce() -> ImageUsers,
@@ -43,12 +46,13 @@ impl Store {
         let users = users();
         let name = name.to_string();
         let removals = self.update_catalog(|catalog| {
+            catalog.check_writer(&name, writer)?;
             let tagged_at = catalog.by_name(&name).and_then(|id| Some(catalog.get(&id)?.tagged_at(&name)));
             if tagged_at.is_some_and(|tagged_at| tagged_at > since) {
                 return Ok(Vec::new());
             }
             let removals = tagged_at.map_or_else(|| Ok(Vec::new()), |_| catalog.untag(&name, &users))?;
-            catalog.add_tombstone(name.clone(), since);
+            catalog.add_tombstone(writer, name.clone(), since);
             Ok(removals)
         })?;
         if !removals.is_empty() {

@@ -18,6 +18,8 @@ mod multi_platform;
 mod pull;
 mod remove;
 pub(crate) mod save;
+#[cfg(test)]
+mod sharing_tests;
 mod spare;
 #[cfg(test)]
 mod tests;
@@ -45,12 +47,14 @@ pub use multi_platform::ManifestNode;
 pub use pull::{LayerInfo, PulledImage, TagInfo};
 pub use remove::PruneReport;
 
-use oci::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, to_json};
+use oci::manifest::{
+    DOCUMENT_LIMIT, Descriptor, ImageConfig, Index, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, Platform, to_json,
+};
 use oci::reference::Reference;
 use oci::{Digest, chain_ids};
 
 use crate::archive::Limits;
-use crate::catalog::{Catalog, ImageRecord, NeededImages};
+use crate::catalog::{Catalog, ImageRecord, NeededImages, Writer};
 use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
 use crate::error::{Error, Result};
 use crate::gc::{self, GcRefs};
@@ -167,18 +171,29 @@ impl Store {
         self.read_image(id, &record)
     }
 
-    /// Returns the image with this manifest digest or registry digest, regardless of its name.
+    /// Returns the image with this manifest digest or registry digest, regardless of its name. An index that lists
+    /// this node's platform stands only for the image of that platform.
     ///
     /// # Errors
     /// Returns [`Error::NoSuchImage`], or an error if the stored manifest or config is invalid.
     pub fn by_digest(&self, digest: &Digest) -> Result<Image> {
-        let found = {
+        let host = Platform::host();
+        let index = self.document(digest).and_then(|bytes| Index::parse("the index", &bytes).ok());
+        let lists_host = index.is_some_and(|index| index.pick("the index", &host).is_ok());
+
+        let images = self.images_with(digest)?;
+        let found = images.into_iter().find(|image| !lists_host || host.can_run(&image.config.platform()));
+        found.ok_or_else(|| Error::NoSuchImage(digest.to_string()))
+    }
+
+    /// Returns the images of all platforms that have this manifest digest or registry digest.
+    fn images_with(&self, digest: &Digest) -> Result<Vec<Image>> {
+        let records: Vec<(Digest, ImageRecord)> = {
             let catalog = self.catalog.lock();
-            let mut images = catalog.images();
-            images.find(|(_, record)| record.has_digest(digest)).map(|(id, record)| (*id, record.clone()))
+            let found = catalog.images().filter(|(_, record)| record.has_digest(digest));
+            found.map(|(id, record)| (*id, record.clone())).collect()
         };
-        let (id, record) = found.ok_or_else(|| Error::NoSuchImage(digest.to_string()))?;
-        self.read_image(id, &record)
+        records.iter().map(|(id, record)| self.read_image(*id, record)).collect()
     }
 
     /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::recent_digests`].
@@ -209,14 +224,27 @@ impl Store {
     /// # Errors
     /// Returns the errors of [`Catalog::resolve`] and [`Catalog::tag`], or [`Error::Io`].
     pub fn tag(&self, source: &str, name: &Reference, now: i64) -> Result<()> {
+        self.tag_as(Writer::Admin, source, name, now)
+    }
+
+    /// Like [`Store::tag`], on behalf of `writer`.
+    ///
+    /// # Errors
+    /// Also returns [`Error::AdminTag`].
+    pub fn tag_as(&self, writer: Writer, source: &str, name: &Reference, now: i64) -> Result<()> {
         self.update_catalog(|catalog| {
-            let id = catalog.resolve(source)?;
-            let root_digest = catalog.top_digest(source);
-            catalog.tag(name, &id, now)?;
-            let tag = name.clone().with_default_tag().to_string();
-            root_digest.into_iter().for_each(|digest| catalog.set_top_digest(&tag, digest));
-            Ok(())
+            catalog.check_writer(&name.to_string(), writer)?;
+            catalog.copy_tag(writer, source, name, now)
         })
+    }
+
+    /// Stores the managers' record of the tag `name` after an admin has pulled its image.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Store::tag`].
+    pub fn adopt_tag(&self, name: &Reference, known: &TagInfo) -> Result<()> {
+        let source = name.at_digest(known.digest).to_string();
+        self.update_catalog(|catalog| catalog.copy_tag(known.writer, &source, name, known.tagged_at))
     }
 
     /// Returns the image's overlayfs lower directories, top first. They exist only after [`Store::prepare`].

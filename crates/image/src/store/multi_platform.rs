@@ -10,6 +10,7 @@ use oci::manifest::{
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 
 use super::{Image, Store};
+use crate::catalog::Writer;
 use crate::error::{Error, Result};
 
 /// A stored manifest or index, with the content that it references.
@@ -85,7 +86,7 @@ impl Store {
     }
 
     /// Returns the image for `platform` from the stored manifest or index `root`. `name` is used in error messages.
-    /// Does not check the layers.
+    /// Verifies the layers, because a pull stores a second manifest of a known image without reading them.
     ///
     /// # Errors
     /// Returns [`oci::Error::NoPlatform`], [`Error::NoSuchBlob`], or an error if a manifest or config is invalid.
@@ -94,7 +95,7 @@ impl Store {
         let (_, bytes) = self.select_manifest(&what, root, |index| Ok(index.pick(&what, platform)?.digest))?;
         let manifest = Manifest::parse(&what, &bytes)?;
         let config = ImageConfig::parse(&what, &self.content.read(&manifest.config.digest, DOCUMENT_LIMIT)?)?;
-        manifest.check_config(&what, &config)?;
+        self.verified_layer_sizes(&what, &manifest)?;
 
         let selected = config.platform();
         if !platform.can_run(&selected) {
@@ -131,7 +132,7 @@ impl Store {
     /// # Errors
     /// Returns [`Error::NoSuchBlob`] if content is missing, [`Error::TagNeeded`], or an error if the image is invalid.
     /// Tags are unchanged on error.
-    pub fn tag_manifest(&self, name: &Reference, root: Digest, now: i64) -> Result<Digest> {
+    pub fn tag_manifest(&self, writer: Writer, name: &Reference, root: Digest, now: i64) -> Result<Digest> {
         let what = name.familiar();
         let host = Platform::host();
         let tree = self.reachable_digests(&root)?;
@@ -154,10 +155,10 @@ impl Store {
 
         self.update_catalog(|catalog| {
             catalog.add(id, descriptor, sizes, now);
-            catalog.tag(name, &id, now)?;
+            catalog.tag_as(writer, name, &id, now)?;
             let is_published = name.domain() == CLUSTER_DOMAIN;
             if is_published {
-                catalog.add_digest(name, root, &id);
+                catalog.set_pulled(name, root, &id);
             }
             if is_published || digest != root {
                 catalog.set_top_digest(&name.clone().with_default_tag().to_string(), root);
@@ -190,7 +191,7 @@ impl Store {
     ///
     /// # Errors
     /// Returns the errors of [`Store::get`] and [`Store::tag_manifest`].
-    pub fn create_index(&self, name: &Reference, images: &[Digest], now: i64) -> Result<Digest> {
+    pub fn create_index(&self, writer: Writer, name: &Reference, images: &[Digest], now: i64) -> Result<Digest> {
         let mut listed = Vec::new();
         for id in images {
             let (image, descriptor, _) = self.get_with_manifest(&id.to_string())?;
@@ -199,6 +200,6 @@ impl Store {
         let index = Index::write(&listed)?;
         let _lease = self.lease([Digest::sha256(&index)]);
         let root = self.content.put(&index)?;
-        self.tag_manifest(name, root, now)
+        self.tag_manifest(writer, name, root, now)
     }
 }

@@ -10,7 +10,7 @@ use oci::reference::Reference;
 
 use super::{Image, Store};
 use crate::archive::LimitedReader;
-use crate::catalog::ImageRecord;
+use crate::catalog::{ImageRecord, Writer};
 use crate::content::{ContentStore, compute_diff, ingest};
 use crate::error::{Error, Result};
 use crate::hashing::drain;
@@ -34,6 +34,7 @@ pub struct TagInfo {
     pub pulled: bool,
     /// When the tag was set, in seconds since the Unix epoch.
     pub tagged_at: i64,
+    pub writer: Writer,
 }
 
 /// A fully downloaded image that is ready to be added to the catalog.
@@ -168,16 +169,20 @@ impl Store {
         let catalog = self.catalog.lock();
         let tag = name.to_string();
         let record = catalog.get(&catalog.by_name(&tag)?)?;
-        let repo_digests = record.digests_of(name);
-        let pulled = !repo_digests.is_empty();
+        let pulled = record.pulled_tags.get(&tag).copied();
 
         // Prefer the registry's index if it is stored, because registries serve that digest and nodes of other
         // architectures need it. If no registry has the image under this name, use the original manifest digest, even
         // if the image was recompressed for a push under another name.
         let first = record.previous_manifests.first().unwrap_or(&record.manifest).digest;
-        let stored = || repo_digests.into_iter().find(|digest| self.complete_manifest(digest).is_some());
+        let stored = || pulled.filter(|digest| self.complete_manifest(digest).is_some());
         let digest = record.whole.get(&tag).copied().or_else(stored).unwrap_or(first);
-        Some(TagInfo { digest, pulled, tagged_at: record.tagged_at(&tag) })
+        Some(TagInfo {
+            digest,
+            pulled: pulled.is_some(),
+            tagged_at: record.tagged_at(&tag),
+            writer: record.writer(&tag),
+        })
     }
 
     /// Returns the manifest or index `digest` for serving to other nodes, provided that it belongs to a stored image
@@ -211,7 +216,8 @@ impl Store {
     /// Returns the platforms that the manifest or index `digest` supports. The list is empty if the image is not
     /// stored.
     pub fn platforms(&self, digest: &Digest) -> Vec<Platform> {
-        let (Ok(image), Some(document)) = (self.by_digest(digest), self.document(digest)) else { return Vec::new() };
+        let image = self.images_with(digest).unwrap_or_default().pop();
+        let (Some(image), Some(document)) = (image, self.document(digest)) else { return Vec::new() };
         match platforms(&document) {
             listed if !listed.is_empty() => listed,
             _ => vec![image.config.platform()],
@@ -234,15 +240,16 @@ impl Store {
             catalog.add_digest(name, digest, &image.id);
             if name.digest().is_none() {
                 catalog.tag(name, &image.id, now)?;
+                catalog.set_pulled(name, digest, &image.id);
             }
             Ok(before != Some(image.id))
         })
     }
 
-    /// Records that a registry has the image `id` as `name@digest`.
+    /// Records that an admin has pushed the tag `name` of the image `id`, and that the registry has it as `digest`.
     pub fn record_repo_digest(&self, name: &Reference, digest: Digest, id: &Digest) -> Result<()> {
         self.update_catalog(|catalog| {
-            catalog.add_digest(name, digest, id);
+            catalog.set_pulled(name, digest, id);
             Ok(())
         })
     }

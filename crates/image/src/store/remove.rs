@@ -7,7 +7,7 @@ use model::rfc3339;
 use oci::{Digest, chain_ids};
 
 use super::Store;
-use crate::catalog::{EvictionCandidate, ImageRecord, ImageUsers, PruneOptions, Removal};
+use crate::catalog::{EvictionCandidate, ImageRecord, ImageUsers, PruneOptions, Removal, Writer};
 use crate::error::Result;
 
 /// The result of `image prune`.
@@ -32,11 +32,28 @@ impl Store {
     /// # Errors
     /// Returns the errors of [`crate::catalog::Catalog::remove`], or [`crate::Error::Io`].
     pub fn remove(&self, text: &str, force: bool, users: impl FnOnce() -> ImageUsers) -> Result<Vec<Removal>> {
+        self.remove_as(Writer::Admin, text, force, users)
+    }
+
+    /// Like [`Store::remove`], on behalf of `writer`. A deployer must name a tag.
+    ///
+    /// # Errors
+    /// Also returns [`crate::Error::AdminTag`].
+    pub fn remove_as(
+        &self,
+        writer: Writer,
+        text: &str,
+        force: bool,
+        users: impl FnOnce() -> ImageUsers,
+    ) -> Result<Vec<Removal>> {
         let trash = self.trash();
         let _alone = self.gc_lock.write();
         let users = users();
         let retains_index = self.catalog.lock().top_digest(text).is_some();
-        let removals = self.update_catalog(|catalog| catalog.remove(text, &users, force))?;
+        let removals = self.update_catalog(|catalog| {
+            catalog.check_writer(text, writer)?;
+            catalog.remove(text, &users, force)
+        })?;
         if retains_index || removals.iter().any(|removal| matches!(removal, Removal::Deleted(_))) {
             self.sweep(&BTreeSet::new(), &trash)?;
         }

@@ -554,7 +554,10 @@ fn build_cannot_store_a_config_that_is_too_large_to_read() {
     let (_dir, store) = open();
     let entry = oci::manifest::History { created_by: Some("x".repeat(1 << 20)), ..Default::default() };
     let config = |entries| ImageConfig { history: vec![entry.clone(); entries], ..ImageConfig::default() };
-    assert!(matches!(store.finish_build(&config(8), &[], &[], NOW), Err(Error::Oci(oci::Error::TooLarge { .. }))));
+    assert!(matches!(
+        store.finish_build(Writer::Admin, &config(8), &[], &[], NOW),
+        Err(Error::Oci(oci::Error::TooLarge { .. }))
+    ));
     assert!(is_empty(&store));
-    store.finish_build(&config(1), &[], &[], NOW).unwrap();
+    store.finish_build(Writer::Admin, &config(1), &[], &[], NOW).unwrap();
 }

@@ -98,7 +98,7 @@ pub use proxy::{Proxies, TunnelDialer, masked_proxy_env};
 pub use pull::PullRequest;
 #[cfg(target_os = "linux")]
 pub use push::PushRequest;
-pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
+pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
 pub use web::{WebClient, WebError};
 
 use oci::Digest;

@@ -200,8 +200,8 @@ impl Registries {
         }
     }
 
-    /// Resolves the tag of `name` on `managers`. If they disagree, prefers an image that was built, loaded or copied to
-    /// a manager over a pulled image, and then the most recently tagged image.
+    /// Resolves the tag of `name` on `managers`. If they disagree, prefers an admin's tag, then an image that was
+    /// built, loaded or copied to a manager over a pulled image, and then the most recently tagged image.
     ///
     /// The responses cannot be verified, so each [`Peer::config`] must require a manager's certificate.
     pub async fn resolve_on_managers(&self, name: &Reference, managers: &[Peer]) -> Option<TagInfo> {
@@ -210,7 +210,7 @@ impl Registries {
         let known: Vec<TagInfo> = responses.map(|(_, known)| known).collect().await;
         // Images of the cluster registry are replicated between managers, so how a manager obtained one is irrelevant.
         let is_local = |known: &TagInfo| !known.pulled && name.domain() != CLUSTER_DOMAIN;
-        known.into_iter().max_by_key(|known| (is_local(known), known.tagged_at, known.digest))
+        known.into_iter().max_by_key(|known| (known.writer, is_local(known), known.tagged_at, known.digest))
     }
 
     /// Returns the image ID for `name`, which must have a digest, by fetching its manifest from other nodes.

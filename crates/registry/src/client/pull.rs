@@ -15,7 +15,7 @@ use super::multi_source::LayerSources;
 use super::progress::{Event, LayerState, Reporter, TransferResult};
 use super::repository::{Document, Repository};
 use super::select_platform::{ManifestSelector, SelectedManifest};
-use super::{Credentials, Error, Registries, Result};
+use super::{Credentials, Error, Registries, Requester, Result};
 
 /// The parameters of a pull.
 #[derive(Clone, Debug)]
@@ -247,11 +247,18 @@ impl Pull<'_> {
         let store = Arc::clone(self.store);
         let name = name.clone();
         let now = self.request.now;
+
+        // Others look up the same index, so a deployer must not choose which of its images they find.
+        let is_admin = self.registries.egress.requester == Requester::Operator;
+        let recorded =
+            if is_admin || self.request.platform == Platform::host() { digest } else { document.descriptor.digest };
+
         blocking("tagging an image", move || {
             store.put_document(&document.bytes)?;
             store.put_document(&config_bytes)?;
             let manifest = &document.descriptor;
-            let changed = store.add_pulled(PulledImage { image: &image, manifest, sizes, name: &name, digest }, now)?;
+            let changed =
+                store.add_pulled(PulledImage { image: &image, manifest, sizes, name: &name, digest: recorded }, now)?;
             Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
         })
         .await

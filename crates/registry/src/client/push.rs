@@ -20,7 +20,7 @@ use super::progress::{Event, LayerState, Reporter, TransferResult};
 use super::pull::blocking;
 use super::repository::{Document, Repository};
 use super::upload::BlobUpload;
-use super::{Credentials, Error, Registries, Result, http, retry};
+use super::{Credentials, Error, Registries, Requester, Result, http, retry};
 
 /// Size in bytes of one chunk of the request body.
 const CHUNK_SIZE: usize = 128 << 10;
@@ -173,8 +173,10 @@ impl Push<'_> {
         let size = document.descriptor.size;
         self.repository.put_manifest(name, &document).await?;
         let store = Arc::clone(self.store);
-        let reference = self.reference.clone();
-        if store.resolve(tag) == Some(id) {
+        let reference = tag.parse::<Reference>()?;
+
+        // A deployer can push to the name of an admin's local tag, which the registry must not control afterwards.
+        if self.registries.egress.requester == Requester::Operator && store.resolve(tag) == Some(id) {
             blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
         }
 

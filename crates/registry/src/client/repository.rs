@@ -9,7 +9,7 @@ use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LO
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
 #[cfg(target_os = "linux")]
-use image::catalog::{ClusterTags, TagRecord};
+use image::catalog::{ClusterTags, TagRecord, Writer};
 #[cfg(target_os = "linux")]
 use image::store::TagInfo;
 use oci::Digest;
@@ -42,6 +42,8 @@ pub const ALL_PLATFORMS: &str = "all";
 pub const DIGEST_PARAM: &str = "digest";
 /// The query parameter with the time at which a tag was set or removed, in seconds since the Unix epoch.
 pub const SINCE_PARAM: &str = "since";
+/// The query parameter that marks a replicated tag or removal as a deployer's.
+pub const DEPLOYER_PARAM: &str = "deployer";
 /// Timeout for another manager to replicate an image.
 const REPLICATE_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Timeout for another manager to remove a tag.
@@ -49,6 +51,8 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Node-to-node response header that marks an image as pulled from a registry. The tag may have moved in that registry
 /// since the pull.
 pub const PULLED_HEADER: HeaderName = HeaderName::from_static("orca-pulled");
+/// Node-to-node response header that marks a tag as written by a deployer.
+pub const DEPLOYER_HEADER: HeaderName = HeaderName::from_static("orca-deployer");
 /// Node-to-node header with the time at which the image was tagged, in seconds since the Unix epoch.
 pub const NAMED_AT_HEADER: HeaderName = HeaderName::from_static("orca-named-at");
 /// Maximum number of names in a list of tags or repositories.
@@ -170,6 +174,10 @@ impl Repository {
     pub async fn replicate_tag(&self, tag: &str, record: &TagRecord) -> Result<()> {
         let mut url = self.url(&format!("manifests/{tag}")).await?;
         url.query_pairs_mut().append_pair(SINCE_PARAM, &record.since.to_string());
+        if record.writer == Writer::Deployer {
+            url.query_pairs_mut().append_pair(DEPLOYER_PARAM, "true");
+        }
+
         let (method, name, timeout) = match record.digest {
             Some(digest) => {
                 url.query_pairs_mut().append_pair(DIGEST_PARAM, &digest.to_string());
@@ -223,7 +231,8 @@ impl Repository {
                     reason: "the response has no digest".to_owned(),
                 })?;
                 let tagged_at = header(&NAMED_AT_HEADER).and_then(|at| at.parse().ok()).unwrap_or_default();
-                Ok(Some(TagInfo { digest, pulled: header(&PULLED_HEADER).is_some(), tagged_at }))
+                let writer = if header(&DEPLOYER_HEADER).is_some() { Writer::Deployer } else { Writer::Admin };
+                Ok(Some(TagInfo { digest, pulled: header(&PULLED_HEADER).is_some(), tagged_at, writer }))
             }
             _ => Err(self.http.status_error("HEAD", &url, response).await),
         }

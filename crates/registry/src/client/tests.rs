@@ -585,7 +585,7 @@ async fn copy_keeps_all_platforms_and_pull_keeps_one() {
     // Another manager fetches all platforms, and releases them when the last tag is removed.
     let node = registries.node_client(&dialer, &name).unwrap();
     let leases = copy::fetch_all_platforms(&node, &second, &top).await.unwrap();
-    second.tag_manifest(&name, top, 7).unwrap();
+    second.tag_manifest(image::catalog::Writer::Admin, &name, top, 7).unwrap();
     drop(leases);
     second.tag("registry.orca/app:1", &name, 8).unwrap();
     assert_eq!((platforms_present(&second), second.published()[&name.to_string()].digest), ([true; 2], Some(top)));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use image::catalog::Writer;
 use image::store::{Lease, Store};
 use image::{Error, Result};
 use oci::Digest;
@@ -159,7 +160,7 @@ impl LocalServer {
             }
             TagOrDigest::Tag(tag) => {
                 let name: Reference = format!("{repository}:{tag}").parse()?;
-                let id = store.tag_manifest(&name, store.put_document(&bytes)?, now)?;
+                let id = store.tag_manifest(Writer::Admin, &name, store.put_document(&bytes)?, now)?;
                 Ok(Some((name, id)))
             }
         })

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, Method, StatusCode, header};
+use image::catalog::Writer;
 use image::store::Store;
 use oci::Digest;
 use oci::reference::{CLUSTER_DOMAIN, Reference};
@@ -15,7 +16,9 @@ use tokio::sync::Semaphore;
 
 use super::response::{self, HttpResponse, with_header};
 use super::route::{self, ByteRange, Route, RouteError, TagOrDigest};
-use crate::client::repository::{ALL_PLATFORMS, NAMED_AT_HEADER, NAMESPACE_PARAM, PLATFORM_PARAM, PULLED_HEADER};
+use crate::client::repository::{
+    ALL_PLATFORMS, DEPLOYER_HEADER, NAMED_AT_HEADER, NAMESPACE_PARAM, PLATFORM_PARAM, PULLED_HEADER,
+};
 
 /// Maximum number of requests that access the disk concurrently.
 const MAX_CONCURRENT: usize = 64;
@@ -155,7 +158,10 @@ fn serve_from_store(
             };
             let Some(bytes) = store.served_manifest(&known.digest) else { return response::manifest_unknown() };
             let response = response::manifest(method, bytes, &known.digest);
-            let response = with_header(response, NAMED_AT_HEADER, &known.tagged_at.to_string());
+            let mut response = with_header(response, NAMED_AT_HEADER, &known.tagged_at.to_string());
+            if known.writer == Writer::Deployer {
+                response = with_header(response, DEPLOYER_HEADER, "true");
+            }
             if known.pulled { with_header(response, PULLED_HEADER, "true") } else { response }
         }
     }
