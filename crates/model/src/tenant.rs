@@ -40,8 +40,6 @@ impl ImageOwners {
 #[derive(Debug, Clone, Default)]
 pub struct Tenant {
     pub images: ImageOwners,
-    /// The user's canonical tags that it may not change, because a service beyond its control uses them.
-    pub reserved_tags: BTreeSet<String>,
     /// For each of the user's stacks, the quota of its builds, or the reason why it may not build on this manager.
     pub builds: BTreeMap<String, Result<Quota, String>>,
 }

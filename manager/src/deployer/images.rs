@@ -2,24 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use model::confinement::CONFINED_LABEL;
 use model::grants::{Quota, command};
 use model::tenant::{ImageOwners, Tenant};
 use model::{NodeId, ServiceSpec};
 use oci::Reference;
 
 use super::ownership::known_stacks;
-use super::{Forbidden, Scope, Verdict, container, network};
+use super::{Forbidden, Scope, Verdict};
 use crate::state::State;
 
 /// Describes the user of `stacks` to the manager `node`.
 pub fn tenant(state: &State, stacks: &BTreeSet<String>, node: NodeId) -> Tenant {
     let images = owners(state, stacks);
-    Tenant {
-        reserved_tags: reserved_tags(state, &images),
-        builds: stacks.iter().map(|stack| (stack.clone(), build_quota(state, stack, node))).collect(),
-        images,
-    }
+    Tenant { builds: stacks.iter().map(|stack| (stack.clone(), build_quota(state, stack, node))).collect(), images }
 }
 
 /// Checks that a service of `stack` names no image of another stack, except one that an admin has given to `stack`.
@@ -37,33 +32,6 @@ fn owners(state: &State, own: &BTreeSet<String>) -> ImageOwners {
     let known = BTreeSet::from_iter(known_stacks(state).chain(state.grants.keys().map(String::as_str)));
     let others = known.into_iter().filter(|stack| !own.contains(*stack));
     ImageOwners { own: own.clone(), others: others.map(str::to_owned).collect() }
-}
-
-fn reserved_tags(state: &State, owners: &ImageOwners) -> BTreeSet<String> {
-    let deployed = state.service_specs().flat_map(|spec| spec.images().map(move |image| (spec, image)));
-    // A rollback restores the digest of a release, so it follows only the tags that have none.
-    let released = state.release_specs().flat_map(|spec| spec.images().map(move |image| (spec, image)));
-
-    let mut reserved = BTreeSet::new();
-    for (spec, image) in deployed.chain(released.filter(|(_, image)| !image.contains('@'))) {
-        let (tag, is_pinned) = image.split_once('@').map_or((image, false), |(tag, _)| (tag, true));
-        if let Ok(tag) = tag.parse::<Reference>()
-            && owners.own_stack(&tag.familiar_name()).is_some()
-            && !may_supply(owners, spec, is_pinned)
-        {
-            reserved.insert(tag.with_default_tag().to_string());
-        }
-    }
-    reserved
-}
-
-/// Returns whether the user may decide what a tag in `spec` means. Without a digest, the next task would run the new
-/// image, so it must be confined.
-fn may_supply(owners: &ImageOwners, spec: &ServiceSpec, is_pinned: bool) -> bool {
-    let Some(stack) = spec.owning_stack().filter(|stack| owners.own.contains(*stack)) else { return false };
-    let is_isolated =
-        container::check(&spec.container, stack).and_then(|()| network::check_mode(&spec.network)).is_ok();
-    is_isolated && (is_pinned || spec.labels.contains_key(CONFINED_LABEL))
 }
 
 fn build_quota(state: &State, stack: &str, node: NodeId) -> Result<Quota, String> {

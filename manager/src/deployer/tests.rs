@@ -103,18 +103,6 @@ fn images_of_other_stacks_cannot_be_run_or_mounted() {
 }
 
 #[test]
-fn tags_that_other_services_use_are_reserved() {
-    let mut world = TestCluster::new(1);
-    let mut other = other_stack();
-    other.services[0].container.image = "shop_base:1".into();
-    world.up(other).unwrap();
-    deploy(&mut world, stack([web(|it| it.container.image = "shop_web".into())])).unwrap();
-
-    let found = tenant(&world.state, &[STACK.into()].into(), model::NodeId::from_random(1));
-    assert_eq!(Vec::from_iter(found.reserved_tags), ["docker.io/library/shop_base:1"]);
-}
-
-#[test]
 fn deployer_deploys_rolls_back_and_removes_its_stack() {
     let mut world = cluster();
     for image in ["one", "two"] {
