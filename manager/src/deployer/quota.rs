@@ -49,12 +49,15 @@ fn check_total(before: &State, after: &State, stack: &str, resource: Resource, l
     }
 
     let cause = new.into_iter().max_by_key(|(object, used)| used.saturating_sub(old.get(object).copied().unwrap_or(0)));
+    // Stored bytes vary with small edits and rotated secrets, so an exact quota would soon be too small.
+    let room = if resource == Resource::StoredBytes { needed / 4 } else { 0 };
+    let suggested = resource.format(needed.saturating_add(room));
     let needed = resource.format(needed);
     let text = format!("stack {stack} would exceed its {resource} quota of {} with {needed}", resource.format(limit));
     Err(Refusal::NotGranted {
         object: cause.map_or_else(|| format!("stack {stack}"), |(object, _)| object),
         setting: Forbidden::new(attributes(resource), text),
-        command: command(stack, resource.as_str(), &needed),
+        command: command(stack, resource.as_str(), &suggested),
     })
 }
 
@@ -190,17 +193,13 @@ fn file_bytes(spec: &impl Object, payload: usize) -> u64 {
 }
 
 /// History is charged in advance, so that an update that makes nothing larger does not increase the usage.
+/// The specs that old tasks actually retain have their own limit (ADR 92).
 fn service_bytes(state: &State, service: &Service) -> u64 {
-    let mut older = BTreeMap::from_iter(state.tasks_of(service.id).map(|task| (task.spec_version, &task.spec)));
-    older.remove(&service.spec_version);
-    let older = older.into_values().map(|spec| blocks(size::of_task(spec)));
-
-    let current = spec_bytes(&service.spec);
-    let specs = current + sum(older.chain(service.previous_spec().map(spec_bytes)));
+    let largest = active_specs(service).map(spec_bytes).max().unwrap_or_else(|| spec_bytes(&service.spec));
 
     let runs = service.spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history));
     let finished_tasks = runs.saturating_mul(slots(state, service, &service.spec));
-    specs.max(current * SPEC_COPIES).saturating_add(finished_tasks.saturating_mul(BLOCK_BYTES))
+    (largest * SPEC_COPIES).saturating_add(finished_tasks.saturating_mul(BLOCK_BYTES))
 }
 
 /// Charges for a full history, in which no release is smaller than the newest.

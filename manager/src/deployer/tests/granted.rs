@@ -193,6 +193,19 @@ fn stack_above_its_quota_can_be_updated_shrunk_and_removed() {
 }
 
 #[test]
+fn specs_of_old_tasks_do_not_increase_the_stored_bytes() {
+    let mut world = TestCluster::new(1);
+    deploy_web(&mut world, |it| it.mode = replicas(12)).unwrap();
+    world.finish();
+    let used = usage(&world.state, STACK, Resource::StoredBytes);
+
+    for (task, version) in world.state.tasks.clone().values().zip(1000..) {
+        world.state.put_task(model::Task { spec_version: version, ..model::Task::clone(task) });
+    }
+    assert_eq!(usage(&world.state, STACK, Resource::StoredBytes), used);
+}
+
+#[test]
 fn memory_quota_counts_serving_revisions_and_stopping_tasks() {
     let mut world = TestCluster::new(1);
     let sized = |count: u32, mebibytes: u64| {
