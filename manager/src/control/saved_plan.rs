@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use api::control::{ApplyPlanResponse, ApplyStackRequest, PlanKind, PlanResponse, PlanStep, SavedPlan, ServicePlan};
+use api::control::{
+    ApplyPlanResponse, ApplyStackRequest, PlanAction, PlanKind, PlanResponse, PlanStep, SavedPlan, ServicePlan,
+};
 use model::RootCa;
 use prost::Message;
 use ring::hmac;
@@ -125,6 +127,9 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
 fn without_placement(service: &ServicePlan) -> ServicePlan {
     let mut service = service.clone();
     for task in &mut service.tasks {
+        if task.action() == PlanAction::Moved {
+            task.set_action(PlanAction::Replaced);
+        }
         task.from.clear();
         task.to.clear();
         task.pending_reason.iter_mut().for_each(String::clear);
@@ -189,6 +194,17 @@ mod tests {
 
         assert_eq!(drift(services("b", None)).len(), 0);
         assert_eq!(drift(services("", Some("no node has enough memory".into()))).len(), 1);
+    }
+
+    #[test]
+    fn replacement_on_another_node_is_no_drift() {
+        let compared = |action: PlanAction| {
+            let tasks = vec![TaskPlan { action: action.into(), ..TaskPlan::default() }];
+            without_placement(&ServicePlan { tasks, ..ServicePlan::default() })
+        };
+
+        assert_eq!(compared(PlanAction::Moved), compared(PlanAction::Replaced));
+        assert_ne!(compared(PlanAction::Moved), compared(PlanAction::Stopped));
     }
 
     #[test]
