@@ -11,6 +11,7 @@ use http::{Method, StatusCode, Uri};
 use image::catalog::{ImageUsers, TagRecord, Writer, missed_updates};
 use image::store::TagInfo;
 use image::{Store, Unpacker};
+use oci::manifest::{Descriptor, Platform, declared_media_type};
 use oci::reference::CLUSTER_DOMAIN;
 use oci::{Digest, Reference};
 use registry::server::peer::CallerRole;
@@ -54,6 +55,25 @@ impl ImageSources {
         let own = if self.peers().is_manager() { resolve_locally(store, name).await } else { None };
         let others = self.resolve_on_managers(name).await;
         own.into_iter().chain(others).max_by_key(|known| (known.writer, known.tagged_at, known.digest))
+    }
+
+    /// Returns the descriptor and the platforms of an image in the cluster registry, if a manager has it.
+    pub async fn describe_cluster_image(
+        &self,
+        store: &Arc<Store>,
+        name: &Reference,
+    ) -> Option<(Descriptor, Vec<Platform>)> {
+        let digest = match name.digest() {
+            Some(digest) => *digest,
+            None => self.resolve_cluster_tag(store, &name.clone().with_default_tag()).await?.digest,
+        };
+
+        let store = store.clone();
+        let lookup = move || Ok((store.served_manifest(&digest), store.platforms(&digest)));
+        if let Ok((Some(bytes), platforms)) = blocking("inspecting an image", lookup).await {
+            return Some((Descriptor::new(&declared_media_type(&bytes), digest, bytes.len() as u64), platforms));
+        }
+        self.registries().describe_on_peers(&name.at_digest(digest), &self.peers().managers()).await
     }
 
     /// Pushes a local image, with all its platforms, to the cluster registry by replicating it to the other managers.

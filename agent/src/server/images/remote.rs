@@ -13,6 +13,7 @@ use url::Url;
 
 use super::registry::credentials;
 use super::server::ImagesService;
+use crate::images::is_cluster_image;
 use crate::{Error, Result};
 
 fn remote_ref(name: &str, login: Option<wire::Credentials>) -> Result<RemoteRef> {
@@ -24,7 +25,17 @@ pub async fn inspect_distribution(
     request: wire::InspectDistributionRequest,
 ) -> Result<wire::InspectDistributionResponse, Status> {
     let remote = remote_ref(&request.reference, request.credentials)?;
-    let (descriptor, platforms) = service.registries().describe(&remote).await.map_err(Error::from)?;
+    let name = &remote.reference;
+    let (descriptor, platforms) = if is_cluster_image(name) {
+        service.access().check_read(name)?;
+        let node = service.node();
+        let found = node.image_sources.describe_cluster_image(&node.images, name).await;
+        found
+            .ok_or_else(|| Status::not_found(format!("no manager has the image {}: push it there", name.familiar())))?
+    } else {
+        service.registries().describe(&remote).await.map_err(Error::from)?
+    };
+
     let platform = |Platform { os, architecture, variant }| wire::ImagePlatform { os, architecture, variant };
     Ok(wire::InspectDistributionResponse {
         media_type: descriptor.media_type,

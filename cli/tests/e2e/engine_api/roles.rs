@@ -122,6 +122,7 @@ fn deployer_cannot_use_or_replace_a_registry_on_the_node() {
     let image = format!("127.0.0.1:5000/app@sha256:{}", "a".repeat(64));
 
     assert_fails(curl(&node, &ci, "/distribution/127.0.0.1:5000/app:1/json", &[]), "--deployer-registry");
+    assert_fails(curl(&node, &ci, "/distribution/registry.orca/shop/no:1/json", &[]), "no manager has the image");
     assert_fails(orca(&format!("pull {image}")), "--deployer-registry");
 
     let flags = "--detach --no-resolve-image --name shop_app --label com.docker.stack.namespace=shop -p 5000:80";

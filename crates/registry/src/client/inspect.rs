@@ -4,13 +4,15 @@ use http::header::ACCEPT;
 use http::{Method, StatusCode};
 use oci::Digest;
 use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, platforms};
-use oci::reference::DEFAULT_DOMAIN;
+use oci::reference::{DEFAULT_DOMAIN, Reference};
 use serde::Deserialize;
 use url::Url;
 
 use super::endpoint::{authority, display_url};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES};
-use super::repository::Document;
+use super::peer_selection::Search;
+use super::peers::Peer;
+use super::repository::{ALL_PLATFORMS, Document, Repository};
 use super::retry::with_retries;
 use super::{Error, Registries, RemoteRef, Result};
 
@@ -62,15 +64,19 @@ impl Registries {
     /// Returns the descriptor of the manifest or index of `remote`, and the platforms that the image supports.
     pub async fn describe(&self, remote: &RemoteRef) -> Result<(Descriptor, Vec<Platform>)> {
         let (repository, document) = self.find_manifest(&remote.reference, remote.credentials.as_ref()).await?;
-        if document.descriptor.is_index() {
-            return Ok((document.descriptor, platforms(&document.bytes)));
+        describe_document(&repository, &remote.reference, document).await
+    }
+
+    /// Describes `name`, which must have a digest, like [`describe`](Self::describe), but asks only the `peers`.
+    pub async fn describe_on_peers(&self, name: &Reference, peers: &[Peer]) -> Option<(Descriptor, Vec<Platform>)> {
+        let digest = name.digest()?.to_string();
+        for holder in self.find_sources(name, peers, ALL_PLATFORMS, &Search::default()).await.0 {
+            let Ok(document) = holder.manifest(&digest).await else { continue };
+            if let Ok(found) = describe_document(&holder, name, document).await {
+                return Some(found);
+            }
         }
-        let name = remote.reference.familiar();
-        let manifest = Manifest::parse(&name, &document.bytes)?;
-        let config = repository.document(&manifest.config).await.map_err(|error| error.for_pull(&remote.reference))?;
-        // The config of an artifact has no platform.
-        let config = ImageConfig::parse(&name, &config).ok();
-        Ok((document.descriptor, config.iter().map(ImageConfig::platform).collect()))
+        None
     }
 
     /// Searches the registry of `remote`, using the repository path in `remote` as the search term. Uses the registry's
@@ -136,4 +142,20 @@ impl Registries {
         })
         .await
     }
+}
+
+async fn describe_document(
+    repository: &Repository,
+    reference: &Reference,
+    document: Document,
+) -> Result<(Descriptor, Vec<Platform>)> {
+    if document.descriptor.is_index() {
+        return Ok((document.descriptor, platforms(&document.bytes)));
+    }
+    let name = reference.familiar();
+    let manifest = Manifest::parse(&name, &document.bytes)?;
+    let config = repository.document(&manifest.config).await.map_err(|error| error.for_pull(reference))?;
+    // The config of an artifact has no platform.
+    let config = ImageConfig::parse(&name, &config).ok();
+    Ok((document.descriptor, config.iter().map(ImageConfig::platform).collect()))
 }
