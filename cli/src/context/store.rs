@@ -143,7 +143,7 @@ impl Store {
         write(&self.context_path(&context.name), context)
     }
 
-    /// Overwrites an existing context.
+    /// Saves a context, and overwrites any that has its name.
     pub fn update(&self, context: &Context) -> Result<()> {
         validate_name(&context.name)?;
         write(&self.context_path(&context.name), context)

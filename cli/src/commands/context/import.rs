@@ -12,6 +12,9 @@ use crate::error::Result;
 /// Arguments of `orca context import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
+    /// Replace the context if it exists
+    #[arg(long)]
+    replace: bool,
     /// Name for the imported context
     name: String,
     /// File to read, a directory from `orca user create`, or - for STDIN
@@ -20,6 +23,10 @@ pub struct ImportArgs {
 
 pub fn import_context(store: &Store, args: ImportArgs) -> Result<()> {
     let context = archive::import(&args.name, &args.file)?;
-    store.add(&context)?;
+    if args.replace {
+        store.update(&context)?;
+    } else {
+        store.add(&context)?;
+    }
     print_success(&args.name, "Successfully imported context")
 }

@@ -38,5 +38,5 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         let _ = client::users::revoke(&mut client, name, false).await;
         return Err(error);
     }
-    bundle.print("Created")
+    bundle.print("Created", "orca context import")
 }

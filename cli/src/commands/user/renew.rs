@@ -29,5 +29,5 @@ pub async fn renew(host: &DaemonTarget, RenewArgs { name, overlap, bundle }: Ren
     let request = RenewUserRequest { name, certificate: Some(certificate), overlap: overlap.map(nanos) };
     let reply = client::users::renew(&mut client, request).await.inspect_err(|_| bundle.discard())?;
     bundle.write(reply)?;
-    bundle.print("Renewed")
+    bundle.print("Renewed", "orca context import --replace")
 }
