@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 
 use api::rejected_setting::RejectedSetting;
 use model::confinement::CONFINED_LABEL;
-use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
+use model::{STACK_LABEL, ServiceId, ServiceSpec, TaskId, Timestamp};
 
 pub use self::container::check as check_container;
 pub use self::images::tenant;
@@ -38,6 +38,8 @@ pub enum Refusal {
     AdminOnly,
     #[error("{object} is outside the stacks that you may change ({stacks})")]
     OutOfScope { object: String, stacks: String },
+    #[error("{object} would be outside the stacks that you may change; add `--label {label}`")]
+    Unlabeled { object: String, label: String },
     #[error("{object}: a deployer cannot use {setting}; remove the setting, or ask an admin to deploy it")]
     Setting { object: String, setting: Forbidden },
     #[error("{object} uses or can roll back to {setting}, so only an admin can change it; you can remove it")]
@@ -70,6 +72,7 @@ impl Refusal {
             | Self::NotGranted { object, setting, .. }
             | Self::AdminService { object, setting } => (object, setting.attributes, setting.value.as_str()),
             Self::OutOfScope { object, .. }
+            | Self::Unlabeled { object, .. }
             | Self::Unprefixed { object, .. }
             | Self::ReservedName { object, .. }
             | Self::NotShared { object, .. }
@@ -126,7 +129,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
             apply.stack.services.iter_mut().try_for_each(|spec| confine(state, scope, spec))
         }
         Command::RemoveStack { stack, .. } | Command::RollbackStack { stack, .. } => scope.check_stack(stack),
-        Command::CreateService { spec, .. } => confine(state, scope, spec),
+        Command::CreateService { spec, .. } => check_new(scope, &**spec).and_then(|()| confine(state, scope, spec)),
         Command::UpdateService { service, spec, .. } => {
             check_service(service).and_then(|()| confine(state, scope, spec))
         }
@@ -139,9 +142,9 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         Command::SetIntent { tasks, .. } => {
             tasks.iter().filter_map(|id| state.tasks.get(id)).try_for_each(|task| check_service(&task.service))
         }
-        Command::CreateSecret { spec, .. } => scope.check(Some(&**spec)),
-        Command::CreateConfig { spec, .. } => scope.check(Some(&**spec)),
-        Command::CreateNetwork { spec, .. } => scope.check(Some(&**spec)),
+        Command::CreateSecret { spec, .. } => check_new(scope, &**spec),
+        Command::CreateConfig { spec, .. } => check_new(scope, &**spec),
+        Command::CreateNetwork { spec, .. } => check_new(scope, &**spec),
         Command::UpdateSecret { secret, .. } | Command::WithdrawSecret { secret, .. } => {
             scope.check(state.secret(*secret).map(|it| &it.spec))
         }
@@ -151,6 +154,17 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         Command::WithdrawNetwork { network } => scope.check(state.networks.get(&*network).map(|it| &it.spec)),
         _ => Err(Refusal::AdminOnly),
     }
+}
+
+/// Checks that a new object is in scope. If it has no stack, the error suggests the one that fits its name.
+fn check_new(scope: &Scope, object: &impl Object) -> Result<(), Refusal> {
+    if object.stack().is_some() {
+        return scope.check(Some(object));
+    }
+
+    let fitting = scope.0.iter().rfind(|stack| object.name().starts_with(&format!("{stack}_")));
+    let stack = fitting.or(scope.0.first()).map_or("STACK", String::as_str);
+    Err(Refusal::Unlabeled { object: object.describe(), label: format!("{STACK_LABEL}={stack}") })
 }
 
 fn confine(state: &State, scope: &Scope, spec: &mut ServiceSpec) -> Result<(), Refusal> {

@@ -58,6 +58,13 @@ fn shared_things_need_the_grant_that_the_refusal_names() {
 }
 
 #[test]
+fn refusal_of_an_object_without_a_stack_names_the_label() {
+    let spec = Box::new(model::ConfigSpec { stack: None, ..config("shop_x", "x") });
+    let create = Command::CreateConfig { spec, ids: IdSource::new(77) };
+    assert_denied(run(&mut cluster(), create), "--label com.docker.stack.namespace=shop");
+}
+
+#[test]
 fn suggested_command_is_safe_to_paste() {
     let command = model::grants::command(STACK, "route", "a.test/'$(id)");
     assert_eq!(command, r"orca stack grant shop --route 'a.test/'\''$(id)'");
