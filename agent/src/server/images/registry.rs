@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::image as wire;
-use image::catalog::Writer;
+use image::store::TagInfo;
 use oci::manifest::Platform;
 use oci::reference::DEFAULT_DOMAIN;
 use oci::{Digest, Reference};
@@ -231,7 +231,7 @@ async fn digest_and_platforms(
 
 /// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).
 ///
-/// Prefers an image that was built, loaded or copied on this manager, then such an image on another manager. Otherwise
+/// Prefers the most recently tagged image that was built, loaded or copied on any manager that responds. Otherwise
 /// asks the registry, and falls back to an image that a manager pulled earlier. An admin's tag hides a deployer's.
 async fn resolve_for_cluster(
     service: &ImagesService,
@@ -248,12 +248,8 @@ async fn resolve_for_cluster(
         return Ok(known.ok_or_else(missing)?.digest.into());
     }
 
-    let mut known = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
-    if known.is_none_or(|known| known.pulled || known.writer == Writer::Deployer) {
-        let remote = service.node().image_sources.resolve_on_managers(&name).await;
-        // The last of equal tags wins, which is the local one.
-        known = remote.into_iter().chain(known).max_by_key(|tag| (tag.writer, !tag.pulled));
-    }
+    let local = blocking("looking up an image", move || Ok(store.resolve_tag(&wanted))).await?;
+    let known = preferred_tag(local, service.node().image_sources.resolve_on_managers(&name).await);
 
     if let Some(known) = known.filter(|known| !known.pulled) {
         return Ok(known.digest.into());
@@ -273,6 +269,11 @@ async fn resolve_for_cluster(
         "image {image} was not found on any manager or in its registry: {reason}\n\
          If it was built on a worker, copy it to a manager: orca image copy node:NODE/{image} docker-daemon:{image}"
     )))
+}
+
+/// Chooses between this manager's tag and that of the others. The local one wins within the same second.
+fn preferred_tag(local: Option<TagInfo>, remote: Option<TagInfo>) -> Option<TagInfo> {
+    remote.into_iter().chain(local).max_by_key(|tag| (tag.writer, !tag.pulled, tag.tagged_at))
 }
 
 /// Converts registry credentials from their protobuf form.
@@ -373,7 +374,23 @@ fn layer_state(state: LayerState) -> wire::LayerState {
 
 #[cfg(test)]
 mod tests {
+    use image::catalog::Writer;
+
     use super::*;
+
+    #[test]
+    fn newest_tag_wins_on_every_manager_unless_it_is_pulled_or_a_deployers() {
+        let digest = format!("sha256:{}", "a".repeat(64)).parse().unwrap();
+        let old = TagInfo { digest, pulled: false, tagged_at: 1, writer: Writer::Admin };
+        let new = TagInfo { tagged_at: 2, ..old };
+        let pulled = TagInfo { pulled: true, ..new };
+        let deployers = TagInfo { writer: Writer::Deployer, ..new };
+
+        for (winner, loser) in [(new, old), (old, pulled), (old, deployers)] {
+            assert_eq!(preferred_tag(Some(winner), Some(loser)), Some(winner));
+            assert_eq!(preferred_tag(Some(loser), Some(winner)), Some(winner));
+        }
+    }
 
     #[test]
     fn deployed_digest_belongs_only_to_the_same_tag() {
