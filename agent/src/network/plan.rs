@@ -306,6 +306,7 @@ pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, 
                 .collect(),
             host_access: active.host_access.clone(),
             hairpin: !active.ports.is_empty() || publishes(active, inputs),
+            is_confined: active.confined_to.is_some() && on.network == inputs.bridge.id,
         });
     }
 }

@@ -647,3 +647,14 @@ fn load_balancer_backends_are_capped() {
     plan.validate().unwrap();
     assert_eq!((plan.vips[0].backends.len(), plan.ports[0].backends.len()), (4096, 4096));
 }
+
+#[test]
+fn deployers_container_is_confined_only_on_the_default_bridge() {
+    for stack in [None, Some("shop")] {
+        let container = Sandbox { confined_to: stack.map(String::from), ..sandbox("job", &[(200, 70), (1, 70)]) };
+        let planned = with_inputs(endpoint(EndpointMode::Vip, Vec::new()), container, plan);
+
+        let confined: Vec<_> = planned.attachments.iter().map(|on| on.is_confined).collect();
+        assert_eq!(confined, [stack.is_some(), false]);
+    }
+}

@@ -59,7 +59,7 @@ pub enum Error {
     BridgeNameInUse { name: String },
     /// The kernel cannot filter the frames between the ports of a bridge.
     #[error(
-        "enable_icc=false needs nftables support for bridges (CONFIG_NF_TABLES_BRIDGE), which this kernel lacks: create the network without that option"
+        "isolating a container on a bridge (enable_icc=false, or a deployer's container on the default bridge) needs nftables support for bridges (CONFIG_NF_TABLES_BRIDGE), which this kernel lacks: use an overlay network or a kernel with that support"
     )]
     NoBridgeFiltering,
     /// The host already has a route to the same subnet that Orca did not create.

@@ -249,7 +249,7 @@ impl Network {
     pub fn attach(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
         network.validate()?;
         attachment.validate()?;
-        if network.is_bridge() && network.isolate_containers && !nft::supports_bridge_filtering(&self.node_key) {
+        if network.isolates_port(attachment) && !nft::supports_bridge_filtering(&self.node_key) {
             return Err(Error::NoBridgeFiltering);
         }
         netlink::attach(&self.node_key, network, attachment)

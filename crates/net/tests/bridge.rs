@@ -196,6 +196,51 @@ fn isolated_containers_reach_each_other_only_at_published_ports() {
 }
 
 #[test]
+fn confined_container_reaches_neither_host_ports_nor_neighbours() {
+    with_bridges(|t, mut plan| {
+        plan.attachments[0].is_confined = true;
+        plan.ports.push(port(Protocol::Tcp, 8082, &[(6, 80)]));
+        apply(t, &Network::new(key()), &plan);
+        for (name, port) in [("a", 80), ("b", 80), ("outside", 80), ("host", 53), ("host", 2222)] {
+            t.serve(name, Ipv6Addr::UNSPECIFIED, port);
+        }
+
+        for to in [IpAddr::from(HOST), ip("10.1.0.1").into(), HOST6.into()] {
+            assert_eq!(t.request("a", "tcp", to, 2222), "ConnectionRefusedError", "{to}");
+        }
+        for (from, to, port, server) in [
+            ("a", HOST, 53, "host "),
+            ("a", HOST, 8082, "b "),
+            ("a", OUTSIDE, 80, "outside "),
+            ("b", HOST, 2222, "host "),
+            ("b", HOST, 8081, "a "),
+            ("outside", HOST, 8081, "a "),
+            ("host", ip("10.1.0.5"), 80, "a "),
+        ] {
+            let response = t.request(from, "tcp", to, port);
+            assert!(response.starts_with(server), "from {from} to {to}:{port}: {response}");
+        }
+
+        let [b, host] = ["b", "host"].map(|name| t.listen(name, "[::]:99"));
+        let packets = [
+            "10.1.0.5 10.1.0.6 neighbour",
+            "fd00:1::5 fd00:1::6 neighbour6",
+            "10.1.0.6 10.1.0.1 as-neighbour",
+            "fd00:1::6 fd00:1::1 as-neighbour6",
+            "fe80::5 fd00:1::1 link-local",
+            "fe80::5 ff02::1 multicast",
+        ];
+        for mac in [gateway_mac(&plan), [2, 0x42, 10, 1, 0, 6], [0xff; 6]] {
+            forge(t, mac, &packets);
+        }
+        for (listener, to) in [(b, "10.1.0.6:99"), (host, "10.1.0.1:99")] {
+            t.send("host", "0.0.0.0", to, b"end");
+            assert_eq!(next_datagram(&listener), "end", "{to}");
+        }
+    });
+}
+
+#[test]
 fn gateway_modes_open_container_addresses_only_to_other_machines() {
     with_bridges(|t, mut plan| {
         let [four, six] = ["10.1.0.5", "fd00:1::5"].map(|text| text.parse::<IpAddr>().unwrap());

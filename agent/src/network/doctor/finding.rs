@@ -373,6 +373,7 @@ mod tests {
             default_route_families: vec![Family::V4],
             host_access: net::plan::HostAccess::default(),
             hairpin: false,
+            is_confined: false,
         };
 
         type Change = fn(&mut NetnsState);

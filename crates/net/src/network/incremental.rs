@@ -177,6 +177,7 @@ mod tests {
         (attachment.network, attachment.mac) = (network.id, Some([2, 0, 0, 0, 0, c % 2]));
         attachment.addresses = network.subnets.iter().filter_map(|side| side.subnet.nth(number.into())).collect();
         attachment.host_access.host = number > 40;
+        attachment.is_confined = (5..70).contains(&number);
         attachment.host_access.link.extend((number > 60).then_some(std::net::IpAddr::from([169, 254, 169, 254])));
         NodePlan {
             networks: vec![network.clone()],

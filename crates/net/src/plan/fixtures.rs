@@ -49,6 +49,7 @@ pub(crate) fn attachment(c: u8, n: u8, interface: &str) -> AttachmentPlan {
         default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
         host_access: HostAccess::default(),
         hairpin: false,
+        is_confined: false,
     }
 }
 
@@ -117,13 +118,14 @@ pub(crate) fn sticky_plan() -> NodePlan {
 }
 
 /// Returns the dual-stack fixture with a bridge on the first network and a named bridge with `enable_icc=false` on the
-/// second. The container on both networks has host access.
+/// second. The container on both networks has host access, and the first container is confined.
 pub(crate) fn bridge_plan() -> NodePlan {
     let mut plan = dual_stack_plan();
     plan.networks[0].link = NetworkDriver::Bridge { name: None };
     plan.networks[1].link = NetworkDriver::Bridge { name: Some("br-back".into()) };
     plan.networks[1].isolate_containers = true;
     plan.attachments[1..3].iter_mut().for_each(|on| on.host_access.host = true);
+    plan.attachments[0].is_confined = true;
     plan.vips.clear();
     plan.daemon_ports.insert(2377);
     plan

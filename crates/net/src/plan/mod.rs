@@ -214,6 +214,10 @@ pub struct AttachmentPlan {
     /// to reach its own published ports. It also reflects the container's broadcasts, so it is off otherwise.
     #[serde(default)]
     pub hairpin: bool,
+    /// Whether the container's bridge port is limited to its own source addresses, and cut off from its neighbours and
+    /// from the host's unpublished ports. Ignored on other drivers.
+    #[serde(default)]
+    pub is_confined: bool,
 }
 
 /// The destinations that a container may reach in addition to other containers, published ports and external networks.
@@ -328,6 +332,12 @@ impl NodePlan {
         }
         pairs
     }
+
+    /// Pairs each confined bridge port with each address of `family` that its container has on any network.
+    pub(crate) fn confined_sources(&self, family: Family) -> impl Iterator<Item = (&AttachmentPlan, IpAddr)> {
+        let pairs = self.bridge_ports_with_siblings(self.attachments.iter()).into_iter();
+        pairs.filter(|(port, _)| port.is_confined).filter_map(move |(port, other)| Some((port, other.address(family)?)))
+    }
 }
 
 impl NetworkPlan {
@@ -339,6 +349,11 @@ impl NetworkPlan {
     /// Returns whether the network's containers share a Linux bridge.
     pub const fn is_bridge(&self) -> bool {
         matches!(self.link, NetworkDriver::Bridge { .. })
+    }
+
+    /// Returns whether `attachment` is a bridge port that may send frames only to the host.
+    pub(crate) const fn isolates_port(&self, attachment: &AttachmentPlan) -> bool {
+        self.is_bridge() && (self.isolate_containers || attachment.is_confined)
     }
 
     /// Returns the name that the user chose for the network's bridge.

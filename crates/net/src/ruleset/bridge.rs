@@ -10,6 +10,9 @@
 //! | In the bridge's subnet, or another address of one of its containers | Published ports, the host, external hosts |
 //! | In another container network | Nothing |
 //! | Any other, such as a VPN peer behind a container | The host and external hosts, without masquerading |
+//!
+//! A confined member reaches neither its neighbours nor the host's unpublished ports. Its source address identifies it,
+//! because `bridge_ports` drops its frames from any other address.
 
 use model::NetworkId;
 
@@ -29,6 +32,8 @@ const SAME_BRIDGE: &str = "same_bridge";
 const INTERNAL: &str = "internal_bridges";
 /// The set of (bridge, address) pairs in which a container on the bridge has the address on another network.
 const OTHER_ADDRESSES: &str = "other_addresses";
+/// The set of (bridge, address) pairs in which a container that is confined on the bridge has the address.
+const CONFINED: &str = "confined";
 
 const PREROUTING_CHAIN: &str = "from_bridges";
 /// The chain for replies to clients that connected to a container's own address.
@@ -137,6 +142,7 @@ impl<'a> BridgeRules<'a> {
             set(SAME_BRIDGE, &[Type::IfName, Type::IfName], pairs),
             set(INTERNAL, &[Type::IfName], names(|network| network.internal)),
             set(OTHER_ADDRESSES, &[Type::IfName, Type::Address], self.other_addresses()),
+            set(CONFINED, &[Type::IfName, Type::Address], self.confined_addresses()),
         ];
 
         sets.extend(SourceCheck::ALL.map(|check| {
@@ -158,6 +164,13 @@ impl<'a> BridgeRules<'a> {
             Some(vec![bridge.clone(), Datum::Address(other.address(self.family)?)])
         };
         pairs.filter(|(port, other)| port.network != other.network).filter_map(element)
+    }
+
+    fn confined_addresses(&self) -> impl Iterator<Item = Vec<Datum>> {
+        self.plan.confined_sources(self.family).filter_map(|(port, address)| {
+            let (_, bridge) = self.bridges.iter().find(|(network, _)| network.id == port.network)?;
+            Some(vec![bridge.clone(), Datum::Address(address)])
+        })
     }
 
     pub(super) fn chains(&self, ingress: Option<&IngressRules>) -> Vec<Chain> {
@@ -212,8 +225,10 @@ fn track_from_foreign() -> [Rule; 2] {
 }
 
 fn stays_on_bridge() -> [Rule; 2] {
+    let same_bridge = in_set(&[Field::IifName, Field::OifName], SAME_BRIDGE);
+    let not_confined = not_in_set(&[Field::IifName, Field::Source], CONFINED);
     [
-        rule("stays on the bridge", vec![in_set(&[Field::IifName, Field::OifName], SAME_BRIDGE)], Action::Accept),
+        rule("stays on the bridge", vec![same_bridge, not_confined], Action::Accept),
         rule("internal network has no external access", vec![in_set(&[Field::IifName], INTERNAL)], Action::Drop),
     ]
 }
@@ -272,11 +287,15 @@ fn forward_from_foreign() -> Vec<Rule> {
 }
 
 fn input_from_member() -> Vec<Rule> {
-    vec![
+    let mut rules = vec![
         rule("extra_hosts has host-gateway", vec![host_isolation::has_host_access()], Action::Accept),
         rule("the daemon's ports", vec![Protected::DaemonPort.destination()], Protected::DaemonPort.reject()),
-        rule("the host", Vec::new(), Action::Accept),
-    ]
+    ];
+
+    let confined = in_set(&[Field::IifName, Field::Source], CONFINED);
+    rules.extend(host_isolation::input_rules(&confined, not_in_set(&[Field::IifName], INTERNAL)));
+    rules.push(rule("the host", Vec::new(), Action::Accept));
+    rules
 }
 
 fn input_from_foreign() -> [Rule; 3] {

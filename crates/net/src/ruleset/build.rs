@@ -422,7 +422,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>, proxy_ports: Vec<Rule>) -> Cha
     rules.extend(IDLE_PORTS.either().map(idle));
     rules.extend(proxy_ports);
     rules.extend(bridge::input_dispatch());
-    rules.extend(host_isolation::input_rules(prefix));
+    rules.extend(host_isolation::input_rules(&Match::FromDevices(prefix.into()), in_set(&[Field::Source], "outbound")));
     chain("input", Hook::FilterInput, rules)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A compromised container is already behind the node's firewall. Without these rules it could reach the daemon, and
 //! the addresses at which a cloud provider serves credentials. Containers on overlay networks cannot reach other
-//! services of the host either.
+//! services of the host either, nor can confined containers on a bridge.
 
 use std::net::IpAddr;
 
@@ -129,13 +129,13 @@ pub(super) fn metadata_rule() -> Rule {
     rule("cloud metadata endpoint not listed in extra_hosts", matches, Protected::Metadata.reject())
 }
 
-/// Returns the input rules for traffic from containers on overlay networks to the host.
+/// Returns the input rules for traffic to the host from the containers that `from` matches.
 ///
 /// They accept replies, published ports, DNS and containers with host access, and reject all other TCP, UDP and SCTP.
-/// Neighbour discovery and ping are not affected.
-pub(super) fn input_rules(prefix: &str) -> Vec<Rule> {
-    let ours = |conditions: &[Match]| [&[Match::FromDevices(prefix.into())], conditions].concat();
-    let dns = [in_set(&PORT_FIELDS, DNS_PORTS_SET), in_set(&[Field::Source], "outbound")];
+/// Neighbour discovery and ping are not affected. DNS also requires `has_external_access`.
+pub(super) fn input_rules(from: &Match, has_external_access: Match) -> Vec<Rule> {
+    let ours = |conditions: &[Match]| [std::slice::from_ref(from), conditions].concat();
+    let dns = [in_set(&PORT_FIELDS, DNS_PORTS_SET), has_external_access];
     let mut rules = vec![
         rule("replies to the host", ours(&[Match::Established]), Action::Accept),
         rule("extra_hosts has host-gateway", ours(&[has_host_access()]), Action::Accept),

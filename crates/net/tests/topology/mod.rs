@@ -276,6 +276,7 @@ pub fn attachment(path: &Path, c: u8, n: u8, interface: &str) -> AttachmentPlan 
         default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
         host_access: net::plan::HostAccess::default(),
         hairpin: c == 5,
+        is_confined: false,
     }
 }
 
