@@ -118,7 +118,8 @@ async fn copy_streams<T: From<Input> + Send + 'static>(
 ) -> Result<AttachEnd> {
     let _raw =
         if options.tty && options.stdin && terminal::stdin_is_terminal() { Some(InputMode::raw()?) } else { None };
-    retain_freed_buffers();
+    // If message buffers were returned to the kernel, every page of the next message would cause a page fault.
+    sys::allocator::retain_only_below(16 << 20);
     let (detach, mut detached) = mpsc::channel::<()>(1);
     let mut feeders = Vec::new();
     let (input, first) = pipes.unzip();
@@ -144,17 +145,6 @@ async fn copy_streams<T: From<Input> + Send + 'static>(
         feeder.abort();
     }
     Ok(end)
-}
-
-/// Makes the allocator retain freed message buffers. If they were returned to the kernel, every page of the next
-/// message would cause a page fault.
-fn retain_freed_buffers() {
-    const THRESHOLD: libc::c_int = 16 << 20;
-    // SAFETY: mallopt(3) only takes integers, and sets them under the allocator's lock.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, THRESHOLD);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, THRESHOLD);
-    }
 }
 
 /// The files that receive the container's output. Writes are unbuffered, because a buffer would copy all data.

@@ -22,6 +22,8 @@ const SMALL_REQUESTS: usize = 8;
 pub const SMALL_REQUEST_BYTES: usize = 4 << 10;
 /// The total weight of the watches that an account can have open.
 pub(crate) const WATCHES: usize = 32;
+/// The size from which freed buffers return to the kernel. The chunks of streams are smaller, so they are reused.
+const LARGE_BUFFER_BYTES: i32 = 4 << 20;
 
 /// Accounts by user name. Clones share them.
 #[derive(Clone, Default)]
@@ -60,6 +62,10 @@ pub struct Permit {
 
 impl Account {
     fn limited() -> Self {
+        // Limits on requests in progress bound memory only if finished requests release theirs. The setting costs idle
+        // memory, so it is not made at startup.
+        sys::allocator::retain_only_below(LARGE_BUFFER_BYTES);
+
         Self(Some(Arc::new(Usage {
             refilled_at: Mutex::new(Instant::now()),
             turn: Arc::new(Semaphore::new(1)),

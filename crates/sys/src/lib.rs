@@ -1,6 +1,8 @@
-//! File system, socket, git and TLS helpers that several crates share. All but `crash` and `descriptors` work on any
-//! Unix.
+//! File system, socket, git and TLS helpers that several crates share. All but `allocator`, `crash` and `descriptors`
+//! work on any Unix.
 
+#[cfg(target_os = "linux")]
+pub mod allocator;
 #[cfg(target_os = "linux")]
 pub mod crash;
 #[cfg(target_os = "linux")]
