@@ -1,5 +1,6 @@
 """A gRPC client for load generation. It sends encoded requests, and does not decode responses or their headers."""
 
+import contextlib
 import re
 import socket
 import ssl
@@ -57,6 +58,10 @@ def error_of(bundle, request):
     return None if headers["grpc-status"] == "0" else urllib.parse.unquote(headers["grpc-message"])
 
 
+class Abandoned(Exception):
+    """Another thread ended the connection."""
+
+
 class Call:
     def __init__(self, body):
         self.unsent = memoryview(body)
@@ -80,23 +85,35 @@ class Connection:
         self.window = self.stream_window = DEFAULT_WINDOW
         self.next_stream = 1
         self.pending = {}
+        self.is_abandoned = False
 
         self.file.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self._send(SETTINGS, 0, 0, struct.pack(">HI", INITIAL_WINDOW_SIZE, MAX_WINDOW if reads else 1))
         self._send(WINDOW_UPDATE, 0, 0, struct.pack(">I", MAX_WINDOW - DEFAULT_WINDOW))
 
+    def abandon(self):
+        """Makes `call_all` raise `Abandoned` in the thread that uses the connection."""
+        self.is_abandoned = True
+        with contextlib.suppress(OSError):
+            # The override in `SSLSocket` would drop the TLS state that the other thread uses.
+            socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+
     def close(self):
-        self.file.close()
+        with contextlib.suppress(OSError):
+            self.file.close()
         self.socket.close()
 
     def call_all(self, requests):
         """Sends the requests concurrently, and returns whether each succeeded. A failed call returns no message."""
         calls = [self._open(request) for request in requests]
-        while self.pending:
-            while any([self._upload(stream, call) for stream, call in self.pending.items()]):
-                pass
-            self.file.flush()
-            self._receive()
+        try:
+            while self.pending:
+                while any([self._upload(stream, call) for stream, call in self.pending.items()]):
+                    pass
+                self.file.flush()
+                self._receive()
+        except (OSError, Failed) as error:
+            raise Abandoned if self.is_abandoned else error
         return [call.has_response for call in calls]
 
     def _send(self, kind, flags, stream, payload=b""):

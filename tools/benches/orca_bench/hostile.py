@@ -7,7 +7,7 @@ import itertools
 import threading
 from typing import NamedTuple
 
-from .grpc import Connection, error_of, message, request
+from .grpc import Abandoned, Connection, error_of, message, request
 from .measure import Failed
 
 STACK = "hostile"
@@ -61,19 +61,27 @@ class Shape(NamedTuple):
     def plan(self):
         return request("Plan", message((1, self.deployment(force=True))))
 
+    def malformed(self):
+        """Returns `apply` with an invalid last byte. Its fields are counted, but it costs no time to apply."""
+        return request("ApplyStack", self.deployment(force=False) + b"\0")
+
     def changes(self):
         """Returns the requests that keep changing a stack of this shape, by name."""
         smaller = self._replace(replicas=self.replicas // 2)
         return {"update": self.apply(force=True), "plan": self.plan(), "scale": smaller.apply()}
 
-    def largest(self, bundle, dimension, refused):
-        """Returns this shape with the largest `dimension` below `refused` that the leader allows, to within 2%."""
+    def largest(self, bundle, dimension, refused, reason="", encode=plan):
+        """Returns this shape with the largest `dimension` below `refused` that the leader allows, to within 2%.
+
+        `encode` turns a shape into a request. Only errors that contain `reason` count as refusals.
+        """
 
         def refusal(size):
-            return error_of(bundle, self._replace(**{dimension: size}).plan())
+            error = error_of(bundle, encode(self._replace(**{dimension: size})))
+            return error if error and reason in error else None
 
         if not (error := refusal(refused)):
-            raise Failed(f"the default quota allows {dimension}={refused}; raise the benchmark's upper bound")
+            raise Failed(f"the leader allows {dimension}={refused}; raise the benchmark's upper bound")
 
         allowed = 0
         while refused - allowed > max(1, allowed // 50):
@@ -95,36 +103,45 @@ def reads():
 
 
 class Attack:
-    """Keeps about `calls` of the `requests` in progress. Unless it `reads`, it leaves their responses unread."""
+    """Keeps about `calls` of the `requests` in progress. Unless it `reads`, it leaves their responses unread.
 
-    def __init__(self, bundle, requests, calls, reads=True):
+    Unless it `waits`, it abandons the batches that are in progress at its end, and does not count them.
+    """
+
+    def __init__(self, bundle, requests, calls, reads=True, waits=True):
         self.bundle = bundle
         self.requests = requests
+        self.connections = max(1, min(calls, CONNECTIONS))
         self.batch = max(1, calls // CONNECTIONS)
         self.reads = reads
+        self.waits = waits
         self.accepted = collections.Counter()
         self.refused = collections.Counter()
 
     @contextlib.contextmanager
     def running(self):
-        """Attacks during the block, and then waits for the calls in progress."""
+        """Attacks during the block. If it waits, each connection finishes every kind of request."""
         stop = threading.Event()
-        with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
-            loops = [pool.submit(self._loop, number, stop) for number in range(CONNECTIONS)]
+        connections = [Connection(self.bundle, self.reads) for _ in range(self.connections)]
+        with concurrent.futures.ThreadPoolExecutor(self.connections) as pool:
+            loops = [pool.submit(self._loop, number, it, stop) for number, it in enumerate(connections)]
             try:
                 yield
             finally:
                 stop.set()
+                if not self.waits:
+                    for connection in connections:
+                        connection.abandon()
 
         for loop in loops:
             for name, succeeded in loop.result():
                 (self.accepted if succeeded else self.refused)[name] += 1
 
-    def _loop(self, number, stop):
+    def _loop(self, number, connection, stop):
         names = itertools.islice(itertools.cycle(self.requests), number, None)
         outcomes = []
-        with contextlib.closing(Connection(self.bundle, self.reads)) as connection:
-            while not stop.is_set():
+        with contextlib.closing(connection), contextlib.suppress(Abandoned):
+            while not stop.is_set() or len(outcomes) < len(self.requests):
                 batch = list(itertools.islice(names, self.batch))
                 results = connection.call_all(self.requests[name] for name in batch)
                 outcomes += zip(batch, results)

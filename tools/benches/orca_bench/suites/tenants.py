@@ -17,6 +17,8 @@ ROUNDS = 3
 LEAD_SECONDS = 1
 # The most calls that a user may have in progress.
 UNREAD_CALLS = 512
+# The most requests of the largest size that a user may have in progress.
+LARGEST_CALLS = 2
 VICTIM = "shop"
 VICTIM_FILE = """
 services:
@@ -120,8 +122,8 @@ def calls():
     return int(text)
 
 
-def measure_changes(leader, shape):
-    attack = Attack(leader.hostile, shape.changes(), calls())
+def measure_changes(leader, shape, concurrency=None):
+    attack = Attack(leader.hostile, shape.changes(), concurrency or calls())
     results = measure(leader, shape, attack)
     if missing := attack.requests.keys() - attack.accepted.keys():
         raise Failed(f"the leader accepted no hostile {' or '.join(sorted(missing))}: {results}")
@@ -152,16 +154,20 @@ class Suite(SingleHostSuite):
     def configs(self):
         """Updates, plans and scales a service with the most configs of the largest size."""
         with self.leader() as leader:
-            return measure_changes(leader, Shape().largest(leader.hostile, "configs", 17))
+            return measure_changes(leader, Shape().largest(leader.hostile, "configs", 17), LARGEST_CALLS)
 
     def refused(self):
         """Sends requests near the limits on bytes and fields, which the leader refuses only after applying them."""
-        requests = {"bytes": Shape(services=12, configs=16).apply(), "fields": Shape(services=4000).apply()}
         with self.leader() as leader:
+            most_fields = Shape().largest(leader.hostile, "services", 4000, "too many fields", Shape.malformed)
+            requests = {"bytes": Shape(services=12, configs=16).apply(), "fields": most_fields.apply()}
             for name, request in requests.items():
                 if "quota" not in (error := grpc.error_of(leader.hostile, request) or "it was accepted"):
                     raise Failed(f"the request with the most {name} must exceed a quota, but: {error}")
-            return measure(leader, Shape(), Attack(leader.hostile, requests, calls()))
+
+        # The checks used up the deployer's burst. Pacing also makes the queued calls take minutes.
+        with self.leader() as leader:
+            return measure(leader, Shape(), Attack(leader.hostile, requests, calls(), waits=False))
 
     def unread(self):
         """Opens lists and watches of the most replicas, and does not read the responses."""
