@@ -126,6 +126,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
     match command {
         Command::ApplyStack(apply) => {
             scope.check_stack(&apply.stack.name)?;
+            quota::check_object_count(state, &apply.stack)?;
             apply.stack.services.iter_mut().try_for_each(|spec| confine(state, scope, spec))
         }
         Command::RemoveStack { stack, .. } | Command::RollbackStack { stack, .. } => scope.check_stack(stack),

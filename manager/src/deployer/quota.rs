@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use model::grants::{Resource, command};
-use model::{ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Task, TaskState};
+use model::{
+    ROUTES_ATTRIBUTE, Release, Resources, RouteSpec, Service, ServiceMode, ServiceSpec, Stack, Task, TaskState,
+};
 
 use super::grants::active_specs;
 use super::ownership::Object;
@@ -16,6 +18,8 @@ const BLOCK_BYTES: u64 = 4096;
 const SPEC_COPIES: u64 = 8;
 /// A route counts once more for this many bytes of secrets, because all routes share one size limit.
 const ROUTE_BYTES: usize = 16 << 10;
+/// A stack with at most this many objects is cheap to apply, so its refusal has the exact usage and cause.
+const EXACTLY_CHECKED_OBJECTS: u64 = 256;
 
 /// What each object of a stack uses, by the object's kind and name.
 type Shares = BTreeMap<String, u64>;
@@ -49,16 +53,40 @@ fn check_total(before: &State, after: &State, stack: &str, resource: Resource, l
     }
 
     let cause = new.into_iter().max_by_key(|(object, used)| used.saturating_sub(old.get(object).copied().unwrap_or(0)));
+    Err(exceeded(cause.map(|(object, _)| object), stack, resource, limit, needed))
+}
+
+/// Refuses a stack with so many objects that it cannot fit. Applying it to a copy of the state would take seconds,
+/// during which the changes of all other users wait.
+pub fn check_object_count(state: &State, stack: &Stack) -> Result<(), Refusal> {
+    let services = stack.services.len() as u64;
+    let networks = stack.networks.len() as u64;
+    let files = (stack.secrets.len() + stack.configs.len()) as u64;
+    if services + networks + files <= EXACTLY_CHECKED_OBJECTS {
+        return Ok(());
+    }
+
+    let history = (services + networks) * MAX_RELEASES as u64;
+    let least = (services * SPEC_COPIES + networks + files + history) * BLOCK_BYTES;
+    let limit = state.grants_of(&stack.name).quota.stored_bytes;
+    if least <= limit || least <= usage(state, &stack.name, Resource::StoredBytes) {
+        return Ok(());
+    }
+    Err(exceeded(None, &stack.name, Resource::StoredBytes, limit, least))
+}
+
+/// Returns the refusal for a stack that needs more than its `limit`. `cause` is the object that has grown most.
+fn exceeded(cause: Option<String>, stack: &str, resource: Resource, limit: u64, needed: u64) -> Refusal {
     // Stored bytes vary with small edits and rotated secrets, so an exact quota would soon be too small.
     let room = if resource == Resource::StoredBytes { needed / 4 } else { 0 };
     let suggested = resource.format(needed.saturating_add(room));
     let needed = resource.format(needed);
     let text = format!("stack {stack} would exceed its {resource} quota of {} with {needed}", resource.format(limit));
-    Err(Refusal::NotGranted {
-        object: cause.map_or_else(|| format!("stack {stack}"), |(object, _)| object),
+    Refusal::NotGranted {
+        object: cause.unwrap_or_else(|| format!("stack {stack}")),
         setting: Forbidden::new(attributes(resource), text),
         command: command(stack, resource.as_str(), &suggested),
-    })
+    }
 }
 
 /// Rejects additional tasks that have no limit on a resource with a quota.

@@ -65,6 +65,12 @@ fn refusal_of_an_object_without_a_stack_names_the_label() {
 }
 
 #[test]
+fn stack_with_far_too_many_services_is_refused_before_it_is_applied() {
+    // The state machine would reject the repeated name.
+    assert_denied(deploy(&mut cluster(), stack(vec![web(|_| ()); 300])), "--stored-bytes");
+}
+
+#[test]
 fn suggested_command_is_safe_to_paste() {
     let command = model::grants::command(STACK, "route", "a.test/'$(id)");
     assert_eq!(command, r"orca stack grant shop --route 'a.test/'\''$(id)'");
