@@ -71,6 +71,21 @@ fn traffic_moves_only_to_a_service_that_works() {
 }
 
 #[test]
+fn retiring_service_loses_a_route_that_has_moved() {
+    for count in [0, 1] {
+        let mut world = running(1, with("web", &["a.test", "b.test"]));
+        world.update("web", |spec| spec.mode = crate::test_fixture::replicas(count));
+        world.finish();
+
+        // The release never succeeds, so the old service stays.
+        deploy(&mut world, [with("next", &["a.test"]), unplaceable(with("db", &[]))]);
+        let active = |key: &str| Vec::from_iter(world.service(key).active_routes().map(RouteSpec::name));
+        assert_eq!(active("web"), ["b.test"], "{count} replicas");
+        assert_eq!(active("next"), ["a.test"], "{count} replicas");
+    }
+}
+
+#[test]
 fn services_can_swap_their_traffic() {
     let mut world = TestCluster::new(1);
     deploy(&mut world, [with("web", &["a.test", "8080"]), with("next", &["b.test", "8081"])]);

@@ -39,6 +39,16 @@ impl Draft<'_> {
                 self.put_service(Service { incoming: incoming.clone(), outgoing, ..service.clone() });
             }
         }
+        self.drop_superseded_routes(before, stack);
+    }
+
+    /// Leaves each route with one service. A retiring service or a serving revision may still list a route that has
+    /// moved, and the route's new service does not always wait for it to end.
+    fn drop_superseded_routes(&mut self, before: &State, stack: &str) {
+        // A serving revision that loses its last route activates those of its candidate, so one pass is not enough.
+        while let Some(service) = without_superseded_routes(before, &self.state, stack) {
+            self.put_service(service);
+        }
     }
 
     /// Adapts the traffic of a serving revision to the rest of the failed release, which could otherwise prevent the
@@ -85,6 +95,7 @@ impl Draft<'_> {
 
     pub(super) fn take_over_traffic(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
+        let before = self.state.clone();
         let taken = service.incoming.clone();
         let stack = service.spec.stack.as_ref().map(|member| member.stack.clone()).unwrap_or_default();
         self.put_service(Service { incoming: Traffic::default(), ..service });
@@ -105,8 +116,44 @@ impl Draft<'_> {
                 self.put_service(Service { outgoing, ..holder.clone() });
             }
         }
+        self.drop_superseded_routes(&before, &stack);
         Ok(())
     }
+}
+
+/// Returns whether `service` still has `route` once the release has succeeded.
+pub(super) fn keeps(service: &Service, route: &RouteSpec) -> bool {
+    !service.retiring && service.spec.routes.contains(route)
+}
+
+/// Finds a service with active routes that belong to another one, and returns it without them. A route belongs to the
+/// service that keeps it, or else to the one that had it `before`.
+fn without_superseded_routes(before: &State, state: &State, stack: &str) -> Option<Service> {
+    let members = Vec::from_iter(state.services_of_stack(stack).filter(|it| !it.removing));
+    let held = Held::new(members.iter().copied());
+    let rank = |id: ServiceId, route: &RouteSpec| {
+        let had = before.services.get(&id).is_some_and(|old| old.active_routes().any(|it| it.has_same_name(route)));
+        (state.services.get(&id).is_some_and(|it| keeps(it, route)), had, id)
+    };
+
+    members.into_iter().find_map(|service| {
+        let is_lost = |route: &&RouteSpec| {
+            let on_host = held.routes_by_host.get(route.host.as_str()).into_iter().flatten();
+            let mut rivals = on_host.filter(|(id, it)| *id != service.id && it.has_same_name(route));
+            !keeps(service, route) && rivals.any(|(id, it)| rank(*id, it) > rank(service.id, route))
+        };
+        let lost = Vec::from_iter(service.active_routes().filter(is_lost));
+        if lost.is_empty() {
+            return None;
+        }
+
+        let mut after = service.clone();
+        let serving = after.previous.as_mut().filter(|_| service.is_candidate).map(|it| &mut it.spec.routes);
+        for routes in [&mut after.spec.routes, &mut after.outgoing.routes].into_iter().chain(serving) {
+            routes.retain(|route| !lost.contains(&route));
+        }
+        Some(after)
+    })
 }
 
 /// The traffic that the services of a stack have now.

@@ -7,6 +7,7 @@ use model::grants::{RouteGrant, command};
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
 use super::conflicts::are_in_one_stack;
+use super::handover::keeps;
 use super::{ApplyError, Draft};
 use crate::state::State;
 use crate::state::routes::all_routes;
@@ -57,7 +58,6 @@ fn is_set_apart(state: &State, service: &Service, route: &RouteSpec, held: &Rout
 
 /// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
 fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
-    let keeps = |service: &Service, route| !service.retiring && service.spec.routes.contains(route);
     let is_handed_over = are_in_one_stack(service, other) && !keeps(other, held);
     let holder = &other.spec;
     let name = &holder.name;
