@@ -160,7 +160,7 @@ pub fn short_id(id: &impl ToString) -> String {
     id.to_string().chars().take(6).collect()
 }
 
-fn command_label(command: &Command) -> String {
+pub(crate) fn command_label(command: &Command) -> String {
     match command {
         Command::ApplyStack(apply) => {
             let of = |spec: &model::ServiceSpec| format!("{} {:?}", spec.key(), spec.mode);

@@ -18,7 +18,7 @@ use model::{
 use testkit::Random;
 
 use self::invariants::Baseline;
-use crate::event::Author;
+use crate::event::{Author, command_label};
 use crate::mutant::Mutant;
 use crate::world::World;
 use crate::{Failure, RunConfig, Summary, converge, simulate_with};
@@ -101,7 +101,8 @@ fn submit(world: &mut World, stack: &str, command: Command) -> Result<(), String
         return Err(refusal.to_string());
     }
 
-    world.trace.record(world.queue.now(), format!("a request of the deployer of {stack} is admitted"));
+    let names = Vec::from_iter(commands.iter().map(command_label)).join(", ");
+    world.trace.record(world.queue.now(), format!("admitted for the deployer of {stack}: {names}"));
     world.commit(Author::User, commands);
     Ok(())
 }
