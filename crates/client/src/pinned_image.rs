@@ -5,15 +5,18 @@ use std::collections::BTreeMap;
 use api::client::Connection;
 use api::image::{Credentials, PinMode, PinRequest, PinResponse};
 use futures::{StreamExt, TryStreamExt, stream};
+use model::confinement::CONFINED_LABEL;
 use model::{STACK_IMAGE_LABEL, ServiceSpec};
 use oci::Reference;
 use tonic::{Response, Status};
+
+use crate::networks::overlay::is_admin;
 
 /// Maximum number of images to resolve concurrently.
 const MAX_CONCURRENT: usize = 8;
 
 /// Sets the images and platforms of `services` to those that the daemon chooses, and returns its warnings. `deployed`
-/// holds the current specs, which are matched by name.
+/// holds the current specs, which are matched by name. Nothing passes from a confined spec to an unconfined one.
 ///
 /// # Errors
 /// Fails if `credentials` does, or if a tag does not resolve and the mode is not [`PinMode::BestEffort`].
@@ -24,10 +27,12 @@ pub async fn pin<E: From<Status>>(
     mode: PinMode,
     credentials: impl Fn(&Reference) -> Result<Option<Credentials>, E>,
 ) -> Result<Vec<String>, E> {
+    let is_deployer = deployed.iter().any(is_confined) && !is_admin(client).await;
+
     // Services with the same image share a request.
     let mut groups = BTreeMap::<_, Vec<usize>>::new();
     for (index, service) in services.iter_mut().enumerate() {
-        let current = deployed.iter().find(|it| it.name == service.name);
+        let current = deployed.iter().find(|it| it.name == service.name && may_inherit(service, it, is_deployer));
         if let Some(current) = current.filter(|it| keeps_image(it, &service.container.image, mode)) {
             service.container.image.clone_from(&current.container.image);
             service.placement.platforms.clone_from(&current.placement.platforms);
@@ -57,6 +62,16 @@ pub async fn pin<E: From<Status>>(
     Ok(replies.into_iter().filter_map(|reply| reply.warning).collect())
 }
 
+fn is_confined(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(CONFINED_LABEL)
+}
+
+/// Returns whether `service` may take its image from `deployed`. A deployer can write any digest after any tag, so its
+/// choice must stay confined. The managers confine every spec that a deployer sends.
+fn may_inherit(service: &ServiceSpec, deployed: &ServiceSpec, is_deployer: bool) -> bool {
+    is_deployer || is_confined(service) || !is_confined(deployed)
+}
+
 /// Returns whether `deployed` keeps its image, even one set by `service update`, when its stack's file names `image`.
 fn keeps_image(deployed: &ServiceSpec, image: &str, mode: PinMode) -> bool {
     mode == PinMode::Changed && deployed.labels.get(STACK_IMAGE_LABEL).is_some_and(|written| written == image)
@@ -65,6 +80,18 @@ fn keeps_image(deployed: &ServiceSpec, image: &str, mode: PinMode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deployers_image_passes_only_to_confined_specs() {
+        let plain = ServiceSpec::default();
+        let mut confined = plain.clone();
+        confined.labels.insert(CONFINED_LABEL.into(), "shop".into());
+
+        assert!(!may_inherit(&plain, &confined, false));
+        assert!(may_inherit(&plain, &confined, true));
+        assert!(may_inherit(&confined, &confined, false));
+        assert!(may_inherit(&plain, &plain, false));
+    }
 
     #[test]
     fn hotfix_is_kept_until_the_file_names_another_image() {

@@ -2,7 +2,7 @@
 
 mod endpoints;
 mod filter;
-mod overlay;
+pub(crate) mod overlay;
 
 use api::client::Connection;
 use api::control::{ListServicesRequest, RemoveNetworkRequest};
