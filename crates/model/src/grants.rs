@@ -61,10 +61,12 @@ pub struct RouteGrant {
 }
 
 impl RouteGrant {
-    /// Returns whether the grant includes every request that `route` matches.
+    /// Returns whether the grant includes every request that `route` matches. Letter case is ignored, as the proxy
+    /// does for restricted routes.
     pub fn covers(&self, route: &RouteSpec) -> bool {
-        let rest = route.path.strip_prefix(&self.path);
-        host_covers(&self.host, &route.host) && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        let Some((prefix, rest)) = route.path.split_at_checked(self.path.len()) else { return false };
+        let is_below = prefix.eq_ignore_ascii_case(&self.path) && (rest.is_empty() || rest.starts_with('/'));
+        is_below && host_covers(&self.host, &route.host)
     }
 }
 

@@ -129,6 +129,18 @@ fn path_grant_shares_only_that_path_of_a_host() {
 }
 
 #[test]
+fn path_grant_holds_in_every_letter_case() {
+    let mut world = TestCluster::new(1);
+    grant(&mut world, STACK, "route a.test");
+    grant(&mut world, "blog", "route a.test/Wiki");
+
+    for (route, is_allowed) in [("a.test/WIKI/login:80", false), ("a.test/wiki:80", false), ("a.test/WIKIS:80", true)] {
+        let result = deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]);
+        assert_eq!(result.is_ok(), is_allowed, "{route}: {result:?}");
+    }
+}
+
+#[test]
 fn rollback_cannot_regain_a_revoked_grant() {
     let mut world = TestCluster::new(1);
     grant(&mut world, STACK, "port 25");
