@@ -62,6 +62,39 @@ pub async fn pin<E: From<Status>>(
     Ok(replies.into_iter().filter_map(|reply| reply.warning).collect())
 }
 
+/// Checks an admin's update from a client that chooses images itself. Docker's CLI can copy the deployed image in place
+/// of the one in the stack file, so an image that leaves confinement must be what the file's name resolves to.
+///
+/// # Errors
+/// Fails if the images differ, or cannot be compared.
+pub async fn check_kept_image(
+    client: &Connection,
+    service: &ServiceSpec,
+    deployed: &ServiceSpec,
+    credentials: Option<Credentials>,
+) -> Result<(), Status> {
+    let kept = &deployed.container.image;
+    let Some(named) = service.labels.get(STACK_IMAGE_LABEL) else { return Ok(()) };
+    if service.container.image != *kept || may_inherit(service, deployed, false) {
+        return Ok(());
+    }
+
+    let mut both = [service.clone(), service.clone()];
+    both[1].container.image.clone_from(named);
+    pin::<Status>(client, &mut both, &[], PinMode::BestEffort, |_| Ok(credentials.clone())).await?;
+
+    let [sent, expected] =
+        both.map(|spec| spec.container.image.parse::<Reference>().ok().map(Reference::with_default_tag));
+    if sent == expected {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "service {} would keep the image {kept}, which a deployer chose, in place of {named}; deploy it with \
+         `--resolve-image always`",
+        service.name
+    )))
+}
+
 fn is_confined(spec: &ServiceSpec) -> bool {
     spec.labels.contains_key(CONFINED_LABEL)
 }

@@ -368,3 +368,24 @@ fn roles_apply_to_forwarded_requests() {
         });
     }
 }
+
+#[test]
+fn admin_keeps_the_image_of_a_deployer_only_if_the_stack_file_names_it() {
+    let node = start_manager();
+    let admin = create(&node, &["ann", "--role=admin"]);
+    node.ok(&words("create --name seed busybox true"));
+    node.ok(&words("commit seed shop_planted"));
+    node.ok(&words("service create -d --name shop_web --replicas 0 --label io.orca.confined=shop shop_planted"));
+
+    let deploy = |named: &str| {
+        let text = run(curl(&node, &admin, "/services/shop_web", &[])).unwrap();
+        let mut service: Value = serde_json::from_str(&text).unwrap();
+        service["Spec"]["Labels"] = json!({ "com.docker.stack.image": named });
+
+        let path = format!("/services/shop_web/update?version={}", service["Version"]["Index"]);
+        run(curl(&node, &admin, &path, &["-H", "Content-Type: application/json", "-d", &service["Spec"].to_string()]))
+    };
+
+    node.wait_for("the update is refused", || deploy("busybox").unwrap_err().contains("which a deployer chose"));
+    node.wait_for("the update is accepted", || deploy("shop_planted").is_ok());
+}

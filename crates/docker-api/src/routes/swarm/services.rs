@@ -6,14 +6,17 @@ use api::control::WatchStackRequest;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use client::networks::{self, PREDEFINED};
+use client::pinned_image::check_kept_image;
 use client::services::{generate_name, rollback_request, update_request};
 use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use docker_types::{convert, round_trip, select};
+use model::access::Role;
 use model::{EndpointMode, Network};
 
 use super::image::prepare_image;
 use super::state::{self, find_service, rejected};
 use crate::http::{ApiError, Engine, Json, Name, Query, Result, json_array};
+use crate::registry_auth;
 
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,6 +121,10 @@ pub async fn update(
         None | Some("none") => {
             let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
             check_immutable(&current.spec, &spec)?;
+            if engine.caller().role == Role::Admin {
+                check_kept_image(&engine, &spec, &current.spec, registry_auth::from_headers(&headers)).await?;
+            }
+
             warnings.extend(prepare_image(&mut engine, &mut spec, std::slice::from_ref(&current.spec), &headers).await);
             (update_request(&current, spec), warnings)
         }
