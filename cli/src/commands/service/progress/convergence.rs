@@ -228,7 +228,9 @@ impl ConvergenceTracker {
     }
 
     fn check_tasks(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
-        let live = || tasks.iter().filter(|task| task.is_live());
+        // As in Swarm, a global service does not wait for a node that is down.
+        let awaits_node = |task: &Task| service.spec.mode.is_global() && task.status.state == TaskState::Orphaned;
+        let live = || tasks.iter().filter(|task| task.is_live() && !awaits_node(task));
         let is_surplus = |task: &&Task| !service.has_slot(task.slot);
         let count_matches = live().count() >= self.min_tasks(service) && !live().any(is_surplus);
         let initial = if count_matches { Convergence::Converged } else { Convergence::Pending(None) };
@@ -438,6 +440,15 @@ pub mod tests {
         ));
         let tasks = vec![Task { desired: TaskState::Shutdown, ..lost }, task(2, TaskState::Complete, Some(0))];
         assert_eq!(convergence_of(service(ServiceMode::GlobalJob), tasks, false), Convergence::Converged);
+    }
+
+    #[test]
+    fn global_service_does_not_wait_for_a_lost_node() {
+        let status = |tasks| convergence_of(service(ServiceMode::Global), tasks, false);
+        let lost = task(1, TaskState::Orphaned, None);
+
+        assert_eq!(status(vec![lost.clone(), task(2, TaskState::Running, None)]), Convergence::Converged);
+        assert_eq!(status(vec![lost]), Convergence::Pending(None));
     }
 
     #[test]
