@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, NetworkId, NodeId, WireGuardEndpoint};
+use model::{NetworkId, NodeId, WireGuardEndpoint};
 use net::netd::{MeshReport, Reservation, Tables};
 use net::nft::ForwardPolicy;
 use net::plan::{Drift, DriftKind, NetworkPlan, NodePlan};
@@ -229,7 +229,7 @@ impl ApplyLoop {
             Ok((node_plan, dns_tables(inputs), containers, denied, from))
         });
 
-        let (mut node_plan, names, mut containers, mut denied, from) = match planned.await {
+        let (mut node_plan, names, containers, mut denied, from) = match planned.await {
             Ok(planned) => planned,
             Err(error) => {
                 return ApplyResult { request, fatal_error: Some(error.to_string()), ..ApplyResult::default() };
@@ -242,7 +242,7 @@ impl ApplyLoop {
 
         // Rules that follow a change of the reservations are not a repair.
         let check_drift = check_drift && withheld.keys().eq(self.status.withheld_ports.keys());
-        denied.extend(self.record_withheld_ports(&from, withheld, &mut containers));
+        denied.extend(self.record_withheld_ports(&from, withheld));
         let node_plan = Arc::new(node_plan);
 
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
@@ -338,17 +338,9 @@ impl ApplyLoop {
         known
     }
 
-    /// Records the unavailable ports, and returns a message for each service that publishes one. Adds the containers
-    /// that need a closed port to `failed`.
-    fn record_withheld_ports(
-        &mut self,
-        from: &InputsSnapshot,
-        withheld: FailedPorts,
-        failed: &mut BTreeMap<ContainerId, String>,
-    ) -> Vec<String> {
+    /// Records the unavailable ports, and returns a message for each service that publishes one.
+    fn record_withheld_ports(&mut self, from: &InputsSnapshot, withheld: FailedPorts) -> Vec<String> {
         let closed = self.controller.state.lock().closed_port_conflicts();
-        failed.extend(from.sandboxes.iter().filter_map(|(id, it)| Some((*id, closed.get(&it.service?)?.clone()))));
-
         self.status.port_conflicts = host_ports::conflicts(&self.controller.borrow_inputs(from), &withheld);
         self.status.port_conflicts.extend(closed);
         self.status.withheld_ports = withheld;

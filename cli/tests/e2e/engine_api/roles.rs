@@ -159,6 +159,7 @@ fn port_that_the_host_used_stays_closed_until_it_is_granted() {
     node.start_daemon();
     node.wait_for("users can connect", || run(curl(&node, &ci, "/services", &[])).is_ok());
     deploy_is_refused(&node, "shop_second");
+    node.wait_for("the task runs without the port", || node.ok(&words("service ls")).contains("1/1"));
     node.wait_for("the host's server can start again", || listen().is_ok());
 
     node.ok(&words("stack grant shop --port 5432"));
