@@ -163,7 +163,12 @@ fn port_that_the_host_used_stays_closed_until_it_is_granted() {
     node.wait_for("the host's server can start again", || listen().is_ok());
 
     node.ok(&words("stack grant shop --port 5432"));
-    node.wait_for("the service has the port", || listen().is_err());
+    // A probe that held the port while netd bound it would make netd fall back to `SO_REUSEADDR`.
+    node.wait_for("the node has opened the port", || {
+        let why = String::from_utf8_lossy(&node.orca(&["why", "shop_second"]).stdout).into_owned();
+        why.contains("shop_second") && !why.contains("closed to deployers")
+    });
+    assert!(listen().is_err());
 }
 
 #[test]
