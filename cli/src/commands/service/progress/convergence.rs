@@ -6,7 +6,8 @@ use std::time::Duration;
 use client::projects::ProjectState;
 use explain::canary;
 use model::{
-    Availability, CanaryPhase, Node, NodeState, Service, ServiceId, SlotKey, Task, TaskState, Timestamp, UpdateState,
+    Availability, CanaryPhase, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskState, Timestamp,
+    UpdateState,
 };
 
 use super::Operation;
@@ -67,6 +68,8 @@ pub struct ConvergenceTracker {
     finished_updates: BTreeMap<ServiceId, Timestamp>,
     /// Global services for which no node is eligible.
     unschedulable: BTreeSet<ServiceId>,
+    /// The nodes that are down. As in Swarm, a global service does not wait for them.
+    down_nodes: BTreeSet<NodeId>,
     /// When to stop waiting for each service's incoming traffic.
     handover_deadlines: BTreeMap<ServiceId, Duration>,
 }
@@ -75,7 +78,15 @@ impl ConvergenceTracker {
     /// Creates a tracker for a change that the cluster state includes from version `since` onwards.
     pub fn new(since: u64, operation: Operation) -> Self {
         let (task_progress, finished_updates, unschedulable) = Default::default();
-        Self { since, operation, task_progress, finished_updates, unschedulable, handover_deadlines: BTreeMap::new() }
+        Self {
+            since,
+            operation,
+            task_progress,
+            finished_updates,
+            unschedulable,
+            down_nodes: BTreeSet::new(),
+            handover_deadlines: BTreeMap::new(),
+        }
     }
 
     /// Sets the start times of rollbacks that began before the change. Their outcome is ignored.
@@ -84,6 +95,7 @@ impl ConvergenceTracker {
     }
 
     /// Records the global services for which none of `nodes` is eligible. Such a service has converged with zero tasks.
+    /// Also records which nodes are down.
     pub fn with_nodes(self, services: &[Service], nodes: &[Node]) -> Self {
         // A node that has not reported its description yet may turn out to be eligible.
         let is_eligible = |service: &Service, node: &Node| {
@@ -93,7 +105,11 @@ impl ConvergenceTracker {
         let is_unschedulable = |service: &&Service| {
             service.spec.mode.is_global() && !nodes.is_empty() && !nodes.iter().any(|node| is_eligible(service, node))
         };
-        Self { unschedulable: services.iter().filter(is_unschedulable).map(|service| service.id).collect(), ..self }
+        Self {
+            unschedulable: services.iter().filter(is_unschedulable).map(|service| service.id).collect(),
+            down_nodes: nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id).collect(),
+            ..self
+        }
     }
 
     /// Returns the minimum number of tasks that a converged service has.
@@ -228,9 +244,9 @@ impl ConvergenceTracker {
     }
 
     fn check_tasks(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
-        // As in Swarm, a global service does not wait for a node that is down.
-        let awaits_node = |task: &Task| service.spec.mode.is_global() && task.status.state == TaskState::Orphaned;
-        let live = || tasks.iter().filter(|task| task.is_live() && !awaits_node(task));
+        let awaits_node = |task: &Task| task.pinned_node.is_some_and(|node| self.down_nodes.contains(&node));
+        let tasks = Vec::from_iter(tasks.iter().copied().filter(|task| task.is_live() && !awaits_node(task)));
+        let live = || tasks.iter();
         let is_surplus = |task: &&Task| !service.has_slot(task.slot);
         let count_matches = live().count() >= self.min_tasks(service) && !live().any(is_surplus);
         let initial = if count_matches { Convergence::Converged } else { Convergence::Pending(None) };
@@ -296,7 +312,7 @@ impl ConvergenceTracker {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use model::{Meta, NodeDescription, NodeId, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus};
+    use model::{Meta, NodeDescription, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus};
 
     const ID: ServiceId = ServiceId::from_random(1);
 
@@ -444,11 +460,24 @@ pub mod tests {
 
     #[test]
     fn global_service_does_not_wait_for_a_lost_node() {
-        let status = |tasks| convergence_of(service(ServiceMode::Global), tasks, false);
-        let lost = task(1, TaskState::Orphaned, None);
+        let id = NodeId::from_random(1);
+        let converges = |tasks: Vec<Task>, state: NodeState| {
+            let services = vec![service(ServiceMode::Global)];
+            let view = ProjectState { services, tasks, version: 5, ..ProjectState::default() };
+            let nodes = [Node::new(id, Meta::default(), NodeDescription::default(), state)];
+            let mut tracker = ConvergenceTracker::new(5, Operation::Update).with_nodes(&view.services, &nodes);
 
-        assert_eq!(status(vec![lost.clone(), task(2, TaskState::Running, None)]), Convergence::Converged);
-        assert_eq!(status(vec![lost]), Convergence::Pending(None));
+            tracker.evaluate(&view, &[ID], Duration::ZERO);
+            tracker.evaluate(&view, &[ID], Duration::from_secs(2)) == Convergence::Converged
+        };
+
+        for state in [TaskState::Pending, TaskState::Orphaned] {
+            let waiting = Task { pinned_node: Some(id), ..task(1, state, None) };
+            let both = vec![waiting.clone(), task(2, TaskState::Running, None)];
+            assert!(converges(both.clone(), NodeState::Down));
+            assert!(!converges(both, NodeState::Ready));
+            assert!(!converges(vec![waiting], NodeState::Down), "no task serves");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ mod convergence;
 mod task;
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::client::retry::RETRY_TIMEOUT;
 use api::types::AuditEvent;
@@ -19,6 +19,9 @@ use crate::output::options::{self, Style};
 use crate::output::progress::{self, Progress};
 use crate::output::reporter;
 use convergence::{Convergence, ConvergenceTracker};
+
+/// How often the wait for a global service checks which nodes are down.
+const NODE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The kind of change that a command is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,10 +130,9 @@ async fn converge(
         Operation::Wait => BTreeMap::new(),
         _ => earlier_rollbacks(view, &audit_events(client, since).await?),
     };
-    let nodes = match view.services.iter().any(|service| service.spec.mode.is_global()) {
-        true => nodes(client).await,
-        false => Vec::new(),
-    };
+    let has_global = view.services.iter().any(|service| service.spec.mode.is_global());
+    let nodes = if has_global { nodes(client).await } else { Vec::new() };
+    let mut nodes_read_at = Instant::now();
     let mut tracker =
         ConvergenceTracker::new(since, operation).with_finished_updates(before).with_nodes(&view.services, &nodes);
     let mut progress = Progress::new();
@@ -151,6 +153,10 @@ async fn converge(
         tokio::select! {
             next = watch.next() => *view = next?,
             () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
+            () = tokio::time::sleep(NODE_POLL_INTERVAL.saturating_sub(nodes_read_at.elapsed())), if has_global => {
+                tracker = tracker.with_nodes(&view.services, &self::nodes(client).await);
+                nodes_read_at = Instant::now();
+            }
         }
     };
 
