@@ -10,9 +10,7 @@ use url::Url;
 
 use super::endpoint::{authority, display_url};
 use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES};
-use super::peer_selection::Search;
-use super::peers::Peer;
-use super::repository::{ALL_PLATFORMS, Document, Repository};
+use super::repository::{Document, Repository};
 use super::retry::with_retries;
 use super::{Error, Registries, RemoteRef, Result};
 
@@ -65,18 +63,6 @@ impl Registries {
     pub async fn describe(&self, remote: &RemoteRef) -> Result<(Descriptor, Vec<Platform>)> {
         let (repository, document) = self.find_manifest(&remote.reference, remote.credentials.as_ref()).await?;
         describe_document(&repository, &remote.reference, document).await
-    }
-
-    /// Describes `name`, which must have a digest, like [`describe`](Self::describe), but asks only the `peers`.
-    pub async fn describe_on_peers(&self, name: &Reference, peers: &[Peer]) -> Option<(Descriptor, Vec<Platform>)> {
-        let digest = name.digest()?.to_string();
-        for holder in self.find_sources(name, peers, ALL_PLATFORMS, &Search::default()).await.0 {
-            let Ok(document) = holder.manifest(&digest).await else { continue };
-            if let Ok(found) = describe_document(&holder, name, document).await {
-                return Some(found);
-            }
-        }
-        None
     }
 
     /// Searches the registry of `remote`, using the repository path in `remote` as the search term. Uses the registry's
@@ -144,7 +130,7 @@ impl Registries {
     }
 }
 
-async fn describe_document(
+pub(super) async fn describe_document(
     repository: &Repository,
     reference: &Reference,
     document: Document,

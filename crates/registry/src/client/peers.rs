@@ -12,12 +12,13 @@ use image::catalog::{ClusterTags, TagRecord};
 use image::snapshot::Unpacker;
 use image::store::{Lease, Store, TagInfo};
 use oci::Digest;
-use oci::manifest::{Manifest, Platform};
+use oci::manifest::{Descriptor, Manifest, Platform};
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 use rustls::ClientConfig;
 use url::Url;
 
 use super::http::HttpClient;
+use super::inspect::describe_document;
 use super::peer_selection::{MinimumRate, NextStep, PeerFailure, Search};
 use super::progress::Reporter;
 use super::pull::PullRequest;
@@ -50,6 +51,18 @@ pub struct Peer {
 }
 
 impl Registries {
+    /// Describes `name`, which must have a digest, like [`describe`](Self::describe), but asks only the `peers`.
+    pub async fn describe_on_peers(&self, name: &Reference, peers: &[Peer]) -> Option<(Descriptor, Vec<Platform>)> {
+        let digest = name.digest()?.to_string();
+        for holder in self.find_sources(name, peers, ALL_PLATFORMS, &Search::default()).await.0 {
+            let Ok(document) = holder.manifest(&digest).await else { continue };
+            if let Ok(found) = describe_document(&holder, name, document).await {
+                return Some(found);
+            }
+        }
+        None
+    }
+
     /// Fetches an image into `store`, like [`pull`](Self::pull). An image requested by digest is downloaded from the
     /// `peers` that have it. An image requested by tag, or one that no peer delivers, is pulled from its registry. On
     /// failure, the store's tags are unchanged.
