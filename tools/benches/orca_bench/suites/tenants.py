@@ -157,7 +157,7 @@ class Suite(SingleHostSuite):
             return measure_changes(leader, Shape().largest(leader.hostile, "configs", 17), LARGEST_CALLS)
 
     def refused(self):
-        """Sends requests near the limits on bytes and fields, which the leader refuses only after applying them."""
+        """Sends requests near the limits on bytes and fields, which exceed the quota."""
         with self.leader() as leader:
             most_fields = Shape().largest(leader.hostile, "services", 4000, "too many fields", Shape.malformed)
             requests = {"bytes": Shape(services=12, configs=16).apply(), "fields": most_fields.apply()}
