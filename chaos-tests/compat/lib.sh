@@ -82,3 +82,9 @@ fails_with() {
   code=$?
   if [[ ${output,,} == *"${1,,}"* ]]; then echo "exit $code: $1"; else echo "exit $code, without \"$1\": $output"; fi
 }
+
+# init_swarm [FLAG...]: makes the host the only manager of a swarm, until the scenario ends.
+init_swarm() {
+  touch "$HOST_DIR/swarm"
+  quiet docker swarm init --advertise-addr 10.98.0.1 "$@"
+}

@@ -38,7 +38,19 @@ macro_rules! areas {
     };
 }
 
-areas![addressing, bridge, compose_commands, compose_file, compose_up, containers, dns, logging, runtime, volumes];
+areas![
+    addressing,
+    bridge,
+    compose_commands,
+    compose_file,
+    compose_up,
+    containers,
+    dns,
+    logging,
+    runtime,
+    swarm,
+    volumes
+];
 
 #[test]
 fn every_directory_of_scenarios_has_a_test() {
