@@ -102,8 +102,7 @@ impl AssignmentLoop {
     fn save(&self, update: &ManagerUpdates) {
         let assigned = &update.assignments;
         let with_contents = if update.primary.is_stored {
-            let Assignments { secrets, configs, hosts, .. } = &*update.primary.assignments;
-            !secrets.is_empty() || !configs.is_empty() || !hosts.is_empty()
+            update.primary.assignments.has_contents()
         } else {
             self.session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets)
         };

@@ -129,6 +129,8 @@ pub enum Mutant {
     ReapsLabelledSecrets,
     /// An automatic rollback restores a host that another stack has taken. Only [`crate::hosts`] detects this.
     ReclaimsHosts,
+    /// Every node gets the registry credentials of all tasks. Only [`crate::pull_credentials`] detects this.
+    BroadcastsCredentials,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
     TakesOverEarly,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
@@ -351,6 +353,15 @@ impl Mutant {
         let tasks = lost.waiting.keys().filter_map(|task| state.tasks.get(task)).filter(skips_delay);
         lost.commands
             .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
+    }
+
+    /// Mutates the registry credentials that a node gets.
+    pub fn mutate_credentials(self, state: &State, assigned: &mut model::Assignments) {
+        if self == Self::BroadcastsCredentials {
+            let tasks = state.services.keys().flat_map(|service| state.tasks_of(*service));
+            let all = tasks.filter_map(|task| Some((task.id, state.credentials_of_task(task)?.clone())));
+            assigned.pull_credentials.extend(all);
+        }
     }
 
     /// Mutates the backends on nodes whose mesh is unreachable.

@@ -93,6 +93,15 @@ fn host_belongs_to_one_stack() {
 }
 
 #[test]
+fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
+    let errors = |mutant| parallel_filter_map(10, move |seed| chaos_tests::pull_credentials::run(seed, mutant).err());
+    assert_eq!(errors(None), [""; 0]);
+
+    let found = errors(Some(Mutant::BroadcastsCredentials));
+    assert!(found.iter().any(|error| error.contains("without their task")), "{found:?}");
+}
+
+#[test]
 fn stalled_leader_marks_only_the_dead_node_down() {
     use chaos_tests::stalls::{Bug, run};
 

@@ -71,6 +71,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.types.v1.RootRotation",
         "orca.log.v1.UserCa",
         "orca.log.v1.PrivateKey",
+        "orca.log.v1.PullCredentials",
         "orca.swarm.v1.JoinRequest",
         "orca.swarm.v1.RestoreHeader",
         "orca.swarm.v1.UnlockRequest",

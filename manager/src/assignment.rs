@@ -47,6 +47,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
     let (secrets, configs) = secrets_and_configs(state, shared, &tasks);
     Assignments {
+        pull_credentials: pull_credentials(state, &tasks),
         tasks,
         secrets,
         configs,
@@ -102,6 +103,10 @@ fn secrets_and_configs(
     let secrets = secrets.into_iter().filter_map(|id| Some((id, state.secret(id)?.spec.data.clone())));
     let configs = configs.into_iter().filter_map(|id| Some((id, shared.config(state, id)?)));
     (secrets.collect(), configs.collect())
+}
+
+fn pull_credentials(state: &State, tasks: &BTreeMap<TaskId, Arc<Task>>) -> BTreeMap<TaskId, SecretData> {
+    tasks.values().filter_map(|task| Some((task.id, state.credentials_of_task(task)?.clone()))).collect()
 }
 
 /// Returns the node's assignment for `network` without remote prefixes, or `None` if the node has no lease in it.

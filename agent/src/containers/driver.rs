@@ -211,10 +211,11 @@ impl ContainerManagerInner {
 
         let reference = if record.image_id.is_empty() { &record.spec.image } else { &record.image_id };
         let image = match record.task {
-            Some(_) => {
+            Some(owner) => {
                 let on_pulled = |name: &oci::Reference| self.event_log.record_image_transfer("pull", name);
                 let requester = Requester::of_container(&record.spec.labels);
-                self.executor.get_or_pull_image(reference, requester, on_pulled).await?
+                let credentials = self.executor.pull_credentials(owner.task, reference);
+                self.executor.get_or_pull_image(reference, requester, credentials, on_pulled).await?
             }
             None => self.executor.image(reference).await?,
         };

@@ -133,7 +133,7 @@ impl ContainerManager {
     /// Fetches the image of a task that will run on this node.
     pub(crate) async fn prefetch_image(&self, reference: &str, requester: Requester) -> Result<()> {
         let on_pulled = |name: &oci::Reference| self.shared.event_log.record_image_transfer("pull", name);
-        self.shared.executor.get_or_pull_image(reference, requester, on_pulled).await.map(drop)
+        self.shared.executor.get_or_pull_image(reference, requester, None, on_pulled).await.map(drop)
     }
 
     /// Saves the record of a volume that was created from existing files.

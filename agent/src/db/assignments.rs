@@ -1,7 +1,7 @@
 //! Stores the latest assignments, so that the node can run its tasks without a manager, even after a power failure.
 //!
 //! Each task has one row, which is written when the task changes. One encrypted row holds all secrets and configs.
-//! The credentials of routed hosts count as secrets.
+//! The credentials of routed hosts and registries count as secrets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -51,6 +51,7 @@ impl StoredAssignments {
                             .map_err(|decode_error| decode_error.into_error(path, &name))?;
                         (stored.secrets, stored.configs) = (contents.secrets, contents.configs);
                         stored.hosts = contents.hosts;
+                        stored.pull_credentials = contents.pull_credentials;
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to decrypt stored secrets and configs; waiting for a manager to send them")
@@ -73,6 +74,7 @@ impl StoredAssignments {
         let mut next = Assignments { tasks, ..Assignments::default() };
         if with_contents {
             (next.secrets, next.configs, next.hosts) = (now.secrets.clone(), now.configs.clone(), now.hosts.clone());
+            next.pull_credentials = now.pull_credentials.clone();
         }
 
         let mut changes = Vec::new();
@@ -82,6 +84,7 @@ impl StoredAssignments {
 
         let before = self.stored.take().unwrap_or_default();
         if (&before.secrets, &before.configs, &before.hosts) != (&next.secrets, &next.configs, &next.hosts)
+            || before.pull_credentials != next.pull_credentials
             || !with_contents && self.secret_store.has_key()
         {
             // The database may keep the old row in a free page.
@@ -93,7 +96,7 @@ impl StoredAssignments {
 
             let stored = self.encrypted_row(&next);
             if stored.is_none() {
-                (next.secrets, next.configs, next.hosts) = Default::default();
+                (next.secrets, next.configs, next.hosts, next.pull_credentials) = Default::default();
             }
             changes.push((Key::assigned(CONTENTS), stored));
         }
@@ -113,9 +116,9 @@ impl StoredAssignments {
     /// If there is nothing to store, deletes the encryption key and returns `None`. Also returns `None` if encryption
     /// fails, for example on a full disk. Encryption is retried when the next assignments arrive.
     fn encrypted_row(&mut self, next: &Assignments) -> Option<Vec<u8>> {
-        let encrypted = match next.secrets.is_empty() && next.configs.is_empty() && next.hosts.is_empty() {
-            true => self.secret_store.delete_key().map(|()| None),
-            false => self.secret_store.encrypt(CONTENTS, &codec::contents(next)).map(Some),
+        let encrypted = match next.has_contents() {
+            false => self.secret_store.delete_key().map(|()| None),
+            true => self.secret_store.encrypt(CONTENTS, &codec::contents(next)).map(Some),
         };
         match encrypted {
             Ok(encrypted) => encrypted

@@ -348,6 +348,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         secrets: _,
         configs: _,
         hosts: _,
+        pull_credentials: _,
         proxy_ports,
         networks,
         endpoints,
@@ -412,12 +413,15 @@ pub fn read_assigned(
     })
 }
 
-/// Encodes the secrets, configs and host credentials as plaintext. The caller must encrypt the result.
+/// Encodes the secrets, configs and credentials as plaintext. The caller must encrypt the result.
 pub fn contents(assignments: &Assignments) -> Vec<u8> {
     let secrets = assignments.secrets.clone();
     let configs = assignments.configs.clone();
     let hosts = assignments.hosts.clone();
-    let diff = Assignments::default().diff(&Assignments { secrets, configs, hosts, ..Assignments::default() });
+    let pull_credentials = assignments.pull_credentials.clone();
+    let contents = Assignments { secrets, configs, hosts, pull_credentials, ..Assignments::default() };
+
+    let diff = Assignments::default().diff(&contents);
     api::types::AssignmentsDiff::from(diff).encode_to_vec()
 }
 

@@ -83,7 +83,14 @@ impl Db {
             let tasks = stored.tasks.clone();
             let secrets = stored.secrets.clone();
             let configs = stored.configs.clone();
-            Assignments { tasks, secrets, configs, hosts: stored.hosts.clone(), ..contents.networks.clone() }
+            Assignments {
+                tasks,
+                secrets,
+                configs,
+                hosts: stored.hosts.clone(),
+                pull_credentials: stored.pull_credentials.clone(),
+                ..contents.networks.clone()
+            }
         };
 
         contents.assigned = assigned.stored().map(merge);

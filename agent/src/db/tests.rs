@@ -268,6 +268,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
             .iter()
             .any(|word| bytes.windows(word.len()).any(|w| w == *word))
     };
+    assigned.pull_credentials.extend(assigned.secrets.values().map(|data| (one.id, data.clone())));
 
     {
         let (db, contents) = Db::open(&path).unwrap();
@@ -285,6 +286,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         assert_eq!(stored.tasks, [&one, &other].map(|task| (task.id, plain(task).into())).into());
         assert_eq!((&stored.secrets, &stored.configs), (&assigned.secrets, &assigned.configs));
         assert_eq!(stored.hosts, assigned.hosts);
+        assert_eq!(stored.pull_credentials, assigned.pull_credentials);
         assert_eq!(startable_assignments(&stored), stored);
 
         // Status reports come back with every assignment update. They must not cause a write.

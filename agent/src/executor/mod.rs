@@ -34,12 +34,12 @@ use std::sync::Arc;
 use cgroup::Cgroup;
 use image::Unpacker;
 use image::store::Image;
-use model::{ContainerId, ContainerSpec, NetworkMode};
-use registry::Requester;
+use model::{ContainerId, ContainerSpec, NetworkMode, TaskId};
+use registry::{Credentials, Requester};
 
 use crate::bundle::HostInfo;
 use crate::health::{Check, Probe, truncate_output};
-use crate::images::{ImageSources, check_lookup};
+use crate::images::{ImageSources, check_lookup, decode_credentials};
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
@@ -220,8 +220,15 @@ impl Executor {
         blocking("looking up an image", check).await
     }
 
+    /// Returns the credentials of `task`, if `reference` is the image for which the managers sent them.
+    pub(crate) fn pull_credentials(&self, task: TaskId, reference: &str) -> Option<Credentials> {
+        let assigned = self.contents.borrow();
+        assigned.tasks.get(&task).filter(|task| task.spec.container.image == reference)?;
+        decode_credentials(assigned.pull_credentials.get(&task)?)
+    }
+
     /// Looks up a task's image. If the image is missing and `reference` includes a digest, pulls the image from other
-    /// nodes or its registry and then calls `on_pulled`.
+    /// nodes or its registry and then calls `on_pulled`. A missing tag is pulled only with `credentials`.
     ///
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`]. Also fails if the pull fails, or if the image's manifest or config is
@@ -230,14 +237,22 @@ impl Executor {
         &self,
         reference: &str,
         requester: Requester,
+        credentials: Option<Credentials>,
         on_pulled: impl FnOnce(&oci::Reference),
     ) -> Result<Image> {
-        let name = reference.parse::<oci::Reference>().ok();
-        let Some((name, digest)) = name.and_then(|name| Some((name.clone(), *name.digest()?))) else {
+        let Ok(name) = reference.parse::<oci::Reference>() else { return self.image(reference).await };
+        let is_missing = |found: &Result<Image>| matches!(found, Err(Error::Image(image::Error::NoSuchImage(_))));
+
+        let Some(digest) = name.digest().copied() else {
+            // A deployer's pull must not set a tag that other stacks use (ADR 96).
+            if credentials.is_some() && requester == Requester::Operator && is_missing(&self.image(reference).await) {
+                let name = name.with_default_tag();
+                self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester, credentials).await?;
+                on_pulled(&name);
+            }
             return self.image(reference).await;
         };
 
-        let is_missing = |found: &Result<Image>| matches!(found, Err(Error::Image(image::Error::NoSuchImage(_))));
         let mut found = self.image_by_digest(digest).await;
         if is_missing(&found) && requester == Requester::Operator {
             // An admin may have pulled this name for another platform, as Compose does for `platform:`.
@@ -247,7 +262,7 @@ impl Executor {
             return found;
         }
 
-        self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester).await?;
+        self.sources.fetch(&self.images, &self.unpacker, name.clone(), requester, credentials).await?;
         on_pulled(&name);
         self.image_by_digest(digest).await
     }

@@ -2,14 +2,18 @@
 //!
 //! - `peers`: pulls images from other nodes and registries, and serves images to other nodes
 //! - `cluster_registry`: the built-in registry `registry.orca`, which the managers replicate
+//! - `auth`: decodes registry credentials
 //! - `confined`: the local images that a deployer may name
 //! - `pull_progress`: the pulls that tasks are waiting for
 
+mod auth;
 mod cluster_registry;
 mod confined;
 mod peers;
 mod pull_progress;
 
+pub use auth::credentials;
+pub(crate) use auth::decode_credentials;
 pub(crate) use cluster_registry::TagReplicator;
 pub use cluster_registry::is_cluster_image;
 pub use confined::{check_lookup, may_use_tag};

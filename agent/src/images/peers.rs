@@ -15,7 +15,7 @@ use oci::Reference;
 use oci::manifest::Platform;
 use registry::server::peer::CallerRole;
 use registry::server::{HttpResponse, PeerServer, response};
-use registry::{Peer, PullRequest, Registries, Requester, Settings};
+use registry::{Credentials, Peer, PullRequest, Registries, Requester, Settings};
 use tokio::sync::watch;
 
 use super::cluster_registry::TagReplicator;
@@ -150,7 +150,7 @@ impl ImageSources {
         &self.pulls
     }
 
-    /// Pulls the image for a task. `reference` must include a digest.
+    /// Pulls the image for a task. Other nodes can supply it only if `reference` includes a digest.
     ///
     /// # Errors
     /// Fails if neither another node nor the registry can provide the image.
@@ -160,16 +160,18 @@ impl ImageSources {
         unpacker: &Unpacker,
         reference: Reference,
         requester: Requester,
+        credentials: Option<Credentials>,
     ) -> Result<()> {
         let registries = self.registries.on_behalf_of(requester);
         let name = &reference;
+        let request = PullRequest { credentials, ..request(name.clone()) };
         let fetching = self.pulls.track(name, |reporter| async move {
             let was_discovering = self.peers.is_discovering();
-            let fetched = registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await;
+            let fetched = registries.fetch(store, unpacker, request.clone(), &self.peers.all(), &reporter).await;
             if fetched.is_ok() || !was_discovering || !self.peers.wait_for_discovery().await {
                 return fetched;
             }
-            registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await
+            registries.fetch(store, unpacker, request, &self.peers.all(), &reporter).await
         });
         Ok(fetching.await?)
     }

@@ -35,7 +35,7 @@ mod volume_backup;
 mod volumes;
 mod wait;
 
-pub use images::{ImageAccess, ImagesService, TenantSource, credentials};
+pub use images::{ImageAccess, ImagesService, StoredCredentials, TenantSource, credentials};
 
 use std::path::PathBuf;
 use std::sync::Arc;

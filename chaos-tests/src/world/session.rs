@@ -228,6 +228,7 @@ impl World {
         let mut next = session.tracker.complete(id);
         if let Some(mutant) = mutant {
             mutant.mutate_backends(state, &mut next);
+            mutant.mutate_credentials(state, &mut next);
         }
 
         let mut diff = session.sent.diff(&next);

@@ -19,7 +19,7 @@ use crate::docker_config;
 use crate::error::{Error, Result};
 
 pub use builder::client::registry_dialer;
-pub use pin_digest::{ResolveImage, pin_images, pull_private};
+pub use pin_digest::{ResolveImage, credentials_to_store, pin_images, pull_private};
 pub use progress::ProgressBars;
 pub use pull::{pull_request, resolve_digest};
 pub use pull_policy::{PullFlags, create_container};

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use api::image::PinMode;
 use clap::ValueEnum;
-use client::private_images::{has_mixed_architectures, private_images};
+use client::private_images::{RegistryCredentials, private_images, registry_credentials};
 use model::ServiceSpec;
 
 use super::credentials;
 use super::pull::pull_image;
 use crate::client::Client;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::output::options::warn;
 
 /// When to resolve the image of a service to its current digest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -40,26 +41,23 @@ pub async fn pin_images(
     client::pinned_image::pin(client, services, before, mode, credentials).await.map(drop)
 }
 
-/// Pulls private images to the connected node with the user's credentials. The other nodes then fetch the images from
-/// that node.
+/// Returns the user's credentials for the registries of `services`, or none without `with_registry_auth`.
+pub fn credentials_to_store(services: &[ServiceSpec], with_registry_auth: bool) -> Result<RegistryCredentials> {
+    if with_registry_auth { registry_credentials(services, credentials) } else { Ok(RegistryCredentials::new()) }
+}
+
+/// Pulls private images to the connected node, because the user's credentials may expire before a task needs them. The
+/// other nodes then fetch the images from that node, which needs a digest.
 ///
 /// An image counts as private if the node can neither fetch it from another node nor pull it anonymously from its
 /// registry.
 pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
-    let private = private_images(client, images.into_iter().collect()).await?;
-    if private.is_empty() {
-        return Ok(());
-    }
-
-    if has_mixed_architectures(client).await? {
-        return Err(Error::Unsupported {
-            what: "--with-registry-auth in a cluster with mixed architectures".into(),
-            instead: format!("run `orca login` and `orca pull {}` on the nodes that need the image", private.join(" ")),
-        });
-    }
-
-    for image in private {
-        pull_image(client, &image, None, quiet).await?;
+    let pinned = images.into_iter().filter(|image| image.contains('@')).collect();
+    for image in private_images(client, pinned).await? {
+        // The image may be only for the platform of other nodes.
+        if let Err(error) = pull_image(client, &image, None, quiet).await {
+            warn(&format!("the nodes that run {image} will pull it themselves, because this node cannot: {error}"));
+        }
     }
     Ok(())
 }

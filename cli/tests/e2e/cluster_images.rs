@@ -278,6 +278,55 @@ fn push_keeps_digest_and_private_image_reaches_all_nodes() {
 }
 
 #[test]
+fn new_node_pulls_with_stored_credentials_when_no_node_has_the_image() {
+    const PASSWORD: &str = "only-for-the-registry";
+    let mut cluster = start(1);
+    let address = format!("{}:5005", cluster.host(1).address());
+    cluster.add(&["--insecure-registry", &address]);
+    cluster.add(&["--insecure-registry", &address]);
+    let [outside, manager, newcomer] = [1, 2, 3].map(|number| cluster.host(number));
+
+    let dir = tempfile::tempdir().unwrap();
+    let users = dir.path().join("users");
+    std::fs::write(&users, outside.run(&["htpasswd", "-Bbn", "-C", "4", "ana", PASSWORD])).unwrap();
+    let mut registry = outside.command(outside.program().to_str().unwrap());
+    registry
+        .args(["registry", "serve", "--insecure", "--listen", &address, "--htpasswd"])
+        .arg(&users)
+        .arg("--data-dir");
+    let mut registry = registry.arg(dir.path().join("served")).stderr(Stdio::null()).spawn().unwrap();
+
+    let as_ana = |line: &str| {
+        let mut command = manager.orca_command(&Vec::from_iter(line.split(' ')));
+        command.env("DOCKER_CONFIG", dir.path()).status().unwrap().success()
+    };
+    let name = format!("{address}/team/box:1");
+    with_busybox(manager);
+    manager.ok(&["tag", "busybox", &name]);
+    cluster.wait_for("the login succeeds", || as_ana(&format!("login -u ana -p {PASSWORD} {address}")));
+    assert!(as_ana(&format!("push -q {name}")));
+    manager.ok(&["rmi", "busybox", &name]);
+
+    manager.ok(&["swarm", "init", "--advertise-addr", &manager.address()]);
+    let flags = "--name web --constraint node.role==worker --network none --stop-grace-period 0s";
+    assert!(as_ana(&format!("service create -d --with-registry-auth {flags} {name} sleep 600")));
+    manager.ok(&["rmi", "--force", manager.ok(&["images", "-aq"]).trim()]);
+    assert_eq!(manager.ok(&["images", "-aq"]), "");
+
+    let token = manager.ok(&["swarm", "join-token", "-q", "worker"]);
+    newcomer.ok(&["swarm", "join", "--token", token.trim(), &manager.address()]);
+    cluster.wait_for("the new node runs the task", || !newcomer.ok(&["ps", "-q"]).is_empty());
+
+    for host in [manager, newcomer] {
+        let found = host.command("grep").args(["-rlF", PASSWORD]).arg(host.data_dir()).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&found.stdout), "");
+        assert!(!host.daemon_log().contains(PASSWORD));
+    }
+    registry.kill().unwrap();
+    registry.wait().unwrap();
+}
+
+#[test]
 fn peer_with_corrupt_blob_is_skipped() {
     let mut cluster = start(3);
     cluster.form(1, 2);

@@ -52,6 +52,8 @@ impl DiffSplitter {
             insert(&mut part.secrets, id.to_string(), data.reveal().to_vec())
         } else if let Some((id, data)) = rest.configs.pop_first() {
             insert(&mut part.configs, id.to_string(), Arc::unwrap_or_clone(data))
+        } else if let Some((id, data)) = rest.pull_credentials.pop_first() {
+            insert(&mut part.pull_credentials, id.to_string(), data.reveal().to_vec())
         } else if let Some((host, credentials)) = rest.hosts.pop_first() {
             insert(&mut part.hosts, host, credentials.into())
         } else if let Some((name, binding)) = rest.volumes.pop_first() {
@@ -100,6 +102,7 @@ fn move_entries(from: &mut types::AssignmentsDiff, to: &mut types::AssignmentsDi
     to.networks.extend(take(&mut from.networks));
     to.secrets.extend(take(&mut from.secrets));
     to.configs.extend(take(&mut from.configs));
+    to.pull_credentials.extend(take(&mut from.pull_credentials));
     to.hosts.extend(take(&mut from.hosts));
     to.volumes.extend(take(&mut from.volumes));
     to.images.extend(take(&mut from.images));

@@ -44,10 +44,17 @@ pub async fn pin<E: From<Status>>(
     }
 
     let mut calls = Vec::new();
-    for (image, (deployed_image, deployed_platforms)) in groups.keys().cloned() {
+    for ((image, (deployed_image, deployed_platforms)), indices) in groups.clone() {
         let tagged = image.parse::<Reference>().ok().filter(|name| name.digest().is_none());
         let credentials = tagged.as_ref().map(&credentials).transpose()?.flatten();
-        let request = PinRequest { image, credentials, mode: mode.into(), deployed_image, deployed_platforms };
+        let request = PinRequest {
+            image,
+            credentials,
+            mode: mode.into(),
+            deployed_image,
+            deployed_platforms,
+            services: indices.into_iter().map(|index| services[index].name.clone()).collect(),
+        };
         let mut images = client.images.clone();
         calls.push(async move { images.pin(request).await.map(Response::into_inner) });
     }

@@ -1,9 +1,12 @@
 //! Finds the images of services that must be pulled with a user's credentials.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use api::client::Connection;
+use api::image::Credentials;
 use api::node::MissingImagesRequest;
+use model::ServiceSpec;
+use oci::Reference;
 use tonic::Status;
 
 /// Returns those `images` that the node lacks, and can neither fetch from another node nor pull anonymously.
@@ -12,9 +15,20 @@ pub async fn private_images(client: &mut Connection, images: Vec<String>) -> Res
     Ok(missing.into_iter().filter(|found| found.error.is_some()).map(|found| found.image).collect())
 }
 
-/// Returns whether the nodes differ in architecture, so that one node's copy of an image cannot serve all of them.
-pub async fn has_mixed_architectures(client: &mut Connection) -> Result<bool, Status> {
-    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
-    let architectures = nodes.into_iter().filter_map(|node| Some(node.description?.architecture));
-    Ok(architectures.collect::<BTreeSet<String>>().len() > 1)
+/// The credentials for the managers to store with services, by registry host.
+pub type RegistryCredentials = BTreeMap<String, Credentials>;
+
+/// Calls `lookup` once for each registry of the images of `services`, and returns the credentials that it finds.
+pub fn registry_credentials<E>(
+    services: &[ServiceSpec],
+    lookup: impl Fn(&Reference) -> Result<Option<Credentials>, E>,
+) -> Result<RegistryCredentials, E> {
+    let images = services.iter().filter_map(|spec| spec.container.image.parse::<Reference>().ok());
+    let registries = BTreeMap::from_iter(images.map(|image| (image.domain().to_owned(), image)));
+
+    let mut found = RegistryCredentials::new();
+    for (registry, image) in registries {
+        found.extend(lookup(&image)?.map(|credentials| (registry, credentials)));
+    }
+    Ok(found)
 }

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use crate::conflict::ConflictRetries;
 use crate::error::{Error, Result};
+use crate::private_images::RegistryCredentials;
 
 /// Returns at least the services that `names` can refer to, or all services if there are no names.
 pub async fn list_named(client: &mut Connection, names: &[impl ToString]) -> Result<Vec<Service>> {
@@ -64,8 +65,13 @@ pub async fn generate_name(client: &mut Connection, image: &str) -> Result<Strin
 }
 
 /// Creates a service. Does not wait for its tasks.
-pub async fn create(client: &mut Connection, spec: ServiceSpec) -> Result<CreateServiceResponse, Status> {
-    Ok(client.control.create_service(CreateServiceRequest { spec: Some(spec.into()) }).await?.into_inner())
+pub async fn create(
+    client: &mut Connection,
+    spec: ServiceSpec,
+    registry_credentials: RegistryCredentials,
+) -> Result<CreateServiceResponse, Status> {
+    let request = CreateServiceRequest { spec: Some(spec.into()), registry_credentials };
+    Ok(client.control.create_service(request).await?.into_inner())
 }
 
 /// Builds the request that replaces the spec of this version of `service`.

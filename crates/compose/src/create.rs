@@ -443,6 +443,7 @@ impl CreateOptions<'_> {
             force: forced.map(|spec| spec.key().to_owned()).collect(),
             stale_tasks: stale().filter_map(|it| Some(it.task.as_ref()?.task.clone())).collect(),
             renew_volumes: self.renew_volumes,
+            registry_credentials: Default::default(),
         }
     }
 }

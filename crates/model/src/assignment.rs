@@ -26,6 +26,8 @@ pub struct Assignments {
     pub secrets: BTreeMap<SecretId, SecretData>,
     /// The payloads of the configs that the node's tasks reference.
     pub configs: BTreeMap<ConfigId, Arc<Vec<u8>>>,
+    /// The encoded registry credentials with which a task may pull its image. They are as sensitive as `secrets`.
+    pub pull_credentials: BTreeMap<TaskId, SecretData>,
     /// The WireGuard endpoints of the other nodes.
     pub peers: BTreeMap<NodeId, WireGuardEndpoint>,
     /// The UDP port on which this node listens for mesh traffic. `None` if no other node can join the cluster.
@@ -259,6 +261,7 @@ pub struct AssignmentsDiff {
     pub removed_endpoints: Vec<ServiceId>,
     pub removed_secrets: Vec<SecretId>,
     pub removed_configs: Vec<ConfigId>,
+    pub removed_pull_credentials: Vec<TaskId>,
     pub removed_peers: Vec<NodeId>,
     pub removed_peer_endpoints: Vec<NodeId>,
     pub removed_hosts: Vec<String>,
@@ -275,6 +278,14 @@ pub struct AssignmentsDiff {
 }
 
 impl Assignments {
+    /// Returns whether there are secrets, configs or credentials, which a node stores only encrypted.
+    pub fn has_contents(&self) -> bool {
+        !(self.secrets.is_empty()
+            && self.configs.is_empty()
+            && self.hosts.is_empty()
+            && self.pull_credentials.is_empty())
+    }
+
     /// Returns the diff that turns `self` into `next`.
     pub fn diff(&self, next: &Self) -> AssignmentsDiff {
         let Self {
@@ -283,6 +294,7 @@ impl Assignments {
             endpoints,
             secrets,
             configs,
+            pull_credentials,
             peers,
             data_path_port,
             firewall,
@@ -301,6 +313,7 @@ impl Assignments {
                 endpoints: changed(endpoints, &next.endpoints, ServiceEndpoint::routes_same_as),
                 secrets: upserts(secrets, &next.secrets),
                 configs: upserts(configs, &next.configs),
+                pull_credentials: upserts(pull_credentials, &next.pull_credentials),
                 peers: upserts(peers, &next.peers),
                 data_path_port: None,
                 firewall: Firewall::default(),
@@ -316,6 +329,7 @@ impl Assignments {
             removed_endpoints: removed(endpoints, &next.endpoints),
             removed_secrets: removed(secrets, &next.secrets),
             removed_configs: removed(configs, &next.configs),
+            removed_pull_credentials: removed(pull_credentials, &next.pull_credentials),
             removed_peers: removed(peers, &next.peers),
             removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
             removed_hosts: removed(hosts, &next.hosts),
@@ -337,6 +351,7 @@ impl Assignments {
             removed_endpoints,
             removed_secrets,
             removed_configs,
+            removed_pull_credentials,
             removed_peers,
             removed_peer_endpoints,
             data_path_port,
@@ -353,6 +368,7 @@ impl Assignments {
         apply_changes(&mut self.endpoints, upserts.endpoints, &removed_endpoints);
         apply_changes(&mut self.secrets, upserts.secrets, &removed_secrets);
         apply_changes(&mut self.configs, upserts.configs, &removed_configs);
+        apply_changes(&mut self.pull_credentials, upserts.pull_credentials, &removed_pull_credentials);
         apply_changes(&mut self.peers, upserts.peers, &removed_peers);
         apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
         apply_changes(&mut self.hosts, upserts.hosts, &removed_hosts);

@@ -136,6 +136,7 @@ impl AffectedNodes {
         }
 
         affected.add_credentials(before, after);
+        affected.add_pull_credentials(before, after);
         affected.add_images(before, after);
         affected.finish(after);
         affected
@@ -225,6 +226,14 @@ impl AffectedNodes {
         if old.map(|it| &it.description.hostname) != new.map(|it| &it.description.hostname) {
             self.changes.volumes.extend(global_users(before, node.id).into_keys());
             self.changes.volumes.extend(global_users(after, node.id).into_keys());
+        }
+    }
+
+    /// Marks the tasks of the services whose registry credentials changed.
+    fn add_pull_credentials(&mut self, before: &State, after: &State) {
+        for item in before.pull_credentials.diff(&after.pull_credentials) {
+            let (DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. }) = item;
+            self.tasks.extend(after.tasks_of(*id).filter_map(|task| Some((task.node?, task.id))));
         }
     }
 

@@ -9,7 +9,7 @@ use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
 use super::{
     Changes, SharedTables, View, endpoint_view, is_assigned_to, network_assignments, own_assignments, peer_containers,
-    routes, secret_and_config_ids, secrets_and_configs, volumes,
+    pull_credentials, routes, secret_and_config_ids, secrets_and_configs, volumes,
 };
 use crate::state::State;
 
@@ -100,9 +100,11 @@ impl AssignmentTracker {
             let was = sent.tasks.get(id);
             let is = state.tasks.get(id).filter(|task| is_assigned_to(task, node));
             before.tasks.extend(was.map(|task| (*id, task.clone())));
+            before.pull_credentials.extend(sent.pull_credentials.get(id).map(|data| (*id, data.clone())));
             next.tasks.extend(is.map(|task| (*id, task.clone())));
         }
 
+        next.pull_credentials = pull_credentials(state, &next.tasks);
         before.networks = pick(&sent.networks, &due.networks);
         next.networks = network_assignments(state, due.networks.iter().filter_map(|id| state.networks.get(id)), node);
         before.volumes = pick(&sent.volumes, &due.volumes);

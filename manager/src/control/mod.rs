@@ -16,6 +16,7 @@ mod networks;
 mod nodes;
 mod pending_reason;
 mod plan;
+mod pull_credentials;
 mod rebalance;
 mod releases;
 mod routes;

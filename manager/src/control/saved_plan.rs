@@ -11,6 +11,7 @@ use prost::Message;
 use ring::hmac;
 use tonic::{Code, Status};
 
+use super::pull_credentials::with_credentials;
 use super::{ControlApi, plan, stacks};
 use crate::raft::encryption::{ClusterCipher, RecordAad};
 use crate::state::{ApplyStack, Command, State};
@@ -77,6 +78,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     let saved = decrypt(&api.store, encrypted)?;
     let request =
         saved.request.clone().ok_or_else(|| Status::invalid_argument("invalid saved plan: the plan has no stack"))?;
+    let credentials = request.registry_credentials.clone();
     let declared = stacks::parse_apply_request(api, request)?;
     let stack = declared.stack.name.clone();
     let names = declared.stack.services.iter().map(|service| service.name.clone()).collect();
@@ -110,7 +112,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
             )));
         }
 
-        match api.propose(command).await {
+        match api.propose_all(with_credentials(command, &credentials)?).await {
             Ok(applied) => {
                 let version = applied.after.version;
                 return Ok(ApplyPlanResponse { stack, services: saved.services, declared: names, version });

@@ -9,6 +9,7 @@ use api::control::{
 use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
+use super::pull_credentials::with_credentials;
 use super::{ControlApi, parse, to_status, wait_until};
 use crate::state::{Command, State};
 use crate::store::id_source;
@@ -90,7 +91,8 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
     wait_for_name(api, &name).await?;
 
     let ids = id_source().map_err(|error| to_status(&error))?;
-    let applied = api.propose(Command::CreateService { spec, ids }).await?;
+    let commands = with_credentials(Command::CreateService { spec, ids }, &request.registry_credentials)?;
+    let applied = api.propose_all(commands).await?;
     let service = applied.after.service_named(&name);
     let service =
         service.ok_or_else(|| Status::aborted(format!("service {name} was removed right after it was created")))?;
@@ -100,7 +102,8 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
 
 /// Converts the request to a state machine command.
 pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> {
-    let UpdateServiceRequest { service, spec: wanted, expected_version, rollback, promote } = request;
+    let UpdateServiceRequest { service, spec: wanted, expected_version, rollback, promote, registry_credentials: _ } =
+        request;
     let service = parse(&service)?;
     Ok(match rollback {
         true => Command::RollbackService { service, failed: None, expected_version },
@@ -109,9 +112,10 @@ pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> 
     })
 }
 
-pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
+pub async fn update(api: &ControlApi, mut request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
+    let credentials = std::mem::take(&mut request.registry_credentials);
     let command = update_command(request)?;
-    let applied = api.propose(command).await?;
+    let applied = api.propose_all(with_credentials(command, &credentials)?).await?;
     let warnings = warnings::between(&applied.before, &applied.after);
     Ok(UpdateServiceResponse { version: applied.after.version, warnings })
 }

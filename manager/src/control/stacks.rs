@@ -5,6 +5,7 @@ use api::control::{
 };
 use tonic::Status;
 
+use super::pull_credentials::with_credentials;
 use super::{ControlApi, to_status};
 use crate::state::{ApplyStack, Command, Recreate, State, changed_services};
 use crate::store::id_source;
@@ -52,9 +53,12 @@ pub fn parse_apply_request(api: &ControlApi, request: ApplyStackRequest) -> Resu
     })
 }
 
-pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
+pub async fn apply(api: &ControlApi, mut request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
+    let credentials = std::mem::take(&mut request.registry_credentials);
     let apply = parse_apply_request(api, request)?;
-    let applied = api.propose(Command::ApplyStack(Box::new(apply.clone()))).await?;
+    let commands = with_credentials(Command::ApplyStack(Box::new(apply.clone())), &credentials)?;
+
+    let applied = api.propose_all(commands).await?;
     let changes = changed_services(&applied.before, &applied.after, &apply);
     Ok(ApplyStackResponse {
         created: changes.created,

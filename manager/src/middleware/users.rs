@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use api::control::ListUsersRequest;
 use api::control::control_client::ControlClient;
-use model::ApiUser;
 use model::tenant::Tenant;
+use model::{ApiUser, SecretData};
 use tokio::time::{sleep, timeout};
 
 use super::{AuthProxyLayer, LEADER_TIMEOUT, RETRY_DELAY};
@@ -28,6 +28,16 @@ impl AuthProxyLayer {
     pub fn tenant(&self, stacks: &BTreeSet<String>) -> Tenant {
         let store = &self.shared.store;
         crate::deployer::tenant(&store.snapshot(), stacks, store.node())
+    }
+
+    /// Looks up [`State::credentials_for_update`](crate::state::State::credentials_for_update) in the local state.
+    pub fn credentials_for_update(
+        &self,
+        service: &str,
+        image: &str,
+        stacks: Option<&BTreeSet<String>>,
+    ) -> Option<SecretData> {
+        self.shared.store.snapshot().credentials_for_update(service, image, stacks).cloned()
     }
 
     /// Returns the user `name` if `certificate` (PEM) is its own. Sees every change committed before the call.

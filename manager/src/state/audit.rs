@@ -83,7 +83,8 @@ pub fn derive_events(
             }
             Event::Node(id) => ("node", id.to_string(), node(before.nodes.get(id), after.nodes.get(id))),
             Event::Service(id) => {
-                ("service", id.to_string(), service(before.services.get(id), after.services.get(id), !actor.is_empty()))
+                let found = service(before.services.get(id), after.services.get(id), !actor.is_empty());
+                ("service", id.to_string(), found.or_else(|| new_credentials(before, after, *id)))
             }
             // Task changes that no user requested are reported by the task's node.
             Event::Task(id) if !actor.is_empty() => (
@@ -140,6 +141,24 @@ pub fn changed_stack<'a>(state: &'a State, event: &Event) -> Option<&'a str> {
         Event::Config(id) => state.config(*id)?.spec.owning_stack(),
         _ => None,
     }
+}
+
+/// Describes a change that only gives a service new registry credentials.
+fn new_credentials(before: &State, after: &State, id: model::ServiceId) -> ObjectChange {
+    let newest = after.pull_credentials.get(&id)?.first()?;
+    if before
+        .pull_credentials
+        .get(&id)
+        .into_iter()
+        .flatten()
+        .any(|known| known.data == newest.data && known.by_deployer == newest.by_deployer)
+    {
+        return None;
+    }
+
+    let mut changes = Changes::default();
+    changes.record_names(&["registry-auth"]);
+    Some(("update", after.services.get(&id)?.spec.name.clone(), changes))
 }
 
 /// Describes a user's request for a renewal or change of the ACME settings.

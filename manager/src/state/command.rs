@@ -7,7 +7,7 @@ use model::{
     Timestamp, UpdateStatus,
 };
 
-use super::{IdSource, UserCa};
+use super::{IdSource, PullCredentials, UserCa};
 
 /// A log entry. Its commands are applied atomically.
 #[derive(Debug, Clone, PartialEq)]
@@ -191,6 +191,8 @@ pub enum Command {
     CreateService { spec: Box<ServiceSpec>, ids: IdSource },
     /// Updates a service's spec.
     UpdateService { service: ServiceId, spec: Box<ServiceSpec>, expected_version: u64 },
+    /// Stores registry credentials for the services with these names. It follows the command that declares them.
+    SetPullCredentials { services: Vec<String>, credentials: PullCredentials },
     /// Rolls a service back to its previous spec.
     RollbackService {
         service: ServiceId,

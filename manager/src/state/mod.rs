@@ -15,6 +15,7 @@ mod index;
 pub mod invariants;
 mod nodes;
 mod projects;
+mod pull_credentials;
 mod restore;
 mod ring;
 mod routes;
@@ -46,6 +47,7 @@ pub use ids::IdSource;
 use index::{Index, NameKey};
 pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
+pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
@@ -65,6 +67,8 @@ pub struct State {
     pub networks: OrdMap<NetworkId, Network>,
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
     pub configs: OrdMap<ConfigId, Arc<Config>>,
+    /// The registry credentials of services, newest first. They are apart from the services, which clients read.
+    pub pull_credentials: OrdMap<ServiceId, Vec<PullCredentials>>,
     pub volumes: Volumes,
     /// The volume moves in progress and the most recently finished ones, oldest first.
     pub moves: Vector<Arc<VolumeMove>>,

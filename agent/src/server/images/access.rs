@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use image::catalog::Writer;
+use model::SecretData;
 use model::access::ReadScope;
 use model::tenant::Tenant;
 use oci::Reference;
-use registry::Requester;
+use registry::{Credentials, Requester};
 use tonic::{Request, Status};
 
 use super::visible::VisibleImages;
-use crate::images::{check_lookup, is_cluster_image};
+use crate::images::{check_lookup, decode_credentials, is_cluster_image};
 use crate::node::Node;
 use crate::offload::blocking;
 
@@ -19,6 +20,13 @@ use crate::offload::blocking;
 /// client can keep a request open. It returns `None` if the manager has stopped.
 #[derive(Clone)]
 pub struct TenantSource(pub Arc<dyn Fn() -> Option<Tenant> + Send + Sync>);
+
+/// The extension of a request that finds the stored registry credentials which its client may use (ADR 101).
+#[derive(Clone)]
+pub struct StoredCredentials(pub Arc<FindCredentials>);
+
+/// Takes the name of a service and an image.
+type FindCredentials = dyn Fn(&str, &str) -> Option<SecretData> + Send + Sync;
 
 /// The rights of one call's client to the images of a node. Every check passes for an admin.
 #[derive(Clone)]
@@ -28,6 +36,7 @@ pub struct ImageAccess {
     reads: Arc<ReadScope>,
     nested: BTreeSet<String>,
     tenant: Option<TenantSource>,
+    credentials: Option<StoredCredentials>,
 }
 
 fn denied(reason: &str) -> Status {
@@ -43,6 +52,7 @@ impl ImageAccess {
             reads: Arc::new(api::read_scope::of(request)),
             nested: api::read_scope::nested(request),
             tenant: request.extensions().get().cloned(),
+            credentials: request.extensions().get().cloned(),
         }
     }
 
@@ -70,6 +80,12 @@ impl ImageAccess {
         }
         let tenant = self.tenant.as_ref().and_then(|source| (source.0)());
         tenant.map(Some).ok_or_else(|| denied("a deployer can do this only on the manager that it is connected to"))
+    }
+
+    /// Returns credentials that one of the named `services` stores, and with which the client may resolve `image`.
+    pub(super) fn stored_credentials(&self, services: &[String], image: &str) -> Option<Credentials> {
+        let StoredCredentials(find) = self.credentials.as_ref()?;
+        decode_credentials(&services.iter().find_map(|service| find(service, image))?)
     }
 
     /// Checks that `name` does not belong to another stack. The result does not depend on whether the image exists.

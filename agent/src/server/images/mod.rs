@@ -25,8 +25,8 @@ use oci::Reference;
 use oci::manifest::{Platform, RunConfig};
 use tonic::{Status, Streaming};
 
-pub use access::{ImageAccess, TenantSource};
-pub use registry::credentials;
+pub use crate::images::credentials;
+pub use access::{ImageAccess, StoredCredentials, TenantSource};
 pub use server::ImagesService;
 
 use super::upload;

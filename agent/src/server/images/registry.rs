@@ -15,7 +15,7 @@ use tonic::Status;
 use super::server::{ImagesService, ResponseStream};
 use super::{blocking, now_seconds, platform};
 use crate::Error;
-use crate::images::{is_cluster_image, may_use_tag};
+use crate::images::{credentials, is_cluster_image, may_use_tag};
 
 /// Timeout for resolving a tag at its registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -164,7 +164,10 @@ pub async fn resolve(service: &ImagesService, request: wire::ResolveRequest) -> 
 /// Returns the reference and the platforms that a service should store for an image. An image ID is left unchanged.
 pub async fn pin(service: &ImagesService, request: wire::PinRequest) -> Result<wire::PinResponse, Status> {
     let mode = request.mode();
-    let wire::PinRequest { image, credentials, mode: _, deployed_image, deployed_platforms } = request;
+    let wire::PinRequest { image, credentials, mode: _, deployed_image, deployed_platforms, services } = request;
+    let stored = service.access().stored_credentials(&services, &image);
+    let accounts = Vec::from_iter(credentials.map(self::credentials).into_iter().chain(stored));
+
     let written = wire::PinResponse { image, platforms: Vec::new(), warning: None };
     let Ok(name) = written.image.parse::<Reference>() else { return Ok(written) };
 
@@ -177,7 +180,7 @@ pub async fn pin(service: &ImagesService, request: wire::PinRequest) -> Result<w
         return Ok(unchanged);
     }
 
-    match digest_and_platforms(service, name.clone(), current, credentials.map(self::credentials)).await {
+    match digest_and_platforms(service, name.clone(), current, &accounts).await {
         Ok((_, platforms)) if name.digest().is_some() => Ok(wire::PinResponse { platforms, ..unchanged }),
         Ok((digest, platforms)) => {
             let image = format!("{}@{digest}", name.with_default_tag().familiar());
@@ -201,11 +204,11 @@ async fn digest_and_platforms(
     service: &ImagesService,
     name: Reference,
     current: Option<Digest>,
-    credentials: Option<Credentials>,
+    accounts: &[Credentials],
 ) -> Result<(Digest, Vec<String>), Status> {
     let found = match name.digest() {
         Some(digest) => Resolved::from(*digest),
-        None => resolve_for_cluster(service, name.clone().with_default_tag(), credentials.as_ref()).await?,
+        None => resolve_for_cluster(service, name.clone().with_default_tag(), accounts).await?,
     };
 
     let store = service.node().images.clone();
@@ -236,7 +239,7 @@ async fn digest_and_platforms(
 async fn resolve_for_cluster(
     service: &ImagesService,
     name: Reference,
-    credentials: Option<&Credentials>,
+    accounts: &[Credentials],
 ) -> Result<Resolved, Status> {
     service.access().check_read(&name)?;
 
@@ -256,7 +259,7 @@ async fn resolve_for_cluster(
     }
 
     let known = known.filter(|known| may_use_tag(service.access().requester(), &name, known));
-    let response = tokio::time::timeout(RESOLVE_TIMEOUT, service.registries().resolve(&name, credentials)).await;
+    let response = tokio::time::timeout(RESOLVE_TIMEOUT, resolve_with_any(service, &name, accounts)).await;
     let reason = match (response, known) {
         (Ok(Ok(resolved)), _) => return Ok(resolved),
         (_, Some(known)) => return Ok(known.digest.into()),
@@ -276,16 +279,20 @@ fn preferred_tag(local: Option<TagInfo>, remote: Option<TagInfo>) -> Option<TagI
     remote.into_iter().chain(local).max_by_key(|tag| (tag.writer, !tag.pulled, tag.tagged_at))
 }
 
-/// Converts registry credentials from their protobuf form.
-pub fn credentials(credentials: wire::Credentials) -> Credentials {
-    let wire::Credentials { username, password, identity_token, registry_token } = credentials;
-    if let Some(token) = registry_token {
-        return Credentials::RegistryToken(token);
+/// Resolves `name` at its registry with each of `accounts` in turn, and then anonymously, until one is not denied.
+async fn resolve_with_any(
+    service: &ImagesService,
+    name: &Reference,
+    accounts: &[Credentials],
+) -> registry::Result<Resolved> {
+    let mut denial = None;
+    for account in accounts {
+        match service.registries().resolve(name, Some(account)).await {
+            Err(error) if error.is_denial() => denial = denial.or(Some(error)),
+            done => return done,
+        }
     }
-    match identity_token.filter(|token| !token.is_empty()) {
-        Some(token) => Credentials::IdentityToken(token),
-        None => Credentials::Password { username, password },
-    }
+    service.registries().resolve(name, None).await.map_err(|error| denial.unwrap_or(error))
 }
 
 /// Returns a callback that emits the event for a completed pull or push.

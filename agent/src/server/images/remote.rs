@@ -11,8 +11,8 @@ use registry::{Registries, RemoteRef, SearchResult};
 use tonic::Status;
 use url::Url;
 
-use super::registry::credentials;
 use super::server::ImagesService;
+use crate::images::credentials;
 use crate::images::is_cluster_image;
 use crate::{Error, Result};
 

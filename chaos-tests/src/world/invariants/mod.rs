@@ -22,6 +22,7 @@ mod paused_drain;
 pub mod placement;
 pub mod ports;
 mod processes;
+mod pull_credentials;
 mod quarantine;
 mod readiness;
 mod removal;
@@ -72,6 +73,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(drained_before_stop::DrainedBeforeStop),
         Box::new(ports::Ports),
         Box::new(processes::Processes::default()),
+        Box::new(pull_credentials::PullCredentials),
         Box::new(readiness::Readiness::default()),
         Box::new(removal::Removal::default()),
         Box::new(reservations::Reservations),

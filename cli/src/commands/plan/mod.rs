@@ -37,6 +37,9 @@ pub struct PlanArgs {
     /// Query the registry to resolve the stack's image digests: always, changed, never
     #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true, requires = "stack")]
     resolve_image: Option<ResolveImage>,
+    /// Store your registry credentials with the services, so that their nodes can pull the images
+    #[arg(long, requires = "stack")]
+    with_registry_auth: bool,
     /// Save the plan to a file, for `orca apply`
     #[arg(short, long, value_name = "FILE", conflicts_with = "dry_run")]
     output: Option<PathBuf>,
@@ -59,7 +62,8 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         Some(name) => {
             let when = args.resolve_image.unwrap_or_default();
             let project = args.project.with_name(name);
-            let (request, project) = stack::build_request(&mut client, &project, name, args.prune, when).await?;
+            let (request, project) =
+                stack::build_request(&mut client, &project, name, args.prune, when, args.with_registry_auth).await?;
             (PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }, project)
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,

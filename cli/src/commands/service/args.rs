@@ -74,9 +74,8 @@ pub struct CommonFlags {
     /// Do not resolve the image to a digest; each node uses its local image of that name
     #[arg(long)]
     pub no_resolve_image: bool,
-    /// Pull the image to this node with your registry credentials if no node has it; other nodes then fetch it from
-    /// this node
-    #[arg(long, conflicts_with = "no_resolve_image")]
+    /// Store your registry credentials with the service, so that its nodes can pull the image
+    #[arg(long)]
     pub with_registry_auth: bool,
     /// Tune host's OOM preferences (-1000 to 1000)
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]

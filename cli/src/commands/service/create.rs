@@ -9,7 +9,7 @@ use super::wait::change_failed;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, reporter};
-use crate::registry::{ResolveImage, pin_images, pull_private};
+use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
 
 /// Creates a service and waits for it to converge.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
@@ -31,7 +31,8 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
 
-    let reply = client::services::create(&mut client, spec).await.map_err(change_failed)?;
+    let credentials = credentials_to_store(std::slice::from_ref(&spec), with_registry_auth)?;
+    let reply = client::services::create(&mut client, spec, credentials).await.map_err(change_failed)?;
     reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     format::write(&format!("{}\n", reply.id))?;
     progress::wait(&mut client, parse_service_id(&reply.id)?, reply.version, Operation::Update, &wait).await

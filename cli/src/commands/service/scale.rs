@@ -38,7 +38,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
     let mut changed = Vec::new();
     let mut version = 0;
     for (name, count) in scales {
-        let scaled = update_with_retry(&mut client, name, |service| {
+        let scaled = update_with_retry(&mut client, name, false, |service| {
             let mode = service.spec.mode.scaled(count).ok_or_else(|| {
                 let reason = "scale can only be used with replicated or replicated-job mode";
                 Error::Precondition(format!("{name}: {reason}, not {}", service.spec.mode.as_str()))

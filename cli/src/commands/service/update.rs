@@ -15,13 +15,14 @@ use super::wait::change_failed;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, options, reporter, terminal};
-use crate::registry::{ResolveImage, pin_images, pull_private};
+use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
 
 /// Applies `edit` to the spec of a service, and retries on a version conflict. Returns the service as it was before the
 /// change, and the state version that includes the change.
 pub async fn update_with_retry(
     client: &mut Client,
     name: &str,
+    with_registry_auth: bool,
     edit: impl Fn(&Service) -> Result<ServiceSpec>,
 ) -> Result<(Service, u64)> {
     let mut retries = ConflictRetries::default();
@@ -30,7 +31,8 @@ pub async fn update_with_retry(
         let service = fetch_in_swarm(client, name).await?;
         let spec = edit(&service)?;
         let scales_down = spec.mode.slots() < service.spec.mode.slots();
-        let request = update_request(&service, spec);
+        let registry_credentials = credentials_to_store(std::slice::from_ref(&spec), with_registry_auth)?;
+        let request = UpdateServiceRequest { registry_credentials, ..update_request(&service, spec) };
         if scales_down && confirmed.is_empty() {
             confirmed = confirm_warnings(client, &request).await?;
         }
@@ -89,12 +91,8 @@ pub async fn update(host: &DaemonTarget, mut args: UpdateArgs) -> Result<()> {
         }
     }
 
-    if args.common.with_registry_auth {
-        let reference = match &args.image {
-            Some(_) => image.container.image.clone(),
-            None => fetch_in_swarm(&mut client, &args.service).await?.spec.container.image,
-        };
-        pull_private(&mut client, [reference].into(), !wait.shows_progress()).await?;
+    if args.common.with_registry_auth && args.image.is_some() {
+        pull_private(&mut client, [image.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
 
     let edit = |service: &Service| {
@@ -106,7 +104,7 @@ pub async fn update(host: &DaemonTarget, mut args: UpdateArgs) -> Result<()> {
         Ok(spec)
     };
 
-    let (service, since) = update_with_retry(&mut client, &args.service, edit).await?;
+    let (service, since) = update_with_retry(&mut client, &args.service, args.common.with_registry_auth, edit).await?;
     format::write(&format!("{}\n", args.service))?;
     let operation = if args.common.replicas.is_some() { Operation::Scale } else { Operation::Update };
     progress::wait(&mut client, service.id, since, operation, &wait).await

@@ -10,9 +10,9 @@ use model::{Service, ServiceSpec};
 use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::{plan_summary, reporter};
-use crate::registry::{ResolveImage, pin_images, pull_private};
+use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
 
 /// Arguments of `orca stack deploy`.
 #[derive(Debug, clap::Args)]
@@ -28,8 +28,7 @@ pub struct DeployArgs {
     /// Query the registry to resolve image digests: always, changed, never
     #[arg(long, value_enum, default_value_t, value_name = "WHEN", hide_possible_values = true)]
     resolve_image: ResolveImage,
-    /// Pull images that no node has to this node with your registry credentials; other nodes then fetch them from this
-    /// node
+    /// Store your registry credentials with the services, so that their nodes can pull the images
     #[arg(long)]
     with_registry_auth: bool,
     /// Use remote Compose files without asking for confirmation
@@ -47,6 +46,7 @@ pub async fn build_request(
     name: &str,
     prune: bool,
     resolve_image: ResolveImage,
+    with_registry_auth: bool,
 ) -> Result<(ApplyStackRequest, Project)> {
     let loaded = files.as_stack().load(&[])?;
     let mut stack = loaded.cluster_stack()?;
@@ -58,6 +58,7 @@ pub async fn build_request(
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
     pin_images(client, &mut stack.services, &before, resolve_image).await?;
     let request = ApplyStackRequest {
+        registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,
         stack: Some(stack.into()),
         recreate: Recreate::Changed.into(),
         remove_orphans: prune,
@@ -70,17 +71,12 @@ pub async fn build_request(
 
 /// Deploys a stack and waits for it to converge.
 pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
-    if args.with_registry_auth && args.resolve_image == ResolveImage::Never {
-        return Err(Error::Unsupported {
-            what: "--with-registry-auth with --resolve-image never".into(),
-            instead: "nodes can only fetch images from each other by digest, so omit one of the two flags".into(),
-        });
-    }
-
     assume_yes(args.yes);
     let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
-    let (request, project) = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
+    let (request, project) =
+        build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image, args.with_registry_auth)
+            .await?;
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
     let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await;

@@ -96,6 +96,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_secrets,
             removed_configs,
             removed_peers,
+            removed_pull_credentials,
             removed_peer_endpoints,
             data_path_port,
             firewall,
@@ -122,6 +123,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             volumes,
             images,
             proxy_ports: _,
+            pull_credentials,
         } = upserts;
 
         Self {
@@ -130,6 +132,11 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             endpoints: to_wire_list(endpoints.into_values()),
             secrets: secrets.iter().map(|(id, data)| (id.to_string(), data.reveal().to_vec())).collect(),
             configs: configs.into_iter().map(|(id, data)| (id.to_string(), Arc::unwrap_or_clone(data))).collect(),
+            pull_credentials: pull_credentials
+                .iter()
+                .map(|(id, data)| (id.to_string(), data.reveal().to_vec()))
+                .collect(),
+            removed_pull_credentials: strings(removed_pull_credentials),
             removed_tasks: strings(removed_tasks),
             removed_networks: strings(removed_networks),
             removed_endpoints: strings(removed_endpoints),
@@ -189,6 +196,8 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             volumes,
             images,
             removed_hosts,
+            pull_credentials,
+            removed_pull_credentials,
             removed_volumes,
             removed_images,
             proxy_ports,
@@ -212,6 +221,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             )?,
             secrets: parse_payloads("assignments.secrets", secrets, model::SecretData::new)?,
             configs: parse_payloads("assignments.configs", configs, Arc::new)?,
+            pull_credentials: parse_payloads("assignments.pull_credentials", pull_credentials, model::SecretData::new)?,
             peers: index_by_id("assignments.peers", peers.into_iter().map(peer).collect::<Result<_, _>>()?, |peer| {
                 peer.0
             })?
@@ -245,6 +255,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_endpoints: parse_list("assignments.removed_endpoints", removed_endpoints)?,
             removed_secrets: parse_list("assignments.removed_secrets", removed_secrets)?,
             removed_configs: parse_list("assignments.removed_configs", removed_configs)?,
+            removed_pull_credentials: parse_list("assignments.removed_pull_credentials", removed_pull_credentials)?,
             removed_peers: parse_list("assignments.removed_peers", removed_peers)?,
             removed_peer_endpoints: parse_list("assignments.removed_peer_endpoints", removed_peer_endpoints)?,
             data_path_port: data_path_port.map(port).transpose()?,

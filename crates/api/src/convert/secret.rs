@@ -53,6 +53,7 @@ redact_debug!(
     types::KeyedCertificate,
     crate::log::UserCa,
     crate::log::PrivateKey,
+    crate::log::PullCredentials,
     crate::swarm::RestoreHeader,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,
@@ -92,6 +93,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             removed_images,
             hosts,
             removed_hosts,
+            pull_credentials,
+            removed_pull_credentials,
             proxy_ports,
         } = self;
 
@@ -120,6 +123,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("removed_images", removed_images)
             .field("hosts", hosts)
             .field("removed_hosts", removed_hosts)
+            .field("pull_credentials", &pull_credentials.keys())
+            .field("removed_pull_credentials", removed_pull_credentials)
             .field("proxy_ports", proxy_ports)
             .finish()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use agent::server::TenantSource;
+use agent::server::{StoredCredentials, TenantSource};
 use http::Request;
 use manager::middleware::AuthProxyLayer;
 use model::access::{Principal, ReadScope, Role};
@@ -31,5 +31,12 @@ pub fn attach<B>(
         let read = move || manager.borrow().as_ref().map(|manager| manager.tenant(&stacks));
         request.extensions_mut().insert(TenantSource(Arc::new(read)));
     }
+
+    let manager = manager.clone();
+    let stacks = (principal.role != Role::Admin).then(|| principal.stacks.clone());
+    let find = move |service: &str, image: &str| {
+        manager.borrow().as_ref().and_then(|manager| manager.credentials_for_update(service, image, stacks.as_ref()))
+    };
+    request.extensions_mut().insert(StoredCredentials(Arc::new(find)));
     Ok(())
 }

@@ -120,6 +120,15 @@ impl Error {
             && !matches!(self, Error::Status { status: 401 | 403 | 408 | 425 | 429, .. })
     }
 
+    /// Returns whether a pull may have failed because of its credentials. An OAuth 2 token service responds to an
+    /// expired token with 400.
+    pub fn is_denial(&self) -> bool {
+        match self {
+            Error::Pull { error, .. } => matches!(**error, Error::Status { status: 400, .. }),
+            other => matches!(other, Error::PullDenied { .. }),
+        }
+    }
+
     /// Returns the delay that the registry requested with `Retry-After`.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         match self {

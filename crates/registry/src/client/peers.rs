@@ -95,7 +95,7 @@ impl Registries {
                 Some(error) => error,
                 None => {
                     let upstream = if sources.is_empty() { &upstream[..] } else { &[] };
-                    let fetched = self.fetch_from_registry(upstream, store, unpacker, &request, reporter).await;
+                    let fetched = self.fetch_with_fallback(upstream, store, unpacker, &request, reporter).await;
                     let Err(error) = fetched else { return Ok(()) };
                     error
                 }
@@ -195,6 +195,26 @@ impl Registries {
             }
         }
         Ok(false)
+    }
+
+    /// Pulls from the registry, and anonymously if it denies the credentials. They may have expired since they were
+    /// stored, and the image may be public.
+    async fn fetch_with_fallback(
+        &self,
+        upstream: &[Arc<Repository>],
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: &PullRequest,
+        reporter: &Reporter,
+    ) -> Result<()> {
+        let denial = match self.fetch_from_registry(upstream, store, unpacker, request, reporter).await {
+            Err(error) if request.credentials.is_some() && error.is_denial() => error,
+            done => return done,
+        };
+
+        let anonymous = PullRequest { credentials: None, ..request.clone() };
+        let fetched = self.fetch_from_registry(upstream, store, unpacker, &anonymous, reporter).await;
+        fetched.map_err(|error| if error.is_denial() { denial } else { error })
     }
 
     async fn fetch_from_registry(
@@ -367,10 +387,13 @@ async fn query_peer(
 }
 
 fn not_found_error(name: &Reference, nodes: usize, error: &Error) -> Error {
-    // Add a hint if access was denied, because tasks run without the user's registry credentials by default.
-    let is_denied = matches!(error, Error::PullDenied { .. });
-    let hint =
-        if is_denied { "; run 'orca login', then create or update the service with --with-registry-auth" } else { "" };
+    let hint = if error.is_denial() {
+        "; the service has no valid credentials for this image: run 'orca login', then deploy or update it with \
+         --with-registry-auth"
+    } else {
+        ""
+    };
+
     // Unwrap the error, because the outer message already names the image.
     let error: &Error = match error {
         Error::Pull { error, .. } => error,

@@ -14,6 +14,7 @@ mod networks;
 mod objects;
 mod orphans;
 mod partial_release;
+mod pull_credentials;
 mod releases;
 mod replicas;
 mod restore;
@@ -87,10 +88,11 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     };
 
     for command in &entry.commands {
-        draft.apply_command(command)?;
+        draft.apply_command(before, command)?;
     }
 
     draft.retain_user_certificates(before);
+    draft.sync_pull_credentials();
     let Draft { mut state, events, version, .. } = draft;
     if events.is_empty() {
         return Ok(None);
@@ -108,7 +110,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
 }
 
 impl Draft<'_> {
-    fn apply_command(&mut self, command: &Command) -> Result<(), ApplyError> {
+    fn apply_command(&mut self, before: &State, command: &Command) -> Result<(), ApplyError> {
         if !matches!(command, Command::CreateTask { .. }) {
             self.newest_task = None;
         }
@@ -174,6 +176,10 @@ impl Draft<'_> {
             }
             Command::UpdateService { service, spec, expected_version } => {
                 self.within_cluster_limit([&**spec], |draft| draft.update_service(*service, spec, *expected_version))
+            }
+            Command::SetPullCredentials { services, credentials } => {
+                services.iter().for_each(|name| self.set_pull_credentials(before, name, credentials.clone()));
+                Ok(())
             }
             Command::RollbackService { service, failed, expected_version } => {
                 self.rollback_service(*service, failed.as_ref(), *expected_version)

@@ -65,7 +65,8 @@ impl Draft<'_> {
         if self.events.is_empty() {
             self.events.extend(self.state.services_of_stack(&stack).next().map(|service| Event::Service(service.id)));
         }
-        self.state.releases.insert(stack, releases);
+        self.state.releases.insert(stack.clone(), releases);
+        self.sync_pull_credentials_of_stack(&stack);
     }
 
     /// Marks the stack's current release as converged if all of its services serve it now.

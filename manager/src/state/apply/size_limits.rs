@@ -27,7 +27,7 @@ struct Total {
     counts_objects: bool,
 }
 
-const TOTALS: [Total; 4] = [
+const TOTALS: [Total; 5] = [
     Total {
         what: "the specs",
         max_bytes: 8 << 20,
@@ -54,6 +54,16 @@ const TOTALS: [Total; 4] = [
         max_bytes: 512 << 20,
         advice: "run fewer replicas, or set max_replicas_per_node",
         of_service: file_copies,
+        counts_objects: false,
+    },
+    Total {
+        what: "the registry credentials",
+        max_bytes: 8 << 20,
+        advice: "use a shorter token, or split the stack",
+        of_service: |state, service| {
+            let stored = state.pull_credentials.get(&service.id).into_iter().flatten();
+            stored.map(|credentials| credentials.data.reveal().len() as u64).sum()
+        },
         counts_objects: false,
     },
 ];

@@ -10,8 +10,8 @@ use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
-    State, UserCa,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, PullCredentials, Recreate,
+    ScheduleStep, State, UserCa,
 };
 
 fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
@@ -308,6 +308,9 @@ impl Command {
                 Self::SetFirewallRule { clients, access: (!remove).then_some(access) }
             }
             Wire::RotateCa(next) => Self::RotateCa(next.into()),
+            Wire::SetPullCredentials(wire::SetPullCredentials { services, credentials }) => {
+                Self::SetPullCredentials { services, credentials: required_field(credentials, "credentials")?.into() }
+            }
             Wire::RecordBackup(_) => Self::RecordBackup,
             Wire::FinishRotation(_) => Self::FinishRotation,
             Wire::SetLevel(level) => Self::SetLevel { level },
@@ -386,6 +389,13 @@ impl From<wire::UserCa> for UserCa {
     }
 }
 
+impl From<wire::PullCredentials> for PullCredentials {
+    fn from(credentials: wire::PullCredentials) -> Self {
+        let wire::PullCredentials { registry, data, by_deployer, admin_images } = credentials;
+        Self { registry, data: SecretData::new(data), by_deployer, admin_images: admin_images.into_iter().collect() }
+    }
+}
+
 impl TryFrom<wire::State> for State {
     type Error = CodecError;
 
@@ -405,6 +415,7 @@ impl TryFrom<wire::State> for State {
             grants,
             requests,
             backup_images,
+            pull_credentials,
             restore,
             volumes,
             abandoned_volumes,
@@ -441,6 +452,10 @@ impl TryFrom<wire::State> for State {
 
         for config in configs {
             state.put_config(model::Config::try_from(config)?);
+        }
+
+        for (service, stored) in pull_credentials {
+            state.pull_credentials.insert(parse(service)?, stored.items.into_iter().map(Into::into).collect());
         }
 
         for volume_move in moves {

@@ -8,8 +8,8 @@ use model::{FirewallAction, FirewallRule, Task};
 
 use super::FORMAT;
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
-    State, UserCa,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, PullCredentials, Recreate,
+    ScheduleStep, State, UserCa,
 };
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -22,6 +22,17 @@ fn ids(source: IdSource) -> Vec<u8> {
 
 fn object(id: impl ToString, expected_version: u64) -> wire::Object {
     wire::Object { id: id.to_string(), expected_version }
+}
+
+impl From<PullCredentials> for wire::PullCredentials {
+    fn from(credentials: PullCredentials) -> Self {
+        let PullCredentials { registry, data, by_deployer, admin_images } = credentials;
+        Self { registry, data: data.reveal().to_vec(), by_deployer, admin_images: strings(admin_images) }
+    }
+}
+
+fn credentials_list(stored: Vec<PullCredentials>) -> wire::PullCredentialsList {
+    wire::PullCredentialsList { items: stored.into_iter().map(Into::into).collect() }
 }
 
 impl Command {
@@ -225,6 +236,9 @@ impl Command {
                 Wire::SetFirewallRule(wire::SetFirewallRule { rule: Some(rule.into()), remove: access.is_none() })
             }
             Command::RotateCa(next) => Wire::RotateCa(next.into()),
+            Command::SetPullCredentials { services, credentials } => {
+                Wire::SetPullCredentials(wire::SetPullCredentials { services, credentials: Some(credentials.into()) })
+            }
             Command::RecordBackup => Wire::RecordBackup(true),
             Command::FinishRotation => Wire::FinishRotation(true),
             Command::SetLevel { level } => Wire::SetLevel(level),
@@ -337,6 +351,7 @@ impl From<State> for wire::State {
             grants,
             requests,
             backup_images,
+            pull_credentials,
             restore,
             volumes,
             moves,
@@ -368,6 +383,10 @@ impl From<State> for wire::State {
             certificates: Some(certificates.into()),
             grants: grants.into_iter().map(|(stack, grants)| (stack, types::Grants::from(&*grants))).collect(),
             requests: requests.ids().collect(),
+            pull_credentials: pull_credentials
+                .into_iter()
+                .map(|(id, stored)| (id.to_string(), credentials_list(stored)))
+                .collect(),
             backup_images: backup_images.into_iter().collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,

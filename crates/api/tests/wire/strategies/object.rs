@@ -438,6 +438,7 @@ prop_compose! {
         hosts in btree_map(text(), host_credentials(), 0..3).boxed(),
     ) -> Assignments {
         Assignments {
+            pull_credentials: tasks.iter().map(|task| task.id).zip(secrets.values().cloned()).collect(),
             tasks: by_id(tasks.into_iter().map(Arc::new).collect(), |task| task.id),
             networks: by_id(networks, |network| network.id),
             endpoints: by_id(endpoints, |endpoint| endpoint.service),
@@ -476,6 +477,7 @@ prop_compose! {
     ) -> AssignmentsDiff {
         AssignmentsDiff {
             removed_volumes: upserts.volumes.keys().cloned().collect(),
+            removed_pull_credentials: upserts.tasks.keys().copied().collect(),
             removed_images: upserts.images.keys().cloned().collect(),
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
             removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,

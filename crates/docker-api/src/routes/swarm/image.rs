@@ -1,16 +1,22 @@
 //! Makes the image of a service available to all nodes.
 //!
-//! Registry credentials are never stored or sent to other nodes. As with `orca service create --with-registry-auth`,
-//! this node pulls a private image, and the others fetch it from here by digest.
+//! The managers store the registry credentials of a request. This node also pulls a private image immediately, because
+//! they may expire before a task needs them (ADR 101).
 
 use api::image::{Credentials, PinMode, PullRequest};
 use axum::http::HeaderMap;
 use client::pinned_image::pin;
-use client::private_images::{has_mixed_architectures, private_images};
+use client::private_images::{RegistryCredentials, private_images, registry_credentials};
 use model::ServiceSpec;
+use model::access::Role;
 
 use crate::http::{ApiError, Engine, Result};
 use crate::registry_auth;
+
+/// Returns the request's credentials. As in Docker, they are for the registry of the image in `spec`.
+pub fn credentials_to_store(spec: &ServiceSpec, headers: &HeaderMap) -> Result<RegistryCredentials> {
+    registry_credentials(std::slice::from_ref(spec), |_| Ok(registry_auth::from_headers(headers)))
+}
 
 /// Pins the image, and pulls it if it is private. `deployed` holds the service's current spec, if any. As in Docker, a
 /// failure is only a warning, which is returned.
@@ -31,10 +37,16 @@ async fn prepare(
     credentials: Option<Credentials>,
 ) -> Result<()> {
     let image = &spec.container.image;
+    let is_new = deployed.iter().all(|it| it.container.image != *image);
+
+    // An admin who only refreshes the credentials must not replace the tasks, or pull an image that a deployer chose.
+    if !is_new && engine.caller().role == Role::Admin {
+        return Ok(());
+    }
     let is_private = credentials.is_some() && !private_images(engine, vec![image.clone()]).await?.is_empty();
 
     // A client that only scales a service writes its image back, which must not replace the tasks.
-    if is_private || deployed.iter().all(|it| it.container.image != *image) {
+    if is_private || is_new {
         // The platforms are left alone, because clients expect to read back the placement that they sent.
         let mut pinned = [spec.clone()];
         let mut warnings =
@@ -51,8 +63,5 @@ async fn prepare(
     let request = PullRequest { reference: spec.container.image.clone(), credentials, ..PullRequest::default() };
     let mut progress = client::images::pull(engine, request).await?;
     while progress.message().await?.is_some() {}
-    if has_mixed_architectures(engine).await? {
-        return Err(ApiError::conflict("the cluster has mixed architectures, so pull it on the nodes that need it"));
-    }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::control::WatchStackRequest;
+use api::control::{UpdateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use client::networks::{self, PREDEFINED};
@@ -13,7 +13,7 @@ use docker_types::{convert, round_trip, select};
 use model::access::Role;
 use model::{EndpointMode, Network};
 
-use super::image::prepare_image;
+use super::image::{credentials_to_store, prepare_image};
 use super::state::{self, find_service, rejected};
 use crate::http::{ApiError, Engine, Json, Name, Query, Result, json_array};
 use crate::registry_auth;
@@ -69,7 +69,8 @@ pub async fn create(
 
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
     warnings.extend(prepare_image(&mut engine, &mut spec, &[], &headers).await);
-    let created = client::services::create(&mut engine, spec).await.map_err(rejected)?;
+    let credentials = credentials_to_store(&spec, &headers)?;
+    let created = client::services::create(&mut engine, spec, credentials).await.map_err(rejected)?;
     warnings.extend(created.warnings);
 
     let id = created.id;
@@ -112,6 +113,7 @@ pub async fn update(
     if expected_version != current.meta.version {
         return Err(state::out_of_sequence());
     }
+    // Both values select the same credentials, because all revisions of a service share them.
     if !matches!(query.get("registryAuthFrom"), None | Some("spec" | "previous-spec")) {
         return Err(ApiError::bad_request("unsupported registryAuthFrom value: expected spec or previous-spec"));
     }
@@ -126,7 +128,8 @@ pub async fn update(
             }
 
             warnings.extend(prepare_image(&mut engine, &mut spec, std::slice::from_ref(&current.spec), &headers).await);
-            (update_request(&current, spec), warnings)
+            let registry_credentials = credentials_to_store(&spec, &headers)?;
+            (UpdateServiceRequest { registry_credentials, ..update_request(&current, spec) }, warnings)
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };

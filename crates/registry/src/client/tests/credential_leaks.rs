@@ -63,6 +63,33 @@ async fn pull(settings: Settings, RemoteRef { reference, credentials }: RemoteRe
     registries.pull(&store, &Unpacker::InProcess, request, &reporter()).await.map_err(|error| error.to_string())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_credentials_of_a_task_fail_only_for_a_private_image() {
+    let fetch = async |registry: &Server| {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(dir.path()).unwrap());
+        let expired = Credentials::Password { username: "ana".into(), password: "expired".into() };
+        let RemoteRef { reference, credentials } = place(registry, expired);
+        let request = PullRequest { reference, all_tags: false, platform: Platform::host(), credentials, now: 1 };
+        Registries::new(settings()).fetch(&store, &Unpacker::InProcess, request, &[], &reporter()).await
+    };
+
+    let image = image();
+    let tokens = Server::start(|request| {
+        let is_anonymous = request.authorization.is_none() && request.body.is_empty();
+        if is_anonymous { json(200, r#"{"token":"TOKEN"}"#) } else { json(401, "{}") }
+    });
+    let realm = tokens.address;
+    let public = Server::start(move |request| match request.authorization.as_deref() {
+        Some("Bearer TOKEN") => content(&image, request),
+        _ => challenge(realm),
+    });
+    fetch(&public).await.unwrap();
+
+    let error = fetch(&private(|_| json(404, "{}"))).await.unwrap_err().to_string();
+    assert!(error.contains("--with-registry-auth"), "{error}");
+}
+
 /// Reproduces Docker Hub's setup: the token service and the blob storage are on different origins than the registry.
 #[tokio::test(flavor = "multi_thread")]
 async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {

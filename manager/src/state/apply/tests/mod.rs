@@ -5,6 +5,7 @@ mod conflicts;
 mod force_new_cluster;
 mod networks;
 mod objects;
+mod pull_credentials;
 mod random;
 mod releases;
 mod restore;
