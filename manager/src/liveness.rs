@@ -30,7 +30,7 @@ impl Timing {
             251..=2_000 => (15, 2),
             _ => (30, 5),
         };
-        let configured = state.cluster.as_ref().map_or_else(ClusterSpec::default, |cluster| cluster.spec).heartbeat;
+        let configured = state.cluster.as_ref().map_or(ClusterSpec::default().heartbeat, |it| it.spec.heartbeat);
         Self {
             heartbeat_timeout: configured.max(Duration::from_secs(timeout_min)),
             reconnect_window: Duration::from_secs(window),

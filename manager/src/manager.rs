@@ -239,7 +239,7 @@ impl Manager {
     /// [`Error::Ca`] if the certificate cannot be issued.
     pub fn prepare_swarm(
         &self,
-        spec: ClusterSpec,
+        spec: &ClusterSpec,
         public_key: &[u8],
     ) -> Result<(RootCa, ca::IssuedCertificate), Error> {
         let cluster = self.store.cluster();
@@ -295,7 +295,7 @@ impl Manager {
 
         if cluster.spec.proxy_ports != proxy_ports {
             self.store
-                .propose(vec![Command::UpdateCluster { spec: ClusterSpec { proxy_ports, ..cluster.spec } }])
+                .propose(vec![Command::UpdateCluster { spec: ClusterSpec { proxy_ports, ..cluster.spec.clone() } }])
                 .await?;
         }
         Ok(())

@@ -78,6 +78,8 @@ string_enum!(Availability, "active, pause or drain", Active = "active", Pause = 
 /// The user-configurable settings of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeSpec {
+    /// A name that Engine API clients set and read back. Orca identifies a node by its ID or hostname.
+    pub name: String,
     pub role: NodeRole,
     pub availability: Availability,
     pub labels: BTreeMap<String, String>,
@@ -93,7 +95,7 @@ pub struct RaftMember {
 }
 
 /// The user-configurable settings of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSpec {
     /// The number of terminated tasks to retain per slot.
     pub task_history: u32,
@@ -108,8 +110,11 @@ pub struct ClusterSpec {
 }
 
 /// Swarm settings that Engine API clients set and read back, but that the managers do not act on. Zero means not set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecordedSettings {
+    pub labels: BTreeMap<String, String>,
+    pub election_tick: u32,
+    pub heartbeat_tick: u32,
     pub snapshot_interval: u64,
     pub keep_old_snapshots: u64,
     pub log_entries_for_slow_followers: u64,

@@ -114,7 +114,7 @@ pub fn validate_cluster_spec(spec: &ClusterSpec) -> Result<(), Status> {
 
 pub async fn update_cluster(api: &ControlApi, request: UpdateClusterRequest) -> Result<UpdateClusterResponse, Status> {
     let guard = api.settings_lock.clone().lock_owned().await;
-    let before = api.store.snapshot().cluster.as_ref().map(|cluster| cluster.spec);
+    let before = api.store.snapshot().cluster.as_ref().map(|cluster| cluster.spec.clone());
     let spec = request.apply_to(before.unwrap_or_default())?;
     validate_cluster_spec(&spec)?;
     let api = api.clone();
@@ -241,7 +241,7 @@ mod tests {
     fn heartbeat_and_certificate_expiry_have_minimums() {
         let spec = ClusterSpec { heartbeat: HEARTBEAT_MIN, certificate_expiry: ca::EXPIRY_MIN, ..Default::default() };
         assert!(validate_cluster_spec(&spec).is_ok());
-        assert!(validate_cluster_spec(&ClusterSpec { heartbeat: HEARTBEAT_MIN / 2, ..spec }).is_err());
+        assert!(validate_cluster_spec(&ClusterSpec { heartbeat: HEARTBEAT_MIN / 2, ..spec.clone() }).is_err());
         assert!(validate_cluster_spec(&ClusterSpec { certificate_expiry: ca::EXPIRY_MIN / 2, ..spec }).is_err());
     }
 

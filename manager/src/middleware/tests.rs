@@ -147,7 +147,7 @@ async fn concurrent_settings_updates_are_all_applied() {
     );
     history.and(rebalance).unwrap();
 
-    let spec = manager.store().snapshot().cluster.as_ref().unwrap().spec;
+    let spec = manager.store().snapshot().cluster.as_ref().unwrap().spec.clone();
     assert_eq!((spec.task_history, spec.rebalance), (9, true));
     manager.shutdown().await;
 }
@@ -170,7 +170,7 @@ async fn audit_stream_ends_after(change: impl FnOnce(&model::Node) -> Command) {
     let store = manager.store();
     let own = NodeKey::generate().unwrap();
     let other = NodeKey::generate().unwrap();
-    let (identity, issued) = manager.prepare_swarm(ClusterSpec::default(), &own.public).unwrap();
+    let (identity, issued) = manager.prepare_swarm(&ClusterSpec::default(), &own.public).unwrap();
     let node = NodeId::from_random(2);
     let role = NodeRole::Manager;
     let availability = Availability::Active;

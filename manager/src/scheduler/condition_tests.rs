@@ -39,7 +39,7 @@ fn node_with_a_condition_gets_only_tasks_that_fit_nowhere_else() {
 #[test]
 fn end_of_a_condition_triggers_auto_rebalance_and_its_start_evicts_nothing() {
     let mut world = deploy(|_| ());
-    let spec = ClusterSpec { rebalance: true, ..world.state.cluster.as_ref().unwrap().spec };
+    let spec = ClusterSpec { rebalance: true, ..world.state.cluster.as_ref().unwrap().spec.clone() };
     world.apply([Command::UpdateCluster { spec }]);
     for is_active in [false, true] {
         set_pressure(&mut world, 1, is_active);

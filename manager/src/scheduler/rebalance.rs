@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn auto_rebalance_spreads_tasks_when_node_joins() {
         let mut world = crowded();
-        let spec = model::ClusterSpec { rebalance: true, ..world.state.cluster.as_ref().unwrap().spec };
+        let spec = model::ClusterSpec { rebalance: true, ..world.state.cluster.as_ref().unwrap().spec.clone() };
         world.apply([Command::UpdateCluster { spec }]);
         world.finish();
         assert_eq!(spread(&world), [3, 3, 0]);

@@ -109,7 +109,7 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     let cluster = client.control.cluster().await?.cluster;
     // On a standalone node, accept only the proxy's ports, because a later `swarm init` would discard the other
     // settings. `swarm init` has its own flags for them.
-    let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes };
+    let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes.clone() };
     let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
 
@@ -146,7 +146,7 @@ mod tests {
         let request = UpdateClusterRequest { rebalance: Some(true), ..UpdateClusterRequest::default() };
         assert_eq!(changes.changes(), request);
         let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };
-        assert_eq!(request.apply_to(before).unwrap(), ClusterSpec { rebalance: true, ..before });
+        assert_eq!(request.apply_to(before.clone()).unwrap(), ClusterSpec { rebalance: true, ..before });
     }
 
     #[test]

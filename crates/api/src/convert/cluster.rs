@@ -41,6 +41,9 @@ messages! {
         keep_old_snapshots,
         log_entries_for_slow_followers,
         force_rotate,
+        labels,
+        election_tick,
+        heartbeat_tick,
     }
 
     Node as "node" {
@@ -57,7 +60,7 @@ messages! {
         lost_in_outage,
     }
 
-    NodeSpec as "node_spec" { role: Enum, availability: Enum, labels }
+    NodeSpec as "node_spec" { role: Enum, availability: Enum, labels, name }
 
     NodeDescription as "node_description" {
         hostname,

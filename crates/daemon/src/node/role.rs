@@ -118,7 +118,7 @@ impl ClusterNode {
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let (identity, issued) =
-            manager.prepare_swarm(spec, &key.public).map_err(|error| control::to_status(&error))?;
+            manager.prepare_swarm(&spec, &key.public).map_err(|error| control::to_status(&error))?;
         let token = control::token(&identity, NodeRole::Worker).map_err(|error| control::to_status(&error))?;
         let mut membership = MembershipState::new(manager.store().cluster(), address_flags, addresses);
         (membership.role, membership.ca, membership.certificate) =
@@ -428,7 +428,7 @@ impl ClusterNode {
 
 /// Returns the settings of a new swarm. A proxy port that is absent or 0 keeps the value of the standalone node.
 fn initial_spec(given: Option<api::types::ClusterSpec>, current: ProxyPorts) -> Result<ClusterSpec, api::Error> {
-    let ProxyPorts { http, https } = given.and_then(|spec| spec.proxy_ports).unwrap_or_default().try_into()?;
+    let ProxyPorts { http, https } = given.as_ref().and_then(|spec| spec.proxy_ports).unwrap_or_default().try_into()?;
     let or = |port, current| if port == 0 { current } else { port };
     let proxy_ports = ProxyPorts { http: or(http, current.http), https: or(https, current.https) };
     Ok(ClusterSpec { proxy_ports, ..given.map(ClusterSpec::try_from).transpose()?.unwrap_or_default() })

@@ -17,6 +17,7 @@ pub fn node(node: &model::Node, nodes: &[model::Node], leader: &str, unreachable
         id,
         meta: meta(&node.meta),
         spec: NodeSpec {
+            name: node.spec.name.clone(),
             labels: node.spec.labels.clone(),
             role: node.spec.role.as_str().into(),
             availability: node.spec.availability.as_str().into(),

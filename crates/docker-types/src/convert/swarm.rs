@@ -58,14 +58,15 @@ fn spec(Cluster { spec, identity, .. }: &Cluster, autolock: bool) -> SwarmSpec {
     let history = if spec.task_history == u32::MAX { -1 } else { i64::from(spec.task_history) };
     SwarmSpec {
         name: "default".into(),
+        labels: spec.recorded.labels.clone(),
         orchestration: OrchestrationConfig { task_history_retention_limit: Some(history) },
         // The numbers are SwarmKit's defaults.
         raft: RaftConfig {
             snapshot_interval: non_empty(spec.recorded.snapshot_interval).unwrap_or(10_000),
             keep_old_snapshots: Some(spec.recorded.keep_old_snapshots),
             log_entries_for_slow_followers: non_empty(spec.recorded.log_entries_for_slow_followers).unwrap_or(500),
-            election_tick: RaftConfig::ELECTION_TICK,
-            heartbeat_tick: RaftConfig::HEARTBEAT_TICK,
+            election_tick: non_empty(spec.recorded.election_tick).unwrap_or(10),
+            heartbeat_tick: non_empty(spec.recorded.heartbeat_tick).unwrap_or(1),
         },
         dispatcher: DispatcherConfig { heartbeat_period: nanos(spec.heartbeat) },
         ca_config: CaConfig {

@@ -9,7 +9,7 @@ use model::{AddressPool, Availability, ClusterSpec, IpSubnet, RecordedSettings, 
 
 use super::fields::{non_zero, optional};
 use super::value_error::{ValueError, invalid};
-use crate::types::{CaConfig, NodeSpec, RaftConfig, SecretRequest, SwarmSpec, TaskDefaults};
+use crate::types::{CaConfig, NodeSpec, SecretRequest, SwarmSpec};
 
 /// Docker's default address pool for overlay networks, and the prefix length of its subnets.
 const DEFAULT_POOL: (&str, u8) = ("10.0.0.0/8", 24);
@@ -18,40 +18,35 @@ const DEFAULT_POOL: (&str, u8) = ("10.0.0.0/8", 24);
 ///
 /// # Errors
 /// Fails if a setting is not supported.
-pub fn cluster_spec(given: &SwarmSpec, before: ClusterSpec) -> Result<ClusterSpec, ValueError> {
+pub fn cluster_spec(given: &SwarmSpec, before: &ClusterSpec) -> Result<ClusterSpec, ValueError> {
     check_supported(given)?;
     let duration = |nanos: u64, before: Duration| non_zero(nanos).map_or(before, Duration::from_nanos);
     let history = given.orchestration.task_history_retention_limit;
     let raft = &given.raft;
-    let old = before.recorded;
+    let old = &before.recorded;
 
     Ok(ClusterSpec {
         task_history: history.map_or(before.task_history, |limit| u32::try_from(limit).unwrap_or(u32::MAX)),
         heartbeat: duration(given.dispatcher.heartbeat_period, before.heartbeat),
         certificate_expiry: duration(given.ca_config.node_cert_expiry, before.certificate_expiry),
         recorded: RecordedSettings {
+            labels: given.labels.clone(),
+            election_tick: non_zero(raft.election_tick).unwrap_or(old.election_tick),
+            heartbeat_tick: non_zero(raft.heartbeat_tick).unwrap_or(old.heartbeat_tick),
             snapshot_interval: non_zero(raft.snapshot_interval).unwrap_or(old.snapshot_interval),
             keep_old_snapshots: raft.keep_old_snapshots.unwrap_or(old.keep_old_snapshots),
             log_entries_for_slow_followers: non_zero(raft.log_entries_for_slow_followers)
                 .unwrap_or(old.log_entries_for_slow_followers),
             force_rotate: non_zero(given.ca_config.force_rotate).unwrap_or(old.force_rotate),
         },
-        ..before
+        ..*before
     })
 }
 
 fn check_supported(given: &SwarmSpec) -> Result<(), ValueError> {
-    let raft = &given.raft;
     let ca = &given.ca_config;
     let rules = [
         (matches!(given.name.as_str(), "" | "default"), "swarm spec must be named \"default\""),
-        (given.labels.is_empty(), "swarm labels are not supported: label the nodes or services instead"),
-        (
-            given.task_defaults == TaskDefaults::default(),
-            "TaskDefaults is not supported: use the daemon's --log-driver",
-        ),
-        (matches!(raft.election_tick, 0 | RaftConfig::ELECTION_TICK), "Raft.ElectionTick cannot be changed"),
-        (matches!(raft.heartbeat_tick, 0 | RaftConfig::HEARTBEAT_TICK), "Raft.HeartbeatTick cannot be changed"),
         (ca.signing_ca_key.is_empty(), "SigningCAKey is not supported: use an external CA"),
         (ca.signing_ca_cert.is_empty() || !ca.external_cas.is_empty(), "SigningCACert requires an external CA"),
     ];
@@ -118,6 +113,7 @@ pub fn availability(text: &str) -> Result<Availability, ValueError> {
 /// Fails if the role or the availability is unknown or missing.
 pub fn node_spec(given: NodeSpec) -> Result<model::NodeSpec, ValueError> {
     Ok(model::NodeSpec {
+        name: given.name,
         role: given.role.to_ascii_lowercase().parse().map_err(invalid("Role"))?,
         availability: given.availability.to_ascii_lowercase().parse().map_err(invalid("Availability"))?,
         labels: given.labels,

@@ -25,6 +25,8 @@ pub struct Node {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeSpec {
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
     pub labels: BTreeMap<String, String>,
     pub role: String,
     pub availability: String,

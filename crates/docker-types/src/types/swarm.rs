@@ -86,13 +86,6 @@ pub struct RaftConfig {
     pub heartbeat_tick: u32,
 }
 
-impl RaftConfig {
-    /// SwarmKit's default, and the only value that Orca accepts.
-    pub const ELECTION_TICK: u32 = 10;
-    /// SwarmKit's default, and the only value that Orca accepts.
-    pub const HEARTBEAT_TICK: u32 = 1;
-}
-
 /// The settings of the sessions between managers and agents.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -130,7 +123,7 @@ pub struct ExternalCa {
     pub ca_cert: String,
 }
 
-/// Defaults for the tasks of all services.
+/// Defaults for the tasks of all services. Orca ignores them, and dockerd does not return them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct TaskDefaults {

@@ -375,9 +375,9 @@ fn repeated_rollback_alternates_between_specs() {
 #[test]
 fn task_history_is_limited_per_slot() {
     let mut world = web(2, |_| ());
-    let mut cluster = world.state.cluster.clone().unwrap().spec;
+    let mut cluster = world.state.cluster.as_ref().unwrap().spec.clone();
     cluster.task_history = 2;
-    world.apply([Command::UpdateCluster { spec: cluster }]);
+    world.apply([Command::UpdateCluster { spec: cluster.clone() }]);
     for round in 0..5 {
         world.update("web", |spec| image(spec, &round.to_string()));
         world.finish();

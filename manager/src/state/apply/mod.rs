@@ -159,7 +159,7 @@ impl Draft<'_> {
             Command::RemoveSecret { secret, expected_version } => self.remove_secret(*secret, *expected_version),
             Command::RemoveConfig { config, expected_version } => self.remove_config(*config, *expected_version),
             Command::InitSwarm(open) => self.init_swarm(open),
-            Command::UpdateCluster { spec } => self.update_cluster(*spec),
+            Command::UpdateCluster { spec } => self.update_cluster(spec.clone()),
             Command::SetFirewallRule { clients, access } => self.set_firewall_rule(*clients, *access),
             Command::RotateToken { role, secret } => self.rotate_token(*role, secret),
             Command::AdmitNode { node, key, role, address, availability } => {

@@ -213,7 +213,7 @@ prop_compose! {
         (address, agent_key, stale_since) in (text(), proptest::collection::vec(any::<u8>(), 0..8), any::<Option<u64>>()),
     ) -> Node {
         let manager = manager.map(|(raft, address)| RaftMember { raft, address });
-        let spec = NodeSpec { role, availability, labels };
+        let spec = NodeSpec { name: address.clone(), role, availability, labels };
         Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since, lost_in_outage }
     }
 }

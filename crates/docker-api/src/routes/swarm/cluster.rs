@@ -27,10 +27,10 @@ pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpe
         return Err(state::out_of_sequence());
     }
 
-    let spec = cluster_spec(&given, cluster.spec)?;
+    let spec = cluster_spec(&given, &cluster.spec)?;
     let external = external_ca(&given.ca_config)?;
     if spec != cluster.spec {
-        let request = UpdateClusterRequest { spec: Some(spec.into()), ..UpdateClusterRequest::default() };
+        let request = UpdateClusterRequest { spec: Some(spec.clone().into()), ..UpdateClusterRequest::default() };
         swarm::update(&mut engine, request).await.map_err(rejected)?;
     }
 

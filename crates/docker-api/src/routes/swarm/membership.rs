@@ -35,7 +35,7 @@ pub async fn init(mut engine: Engine, Json(given): Json<SwarmInitRequest>) -> Re
         data_path_address: given.data_path_addr,
         data_path_port: given.data_path_port,
         availability: Availability::from(availability(&given.availability)?).into(),
-        spec: Some(cluster_spec(&given.spec, ClusterSpec::default())?.into()),
+        spec: Some(cluster_spec(&given.spec, &ClusterSpec::default())?.into()),
         address_pools: pools.into_iter().map(Into::into).collect(),
         force_new_cluster: is_member,
     };

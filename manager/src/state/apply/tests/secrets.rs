@@ -52,7 +52,7 @@ fn unreferenced_secret_versions_are_garbage_collected() {
     }
 
     let limit = |world: &mut TestCluster| {
-        let spec = world.state.cluster.as_ref().unwrap().spec;
+        let spec = world.state.cluster.as_ref().unwrap().spec.clone();
         world.apply([Command::UpdateCluster { spec: model::ClusterSpec { task_history: 0, ..spec } }]);
     };
     limit(&mut world);

@@ -251,7 +251,7 @@ fn cluster_spec() -> ClusterSpec {
 }
 
 fn node_spec() -> NodeSpec {
-    NodeSpec { role: NodeRole::Manager, availability: Availability::Drain, labels: labels() }
+    NodeSpec { name: String::new(), role: NodeRole::Manager, availability: Availability::Drain, labels: labels() }
 }
 
 fn member() -> RaftMember {
