@@ -85,6 +85,8 @@ pub struct Service {
     pub endpoint: Endpoint,
     /// The spec before the last update that replaced the service's tasks.
     pub previous: Option<Box<Revision>>,
+    /// The spec before the latest update, if it is not that of `previous`. See [`Self::former_spec`].
+    pub former: Option<Box<ServiceSpec>>,
     /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
     pub is_candidate: bool,
     /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
@@ -123,6 +125,7 @@ impl Service {
             create_only,
             endpoint,
             previous,
+            former: None,
             retiring: false,
             incoming: crate::Traffic::default(),
             outgoing: crate::Traffic::default(),
@@ -140,6 +143,11 @@ impl Service {
     /// Returns the spec that a rollback would restore, if there is one.
     pub fn previous_spec(&self) -> Option<&ServiceSpec> {
         self.previous.as_ref().map(|previous| &previous.spec)
+    }
+
+    /// Returns the spec before the latest update or rollback, even if that changed nothing. Only clients use it.
+    pub fn former_spec(&self) -> Option<&ServiceSpec> {
+        self.former.as_deref().or(self.previous_spec())
     }
 
     /// Returns the highest `spec_version` that a task of this service can have.

@@ -70,8 +70,8 @@ pub struct ServiceSpec {
     /// Whether at most one container of the service may run at any time, even during node failures and network
     /// partitions.
     pub singleton: bool,
-    /// Parts of the spec as an Engine API client wrote them, in JSON, where the other fields cannot reproduce them.
-    /// They are only returned to such clients and never affect a task.
+    /// How an Engine API client spelled the spec, in JSON (ADR 99). It is only returned to such clients and never
+    /// affects a task.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub verbatim: String,
 }
@@ -102,6 +102,14 @@ impl ServiceSpec {
             || self.singleton != after.singleton
             || self.container_ports() != after.container_ports()
             || !after.required_ports().is_subset(&self.required_ports())
+    }
+
+    /// Returns whether the specs are equal, apart from how a client spelled them.
+    pub fn has_same_settings(&self, other: &Self) -> bool {
+        if self.verbatim == other.verbatim {
+            return self == other;
+        }
+        *self == Self { verbatim: self.verbatim.clone(), ..other.clone() }
     }
 
     /// Returns the ports that each container publishes for itself, or `None` if the ports belong to the service.

@@ -131,7 +131,10 @@ fn missing_from_release(state: &State, service: &Service, key: &str, dependency:
     let wanted = release.services.iter().find(|spec| spec.key() == key)?;
     let other = state.service_of_stack(stack, key).filter(|other| !other.removing);
     let is_undone = |other: &Service| {
-        let left = other.previous.as_ref().filter(|left| left.spec == *wanted && other.spec != *wanted);
+        let left = other
+            .previous
+            .as_ref()
+            .filter(|left| left.spec.has_same_settings(wanted) && !other.spec.has_same_settings(wanted));
         left.is_some_and(|left| left.spec_version > other.spec_version || other.spec.mode.slots() == Some(0))
     };
 

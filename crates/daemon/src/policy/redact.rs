@@ -121,7 +121,7 @@ impl Redact for types::Service {
             runs.filter_map(|run| run.status.as_mut())
                 .for_each(|status| drop_private(&mut status.message, &status.public_message));
         }
-        self.spec.iter_mut().for_each(|spec| spec.redact(reader));
+        self.spec.iter_mut().chain(&mut self.former).for_each(|spec| spec.redact(reader));
         self.previous.iter_mut().for_each(|previous| previous.redact(reader));
     }
 }

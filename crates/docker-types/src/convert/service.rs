@@ -24,7 +24,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
             ports: service.endpoint.ports.iter().map(port).collect(),
             virtual_ips: service.endpoint.vips.iter().map(|vip| virtual_ip(vip, networks)).collect(),
         },
-        previous_spec: service.previous_spec().map(|spec| service_spec(spec, networks)),
+        previous_spec: service.former_spec().map(|spec| service_spec(spec, networks)),
         update_status: service.update.as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
         schedule: super::schedule::schedule(service),

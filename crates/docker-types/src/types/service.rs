@@ -16,7 +16,7 @@ pub struct Service {
     pub meta: Meta,
     pub spec: ServiceSpec,
     pub endpoint: Endpoint,
-    /// The spec that a rollback restores.
+    /// The spec before the latest update. A rollback skips updates that changed nothing or never succeeded.
     #[serde(skip_serializing_if = "is_default")]
     pub previous_spec: Option<ServiceSpec>,
     #[serde(skip_serializing_if = "is_default")]

@@ -546,3 +546,25 @@ fn slot_that_is_emptied_while_the_candidate_fits_nowhere_runs_the_serving_revisi
         assert_eq!(status(&world, "web").state, UpdateState::Paused);
     }
 }
+
+#[test]
+fn unchanged_update_sets_the_former_spec_and_keeps_the_tasks_and_the_rollback_target() {
+    let mut world = running(1, web(2, UpdateOrder::StopFirst));
+    let first = world.service("web").spec.clone();
+    world.update("web", |spec| spec.container.image = "v2".into());
+    world.finish();
+    let tasks = world.live("web");
+
+    for spelling in ["", "{}"] {
+        let before = world.service("web").spec.clone();
+        world.update("web", |spec| spec.verbatim = spelling.into());
+        world.finish();
+        assert_eq!(world.service("web").former_spec(), Some(&before));
+        assert_eq!(world.live("web"), tasks);
+    }
+
+    let left = world.service("web").clone();
+    world.apply([Command::RollbackService { service: left.id, failed: None, expected_version: left.meta.version }]);
+    assert_eq!(world.service("web").spec, first);
+    assert_eq!(world.service("web").former_spec(), Some(&left.spec));
+}

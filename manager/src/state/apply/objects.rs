@@ -190,7 +190,9 @@ impl Draft<'_> {
 
         service.granted_nodes = self.state.granted_nodes(&service).to_vec();
         sys::crash::inject("apply", &service.spec.labels);
-        let is_changed = |before: &Service| before.spec_version != service.spec_version || before.spec != service.spec;
+        let is_changed = |before: &Service| {
+            before.spec_version != service.spec_version || !before.spec.has_same_settings(&service.spec)
+        };
         if service.quarantine.is_some() && self.state.services.get(&service.id).is_some_and(is_changed) {
             service.quarantine = None;
         }

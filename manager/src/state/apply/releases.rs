@@ -222,7 +222,7 @@ impl Draft<'_> {
         let id = before.id;
         let recreate = differs && !self.state.is_completed_one_off(&before);
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
-        if recreate || before.removing || before.retiring || before.spec != *spec || is_paused {
+        if recreate || before.removing || before.retiring || !before.spec.has_same_settings(spec) || is_paused {
             let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));
             // A rollback never runs a canary.
             after.update.iter_mut().for_each(|update| update.canary = None);
@@ -260,7 +260,7 @@ impl State {
             // Stopping a new service does not prove it.
             let service =
                 service.filter(|it| it.spec_version > 1 || it.wants_containers() || it.spec.mode == spec.mode);
-            service.is_some_and(|service| service.spec == ServiceSpec { mode: service.spec.mode, ..spec.clone() })
+            service.is_some_and(|it| it.spec.has_same_settings(&ServiceSpec { mode: it.spec.mode, ..spec.clone() }))
         };
 
         let current = self.releases.get(stack).and_then(|releases| releases.back());

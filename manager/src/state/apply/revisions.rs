@@ -65,6 +65,8 @@ impl Draft<'_> {
         if recreate == Recreate::Never {
             self.keep_placed_tasks(&before, &mut after);
         }
+
+        after.former = (after.previous_spec() != Some(&before.spec)).then(|| Box::new(before.spec));
         after
     }
 
@@ -258,7 +260,7 @@ fn may_lose_volume(before: &ServiceSpec, after: &ServiceSpec) -> bool {
 fn rollback_target(before: &Service, after: &Service, is_new: bool) -> Option<Box<Revision>> {
     let state = before.update.as_ref().map(|update| update.state);
     let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused)) && before.previous.is_some();
-    let is_unchanged = before.spec == after.spec && !is_new;
+    let is_unchanged = before.spec.has_same_settings(&after.spec) && !is_new;
     let is_kept = before.has_candidate() || !after.is_candidate && (is_unproven || is_unchanged);
     if !is_kept {
         return Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));

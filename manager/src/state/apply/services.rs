@@ -74,9 +74,9 @@ impl Draft<'_> {
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
-        let is_changed = before.spec != spec;
-        let is_same_release =
-            before.spec == ServiceSpec { mode: before.spec.mode, labels: before.spec.labels.clone(), ..spec.clone() };
+        let is_changed = !before.spec.has_same_settings(&spec);
+        let unscaled = ServiceSpec { mode: before.spec.mode, labels: before.spec.labels.clone(), ..spec.clone() };
+        let is_same_release = before.spec.has_same_settings(&unscaled);
         let stays_paused = is_changed && is_same_release && recreate == Recreate::Never && before.is_paused();
         let paused = before.update.clone().filter(|_| stays_paused);
 
@@ -147,6 +147,7 @@ impl Draft<'_> {
             slots,
             spec_version,
             previous: Some(Box::new(left)),
+            former: None,
             update: Some(update).filter(|_| !before.spec.mode.is_job()),
             ..before.clone()
         };

@@ -210,14 +210,14 @@ fn sized_tasks(state: &State, service: ServiceId) -> impl Iterator<Item = (&Task
     })
 }
 
-/// Returns the size of the previous spec, and of the older ones that tasks still hold. Ordinary task specs are free, so
-/// that their history never blocks a deployment.
+/// Returns the size of the previous and former specs, and of the older ones that tasks still hold. Ordinary task specs
+/// are free, so that their history never blocks a deployment.
 fn earlier_specs(state: &State, service: &Service) -> u64 {
     let mut by_version = BTreeMap::new();
     by_version.extend(sized_tasks(state, service.id).map(|(task, bytes)| (task.spec_version, charged(bytes))));
     by_version.remove(&service.spec_version);
     by_version.extend(service.previous.iter().map(|it| (it.spec_version, size::of_service(&it.spec) as u64)));
-    by_version.values().sum()
+    by_version.values().sum::<u64>() + service.former.as_deref().map_or(0, size::of_service) as u64
 }
 
 /// Returns the largest `cost` of a spec and a replica count that the managers may combine without another request. The

@@ -256,7 +256,7 @@ impl Draft<'_> {
             || before.removing
             || before.retiring
             || before.create_only != create_only
-            || before.spec != spec
+            || !before.spec.has_same_settings(&spec)
             || is_paused
         {
             let is_forced = is_forced || apply.recreate == Recreate::Force;

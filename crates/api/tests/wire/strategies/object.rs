@@ -97,6 +97,7 @@ prop_compose! {
         let outcome = if retiring { RevisionOutcome::Rejected } else { RevisionOutcome::Standby };
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
+            former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
