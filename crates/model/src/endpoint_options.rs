@@ -64,6 +64,15 @@ impl EndpointOptions {
     }
 }
 
+impl crate::AttachmentSpec {
+    /// Returns the driver options from which [`EndpointOptions::set`] reads the attachment's settings.
+    pub fn driver_options(&self) -> BTreeMap<String, String> {
+        let sysctls = Vec::from_iter(self.sysctls.iter().map(|(key, value)| format!("{key}={value}")));
+        let sysctls = (!sysctls.is_empty()).then(|| (SYSCTLS_OPTION.to_owned(), sysctls.join(",")));
+        self.interface_name.iter().map(|name| (IFNAME_OPTION.to_owned(), name.clone())).chain(sysctls).collect()
+    }
+}
+
 /// Returns whether `name` is a valid network interface name.
 pub fn is_valid_interface_name(name: &str) -> bool {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');

@@ -11,7 +11,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
     ("api", &["model", "sys"]),
     ("compose-spec", &["model"]),
-    ("docker-types", &["model", "api"]),
+    ("docker-types", &["model", "api", "oci"]),
     ("client", &["model", "api", "docker-types", "oci"]),
     ("docker-api", &["model", "api", "client", "docker-types", "oci"]),
     ("compose", &["model", "api", "client", "compose-spec", "docker-types", "oci", "registry", "sys"]),

@@ -7,7 +7,7 @@ mod wire;
 
 use std::time::Duration;
 
-use docker_types::{convert, parse};
+use docker_types::{convert, parse, round_trip};
 use explain::ClusterState;
 use explain::why::Explainer;
 use manager::assignment::assignments;
@@ -128,7 +128,8 @@ fn show(leader: &Leader, stack: &str) {
         let _ = explain::canary::report(service);
         let _ = ServiceSpec::default().differences(&service.spec);
 
-        serde_json::to_string(&convert::service(service, &networks)).unwrap();
+        let mut shown = round_trip::show(service, &networks, model::access::Role::Admin);
+        round_trip::insert_defaults(&mut shown["Spec"], &service.spec);
         let _ =
             parse::service::service_spec(&convert::service_spec(&service.spec, &networks), &networks, &mut Vec::new());
         for task in tasks {

@@ -257,7 +257,7 @@ impl CreateArgs {
 
         let ulimit = |(name, limit): (String, model::Ulimit)| Ulimit { name, soft: limit.soft, hard: limit.hard };
         let mut resources = Resources {
-            ulimits: Some(self.ulimit.into_iter().map(ulimit).collect()),
+            ulimits: Some(BTreeMap::from_iter(self.ulimit).into_iter().map(ulimit).collect()),
             device_requests: Some(self.gpus),
             ..self.limits.resources()
         };
@@ -292,7 +292,7 @@ impl CreateArgs {
             readonly_rootfs: self.read_only,
             shm_size: self.shm_size.unwrap_or_default(),
             sysctls: flags::labels(&self.sysctl),
-            init: self.init,
+            init: self.init.then_some(true),
             resources,
             ..HostConfig::default()
         })

@@ -263,11 +263,8 @@ impl UpdateArgs {
         self.task(&mut given.task_template)?;
         self.common.apply(&mut given)?;
 
-        // The flags edit the canonical form, and leave the spelling of an Engine API client as it was recorded.
-        let canonical = ServiceSpec { verbatim: String::new(), ..current.clone() };
         let mut warnings = Vec::new();
-        let mut spec = round_trip::accept(&given, Some(&canonical), &[], &mut warnings)?;
-        spec.verbatim.clone_from(&current.verbatim);
+        let mut spec = round_trip::accept(&given, Some(current), &[], &mut warnings)?;
         warnings.iter().for_each(|warning| crate::output::options::warn(warning));
 
         // The merge ignores a grace period that equals the default, but a flag makes it explicit.

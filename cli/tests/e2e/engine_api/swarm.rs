@@ -138,7 +138,7 @@ fn local_image_is_pinned_and_kept_while_a_revision_needs_it() {
     let api = Api::of(&node);
     init(&api);
     let inspect = || api.call("GET /services/web").json(200);
-    let image = || inspect()["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str().unwrap().to_owned();
+    let image = || node.ok(&["service", "inspect", "-f", "{{.Spec.TaskTemplate.ContainerSpec.Image}}", "web"]);
     let spec = json!({
         "Name": "web",
         "Mode": {"Replicated": {"Replicas": 0}},
@@ -148,14 +148,16 @@ fn local_image_is_pinned_and_kept_while_a_revision_needs_it() {
     api.call_json("POST /services/create", &spec).json(201);
     let pinned = image();
     assert!(pinned.starts_with("busybox:latest@sha256:"), "{pinned}");
-    node.wait_for("the spec is accepted", || api.call_json(&update("/services/web", &inspect()), &spec).status == 200);
-    assert_eq!(image(), pinned);
+    assert_eq!(inspect()["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], "busybox");
 
     // Move the tag to another image.
     let id = node.ok(&["images", "-q", "busybox"]);
     node.ok(&["run", "--name", "next", "--network", "none", "busybox", "touch", "/next"]);
     node.ok(&["commit", "next", "busybox"]);
     node.ok(&["rm", "next"]);
+    node.wait_for("the spec is accepted", || api.call_json(&update("/services/web", &inspect()), &spec).status == 200);
+    assert_eq!(image(), pinned);
+
     node.ok(&["image", "prune", "-af"]);
     assert!(api.call(&format!("DELETE /images/{}", id.trim())).error(409).contains("service web needs the image"));
     node.ok(&["service", "scale", "web=1"]);

@@ -166,7 +166,7 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub mounts: Vec<types::Mount>,
     #[serde(skip_serializing_if = "is_default")]
-    pub init: bool,
+    pub init: Option<bool>,
     /// An Orca extension: the value of `--systemd`.
     #[serde(skip_serializing_if = "is_default")]
     pub systemd: String,
@@ -252,7 +252,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
         oom_score_adj: non_zero(host.oom_score_adj),
         restart: resources::restart(&host.restart_policy)?,
         log: log(host.log_config)?,
-        init: host.init,
+        init: host.init.unwrap_or_default(),
         systemd: optional("systemd mode", &host.systemd)?.unwrap_or_default(),
         secrets: Vec::new(),
         configs: Vec::new(),
@@ -487,7 +487,7 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
         isolation: String::new(),
         resources: resources::show(spec),
         mounts: spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(show_mount).collect(),
-        init: spec.init,
+        init: spec.init.then_some(true),
         systemd: String::new(),
         masked_paths: restricts_paths.then(|| strings(&model::MASKED_PATHS)),
         readonly_paths: restricts_paths.then(|| strings(&model::READ_ONLY_PATHS)),

@@ -7,7 +7,7 @@ use api::node::Container;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{ContainerConfig, ContainerInspect, HostConfig};
+use super::{ContainerConfig, ContainerInspect, HostConfig, Resources};
 use crate::types::{Inheritable, MountPoint, is_default};
 
 /// The parts of a create request whose spelling the model does not keep. Stored in [`model::AttachConfig::verbatim`].
@@ -31,7 +31,10 @@ pub struct VerbatimContainer {
 /// Replaces the settings that were derived from the model. Does nothing for containers of other clients.
 pub fn restore(inspect: &mut ContainerInspect, container: &Container) {
     let json = container.attach_config.as_ref().map_or("", |attach| attach.verbatim.as_str());
-    let Ok(sent) = serde_json::from_str::<VerbatimContainer>(json) else { return };
+    let Ok(json) = serde_json::from_str::<Value>(json) else { return };
+    let Ok(mut sent) = VerbatimContainer::deserialize(&json) else { return };
+    sent.host_config.resources = Resources::deserialize(&json["HostConfig"]).unwrap_or_default();
+
     for attachment in &container.attachments {
         let options = sent.driver_opts.get(&attachment.network).or(sent.driver_opts.get(&attachment.network_id));
         if let Some(endpoint) = inspect.network_settings.networks.0.get_mut(&attachment.network) {
@@ -109,6 +112,18 @@ fn host_config(derived: HostConfig, sent: HostConfig) -> HostConfig {
         mounts: sent.mounts,
         masked_paths: derived.masked_paths.or(sent.masked_paths),
         readonly_paths: derived.readonly_paths.or(sent.readonly_paths),
+        init: derived.init.or(sent.init),
+        resources: resources(derived.resources, sent.resources),
         ..derived
     }
+}
+
+fn resources(mut derived: Resources, sent: Resources) -> Resources {
+    // The daemon's default ulimits come last.
+    let order: BTreeMap<String, usize> = sent.ulimits.into_iter().flatten().map(|it| it.name).zip(0..).collect();
+    if let Some(ulimits) = &mut derived.ulimits {
+        ulimits.sort_by_key(|limit| order.get(&limit.name).copied().unwrap_or(usize::MAX));
+    }
+
+    Resources { devices: sent.devices.filter(|devices| !devices.is_empty()).or(derived.devices), ..derived }
 }

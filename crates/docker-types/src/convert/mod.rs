@@ -33,7 +33,7 @@ pub use path_stat::path_stat;
 pub use progress::{digest_status, layer_message, pull_status, pulling_message, transfer_messages};
 pub use route::route;
 pub use secret::{config, secret};
-pub use service::{insert_defaults, port, service, service_spec, update_config};
+pub use service::{port, service, service_spec, update_config};
 pub use swarm::{cluster_info, node_tls_info};
 pub use system::{add_cluster, swarm_info, system_info, system_version};
 pub use task::{desired_state, swarm_task, task};

@@ -33,15 +33,6 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
     }
 }
 
-/// Fills in the settings that `spec` leaves to their defaults.
-pub fn insert_defaults(spec: &mut ServiceSpec) {
-    let grace = nanos(model::ContainerSpec::default().stop_grace());
-    spec.task_template.container_spec.stop_grace_period.get_or_insert(grace);
-    if spec.update_config.is_some() {
-        spec.rollback_config.get_or_insert_with(|| update_config(model::UpdateConfig::default()));
-    }
-}
-
 /// Converts a spec. Settings that Docker's services do not have are left out.
 pub fn service_spec(spec: &model::ServiceSpec, networks: &[Network]) -> ServiceSpec {
     let unless_job = |config: Option<model::UpdateConfig>| config.filter(|_| !spec.mode.is_job()).map(update_config);

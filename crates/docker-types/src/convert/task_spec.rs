@@ -141,7 +141,7 @@ fn networks(mode: &NetworkMode, known: &[Network]) -> Vec<NetworkAttachmentConfi
     let attachment = |spec: &model::AttachmentSpec| {
         let network = known.iter().find(|known| known.spec.name == spec.network && !spec.local);
         let target = network.map_or_else(|| spec.network.clone(), |network| network.id.to_string());
-        NetworkAttachmentConfig { target, aliases: spec.aliases.clone(), ..Default::default() }
+        NetworkAttachmentConfig { target, aliases: spec.aliases.clone(), driver_opts: spec.driver_options() }
     };
 
     match (mode, mode.attachments()) {

@@ -180,7 +180,7 @@ fn log(Driver { name, options }: Driver) -> Result<LogConfig> {
     Ok(LogConfig { driver: driver.map_err(invalid("LogDriver"))?, options })
 }
 
-pub(crate) fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> model::Resources {
+fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> model::Resources {
     let ResourceRequirements { limits, reservations } = given;
     let generic = || reservations.generic_resources.iter();
     if generic().any(|resource| resource.named_resource_spec.is_some()) {
@@ -203,7 +203,7 @@ pub(crate) fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>
     }
 }
 
-pub(crate) fn restart_policy(given: &TaskRestartPolicy) -> Result<model::RestartPolicy> {
+fn restart_policy(given: &TaskRestartPolicy) -> Result<model::RestartPolicy> {
     let condition = non_zero(given.condition.as_str()).unwrap_or("any");
     Ok(model::RestartPolicy {
         condition: restart_condition(condition).map_err(invalid("RestartCondition"))?,

@@ -33,8 +33,9 @@ fn take_changed<T: PartialEq>(stored: &mut T, unchanged: &T, given: T) {
 pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceSpec) -> ServiceSpec {
     merge_fields!(ServiceSpec, stored, unchanged, given;
         take: name, labels, mode, endpoint_mode, kind, force_update;
-        custom: placement, rollback, ports, network, container, singleton, verbatim;
-        keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available;
+        custom: placement, rollback, ports, network, container, singleton;
+        keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available,
+            verbatim;
     );
     merge_fields!(Placement, stored.placement, unchanged.placement, given.placement;
         take: constraints, preferences, max_replicas, platforms;

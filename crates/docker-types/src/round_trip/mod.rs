@@ -3,26 +3,119 @@
 //! Neither format can express everything in the other. [`merge`] keeps the settings that only Orca has, and
 //! [`verbatim`] keeps what only Docker's format can express.
 
+mod edit;
 mod merge;
+mod normalize;
+#[cfg(test)]
+mod properties;
 #[cfg(test)]
 mod tests;
 mod verbatim;
 
+use std::collections::BTreeMap;
+
+use model::access::Role;
 use model::{Network, UpdateConfig};
+use serde_json::{Value, json};
 
 use crate::convert;
 use crate::parse::ValueError;
 use crate::parse::service::service_spec;
-use crate::types::{Service, ServiceSpec};
+use crate::types::ServiceSpec;
 
-/// Describes a service for a client. `networks` lists the cluster's networks.
-pub fn show(service: &model::Service, networks: &[Network]) -> Service {
-    let mut shown = convert::service(service, networks);
-    verbatim::restore(&mut shown.spec, &service.spec, networks);
-    if let Some((shown, stored)) = shown.previous_spec.as_mut().zip(service.previous_spec()) {
-        verbatim::restore(shown, stored, networks);
+/// Describes a service for a client with the role `reader`. `networks` lists the cluster's networks.
+pub fn show(service: &model::Service, networks: &[Network], reader: Role) -> Value {
+    let mut shown = json!(convert::service(service, networks));
+    for (key, stored) in [("Spec", Some(&service.spec)), ("PreviousSpec", service.former_spec())] {
+        if let Some(written) = stored.and_then(|stored| verbatim::restore(stored, networks, reader)) {
+            shown[key] = written;
+        }
     }
     shown
+}
+
+/// Gives tasks the template that a client wrote for their revision.
+pub struct TaskTemplates {
+    reader: Role,
+    /// By service and spec version. Restoring a template for every task would slow long lists down.
+    known: BTreeMap<(model::ServiceId, u64), Option<Value>>,
+}
+
+impl TaskTemplates {
+    /// Bounds the memory that a list of tasks needs.
+    const KNOWN_MAX: usize = 16;
+
+    /// Prepares to describe tasks for a client with the role `reader`.
+    pub fn new(reader: Role) -> Self {
+        Self { reader, known: BTreeMap::new() }
+    }
+
+    /// Describes a task of `service`.
+    pub fn show(&mut self, task: &model::Task, service: &model::Service, networks: &[Network]) -> Value {
+        if self.known.len() > Self::KNOWN_MAX {
+            self.known.pop_first();
+        }
+        let entry = self.known.entry((service.id, task.spec_version));
+        let template = entry.or_insert_with(|| task_template(task, service, networks, self.reader));
+
+        let mut shown = json!(convert::swarm_task(task, service, networks));
+        if let Some(template) = template {
+            shown["Spec"] = template.clone();
+        }
+        shown
+    }
+}
+
+fn task_template(task: &model::Task, service: &model::Service, networks: &[Network], reader: Role) -> Option<Value> {
+    let stored = if task.spec_version == service.spec_version {
+        &service.spec
+    } else {
+        &service.previous.as_ref().filter(|previous| previous.spec_version == task.spec_version)?.spec
+    };
+    verbatim::restore(stored, networks, reader)?.get_mut("TaskTemplate").map(Value::take)
+}
+
+/// Fills in the settings that `shown`, the `Spec` that [`show`] returned for `stored`, leaves to their defaults.
+pub fn insert_defaults(shown: &mut Value, stored: &model::ServiceSpec) {
+    let mut spec = convert::service_spec(stored, &[]);
+    if spec.update_config.is_some() {
+        spec.rollback_config.get_or_insert_with(|| convert::update_config(UpdateConfig::default()));
+    }
+    let strategies = normalize::document(&spec, &Value::Null);
+
+    let container = json!({"StopGracePeriod": convert::nanos(stored.container.stop_grace()), "DNSConfig": {}});
+    let restart = spec.task_template.restart_policy;
+    let defaults = json!({
+        "TaskTemplate": {"ContainerSpec": container, "Resources": {}, "RestartPolicy": restart, "Placement": {}},
+        "UpdateConfig": strategies["UpdateConfig"],
+        "RollbackConfig": strategies["RollbackConfig"],
+    });
+    insert_missing(shown, &defaults);
+}
+
+fn insert_missing(shown: &mut Value, defaults: &Value) {
+    let (Value::Object(fields), Value::Object(defaults)) = (shown, defaults) else { return };
+    for (key, default) in defaults.iter().filter(|(_, default)| !default.is_null()) {
+        insert_missing(fields.entry(key.as_str()).or_insert_with(|| default.clone()), default);
+    }
+}
+
+/// Records in `spec`, which [`accept`] returned for `given`, how the client spelled it. `sent` is the request's body.
+pub fn record(spec: &mut model::ServiceSpec, given: &ServiceSpec, sent: &Value, networks: &[Network]) {
+    spec.verbatim = verbatim::record(given, sent, spec, networks);
+}
+
+/// Keeps the digest of `current` if `writer` only wrote back the tag that it read. As in Swarm, a tag that has moved
+/// replaces no task, but applies if the tasks are replaced for another reason.
+pub fn keep_pin(spec: &mut model::ServiceSpec, current: &model::ServiceSpec, writer: Role) {
+    if !verbatim::hides_pin(&spec.container.image, current, writer) {
+        return;
+    }
+
+    let tag = std::mem::replace(&mut spec.container.image, current.container.image.clone());
+    if current.needs_recreate(spec) {
+        spec.container.image = tag;
+    }
 }
 
 /// Returns the spec to store when a client submits `given`, for a new service or in place of `current`.
@@ -37,8 +130,7 @@ pub fn accept(
 ) -> Result<model::ServiceSpec, ValueError> {
     let mut spec = service_spec(given, networks, warnings)?;
     if let Some(current) = current {
-        let mut shown = convert::service_spec(current, networks);
-        verbatim::restore(&mut shown, current, networks);
+        let shown = convert::service_spec(current, networks);
         // A client must be able to replace a value that it could not have submitted.
         let unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
         spec = merge::service(current.clone(), &unchanged, spec);
@@ -47,7 +139,6 @@ pub fn accept(
         keep_extensions(spec.rollback.as_mut(), current.rollback);
     }
 
-    spec.verbatim = verbatim::record(given, &convert::service_spec(&spec, networks));
     Ok(spec)
 }
 

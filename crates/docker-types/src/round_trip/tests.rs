@@ -3,12 +3,24 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn inspect(spec: &model::ServiceSpec) -> ServiceSpec {
-    show(&model::Service::new(ServiceId::from_random(1), model::Meta::default(), spec.clone(), false), &[]).spec
+fn read_as(reader: Role, spec: &model::ServiceSpec) -> Value {
+    let service = model::Service::new(ServiceId::from_random(1), model::Meta::default(), spec.clone(), false);
+    show(&service, &[], reader)["Spec"].take()
 }
 
-fn submit(json: Value, current: Option<&model::ServiceSpec>) -> Result<model::ServiceSpec, ValueError> {
-    accept(&serde_json::from_value(json).unwrap(), current, &[], &mut Vec::new())
+pub fn read(spec: &model::ServiceSpec) -> Value {
+    read_as(Role::Admin, spec)
+}
+
+fn inspect(spec: &model::ServiceSpec) -> ServiceSpec {
+    serde_json::from_value(read(spec)).unwrap()
+}
+
+pub fn submit(json: Value, current: Option<&model::ServiceSpec>) -> Result<model::ServiceSpec, ValueError> {
+    let given: ServiceSpec = crate::json::from_value(&json).unwrap();
+    let mut spec = accept(&given, current, &[], &mut Vec::new())?;
+    record(&mut spec, &given, &json, &[]);
+    Ok(spec)
 }
 
 /// Returns a spec with settings that Docker's format cannot express.
@@ -95,7 +107,7 @@ fn sample_changes_every_field_of_a_task() {
 fn every_submitted_field_is_returned_after_create_and_update() {
     for current in [None, Some(model::ServiceSpec { singleton: false, ..orca_spec() })] {
         let stored = submit(docker_spec(), current.as_ref()).unwrap();
-        assert_eq!(json!(inspect(&stored)), docker_spec());
+        assert_eq!(read(&stored), docker_spec());
         assert_eq!(submit(docker_spec(), Some(&stored)).unwrap(), stored);
     }
 }
@@ -104,10 +116,10 @@ fn every_submitted_field_is_returned_after_create_and_update() {
 fn unchanged_update_keeps_the_spec_even_with_defaults_inserted() {
     let stored = orca_spec();
     // Go clients drop the fields that they do not know.
-    let mut shown = ServiceSpec { singleton: None, ..inspect(&stored) };
-    assert_eq!(submit(json!(shown), Some(&stored)).unwrap(), stored);
-    convert::insert_defaults(&mut shown);
-    assert_eq!(submit(json!(shown), Some(&stored)).unwrap(), stored);
+    let mut shown = json!(ServiceSpec { singleton: None, ..inspect(&stored) });
+    assert!(submit(shown.clone(), Some(&stored)).unwrap().has_same_settings(&stored));
+    insert_defaults(&mut shown, &stored);
+    assert!(submit(shown, Some(&stored)).unwrap().has_same_settings(&stored));
 }
 
 #[test]
@@ -129,6 +141,54 @@ fn verbatim_parts_are_ignored_once_the_setting_has_changed() {
     let task = inspect(&stored).task_template;
     assert!(task.placement.constraints.is_empty());
     assert_eq!(task.networks[0].target, "host");
+}
+
+#[test]
+fn forged_record_shows_nothing_that_the_service_does_not_have() {
+    let mut stored = submit(docker_spec(), None).unwrap();
+    let rendered = json!(convert::service_spec(&stored, &[]));
+    let container = "/TaskTemplate/ContainerSpec";
+
+    for (object, key, value) in [
+        (container, "Mounts", json!([{"Type": "bind", "Source": "/", "Target": "/host"}])),
+        (container, "CapabilityAdd", Value::Null),
+        (container, "Env", json!(["A=2", "A=1", "B"])),
+        (container, "Image", json!("other")),
+        (container, "user", json!("root")),
+        // Go reads this key as `User`.
+        (container, "U\u{17f}er", json!("root")),
+        ("/TaskTemplate/ContainerSpec/Secrets/0", "SecretID", json!("other")),
+        ("", "Routes", json!([{"Host": "other"}])),
+    ] {
+        let mut forged = rendered.clone();
+        forged.pointer_mut(object).unwrap()[key] = value;
+        stored.verbatim = json!({"image": "other", "edit": edit::Edit::between(&rendered, &forged)}).to_string();
+        assert_eq!(read(&stored), rendered, "{key}");
+    }
+}
+
+#[test]
+fn pin_is_hidden_and_kept_unless_a_deployer_chose_it_for_an_admin() {
+    let pinned = format!("db:latest@sha256:{}", "1".repeat(64));
+    let mut stored = submit(docker_spec(), None).unwrap();
+    stored.container.image.clone_from(&pinned);
+    let mut confined = stored.clone();
+    confined.labels.insert(model::confinement::CONFINED_LABEL.into(), "shop".into());
+
+    let pinned = pinned.as_str();
+    for (current, role, force, shown, kept) in [
+        (&stored, Role::Admin, 0, "db", pinned),
+        (&stored, Role::Admin, 1, "db", "db"),
+        (&confined, Role::Deployer, 0, "db", pinned),
+        (&confined, Role::Admin, 0, pinned, "db"),
+    ] {
+        assert_eq!(read_as(role, current)["TaskTemplate"]["ContainerSpec"]["Image"], shown);
+
+        let mut spec = submit(docker_spec(), Some(current)).unwrap();
+        spec.force_update += force;
+        keep_pin(&mut spec, current, role);
+        assert_eq!(spec.container.image, kept);
+    }
 }
 
 #[test]

@@ -1,62 +1,112 @@
-//! Returns parts of a spec as the client wrote them, such as a preference or driver option without effect.
+//! Returns a service's spec as the client wrote it (ADR 99).
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Network;
+use model::access::Role;
+use model::confinement::CONFINED_LABEL;
+use oci::Reference;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
-use crate::parse::task_spec;
-use crate::types::{NetworkAttachmentConfig, Placement, ResourceRequirements, ServiceSpec, TaskRestartPolicy};
+use super::edit::Edit;
+use super::{accept, normalize};
+use crate::convert;
+use crate::json::from_value;
+use crate::types::{ContainerSpec, ServiceSpec};
 
-/// The content of [`model::ServiceSpec::verbatim`]. Viewers can read it, so it must not hold the environment.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+/// The maximum size of a record. Parsed JSON takes much more memory than its text.
+const MAX_BYTES: usize = 64 << 10;
+
+/// The content of [`model::ServiceSpec::verbatim`]. It is untrusted, because a deployer can write it over gRPC.
+#[derive(Serialize, Deserialize)]
 struct Verbatim {
-    resources: Option<ResourceRequirements>,
-    restart_policy: Option<TaskRestartPolicy>,
-    placement: Option<Placement>,
-    networks: Option<Vec<NetworkAttachmentConfig>>,
-    /// Whether the client used the deprecated `Networks` field of the service.
-    service_networks: bool,
+    /// The image before Orca pinned it.
+    image: String,
+    /// Turns Orca's rendering of the spec into the client's document.
+    edit: Option<Edit>,
 }
 
-/// Encodes the parts of `given` that differ from `shown`, which is the conversion of the spec that will be stored.
-pub fn record(given: &ServiceSpec, shown: &ServiceSpec) -> String {
-    fn differing<T: Clone + Default + PartialEq>(given: &T, shown: &T) -> Option<T> {
-        (given != shown && *given != T::default()).then(|| given.clone())
+impl Verbatim {
+    fn of(stored: &model::ServiceSpec) -> Option<Self> {
+        if stored.verbatim.len() > MAX_BYTES { None } else { serde_json::from_str(&stored.verbatim).ok() }
     }
-    let task = &given.task_template;
-    let shown = &shown.task_template;
-    let parts = Verbatim {
-        resources: differing(&task.resources, &shown.resources),
-        restart_policy: differing(&task.restart_policy, &shown.restart_policy),
-        placement: differing(&task.placement, &shown.placement),
-        networks: differing(&given.attachments().to_vec(), &shown.networks),
-        service_networks: !given.networks.is_empty(),
-    };
-    if parts == Verbatim::default() { String::new() } else { serde_json::to_string(&parts).unwrap_or_default() }
 }
 
-/// Puts the recorded parts into `shown`, the conversion of `stored`. A part is used only while it means the same as the
-/// stored setting, which a gRPC client may have changed since.
-pub fn restore(shown: &mut ServiceSpec, stored: &model::ServiceSpec, networks: &[Network]) {
-    fn replace<T, M: PartialEq>(shown: &mut T, recorded: Option<T>, meaning: impl Fn(&T) -> M) {
-        if let Some(recorded) = recorded.filter(|recorded| meaning(recorded) == meaning(shown)) {
-            *shown = recorded;
-        }
+/// Encodes how `given`, which was read from `sent`, differs from the rendering of `stored`.
+pub fn record(given: &ServiceSpec, sent: &Value, stored: &model::ServiceSpec, networks: &[Network]) -> String {
+    let rendered = convert::service_spec(stored, networks);
+    let written = normalize::document(&complete(given.clone(), &rendered), sent);
+
+    let image = &given.task_template.container_spec.image;
+    let encode = |edit| json!(Verbatim { image: image.clone(), edit }).to_string();
+    let record = encode(Edit::between(&json!(rendered), &written));
+    if record.len() > MAX_BYTES { encode(None) } else { record }
+}
+
+/// Returns the client's document, or `None` if there is none or if writing it back would change the service.
+pub fn restore(stored: &model::ServiceSpec, networks: &[Network], reader: Role) -> Option<Value> {
+    let Verbatim { image, edit } = Verbatim::of(stored)?;
+    let rendered = convert::service_spec(stored, networks);
+    let mut edited = json!(rendered);
+    if let Some(edit) = edit {
+        edit.apply(&mut edited);
     }
 
-    let Ok(parts) = serde_json::from_str::<Verbatim>(&stored.verbatim) else { return };
-    let task = &mut shown.task_template;
-    replace(&mut task.resources, parts.resources, |it| task_spec::resources(it, &mut Vec::new()));
-    replace(&mut task.restart_policy, parts.restart_policy, task_spec::restart_policy);
-    replace(&mut task.placement, parts.placement, |it| task_spec::placement(it, &mut Vec::new()));
-
-    if let Some(recorded) = parts.networks
-        && task_spec::networks(&recorded, networks, &mut Vec::new()).is_ok_and(|mode| mode == stored.network)
-    {
-        task.networks = recorded;
+    let mut spec = complete(from_value(&edited).ok()?, &rendered);
+    if accept(&spec, Some(stored), networks, &mut Vec::new()).ok()? != *stored {
+        return None;
     }
 
-    if parts.service_networks {
-        shown.networks.clone_from(&task.networks);
+    if stands_for_pin(&image, stored, reader) {
+        spec.task_template.container_spec.image = image;
     }
+    Some(normalize::document(&spec, &edited))
+}
+
+/// Returns whether `reader` reads `image` in place of the pinned image of `stored`.
+pub fn hides_pin(image: &str, stored: &model::ServiceSpec, reader: Role) -> bool {
+    Verbatim::of(stored).is_some_and(|recorded| recorded.image == image) && stands_for_pin(image, stored, reader)
+}
+
+fn stands_for_pin(image: &str, stored: &model::ServiceSpec, reader: Role) -> bool {
+    // A deployer can write any digest after any tag, so others must see the digest.
+    let is_trusted = reader == Role::Deployer || !stored.labels.contains_key(CONFINED_LABEL);
+
+    let tagged = |name: &str| name.parse::<Reference>().ok().map(Reference::with_default_tag);
+    let pinned = stored.container.image.split_once('@').and_then(|(name, _)| tagged(name));
+    is_trusted && pinned.is_some() && pinned == tagged(image)
+}
+
+/// Takes from `rendered` what the daemon decides, and removes values that others override.
+fn complete(mut spec: ServiceSpec, rendered: &ServiceSpec) -> ServiceSpec {
+    spec.mode.clone_from(&rendered.mode);
+    spec.routes.clone_from(&rendered.routes);
+    spec.singleton = rendered.singleton;
+
+    if !spec.networks.is_empty() {
+        spec.networks = spec.attachments().to_vec();
+        spec.task_template.networks.clone_from(&spec.networks);
+    }
+
+    complete_container(&mut spec.task_template.container_spec, &rendered.task_template.container_spec);
+    spec
+}
+
+fn complete_container(container: &mut ContainerSpec, rendered: &ContainerSpec) {
+    container.image.clone_from(&rendered.image);
+
+    let secrets = BTreeMap::from_iter(rendered.secrets.iter().map(|it| (it.secret_name.as_str(), &it.secret_id)));
+    for secret in &mut container.secrets {
+        secret.secret_id = secrets.get(secret.secret_name.as_str()).copied().cloned().unwrap_or_default();
+    }
+
+    let configs = BTreeMap::from_iter(rendered.configs.iter().map(|it| (it.config_name.as_str(), &it.config_id)));
+    for config in &mut container.configs {
+        config.config_id = configs.get(config.config_name.as_str()).copied().cloned().unwrap_or_default();
+    }
+
+    // The edit would have to hold the value of an overridden variable.
+    let mut effective = BTreeSet::from_iter(rendered.env.iter().map(String::as_str));
+    container.env.retain(|entry| effective.remove(entry.as_str()));
 }

@@ -8,10 +8,12 @@ use axum::response::Response;
 use client::networks::{self, PREDEFINED};
 use client::pinned_image::check_kept_image;
 use client::services::{generate_name, rollback_request, update_request};
-use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
-use docker_types::{convert, round_trip, select};
+use docker_types::json::from_value;
+use docker_types::types::{ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
+use docker_types::{round_trip, select};
 use model::access::Role;
 use model::{EndpointMode, Network};
+use serde_json::{Value, json};
 
 use super::image::{credentials_to_store, prepare_image};
 use super::state::{self, find_service, rejected};
@@ -32,7 +34,14 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     services
         .retain(|(it, _)| select::service_matches(&filters, it) && filters.any("runtime", |name| name == "container"));
     let networks = state::networks(&mut engine).await?;
-    let show = move |(service, service_status)| Service { service_status, ..round_trip::show(&service, &networks) };
+    let reader = engine.caller().role;
+    let show = move |(service, status): (model::Service, Option<ServiceStatus>)| {
+        let mut shown = round_trip::show(&service, &networks, reader);
+        if let Some(status) = status {
+            shown["ServiceStatus"] = json!(status);
+        }
+        shown
+    };
     Ok(json_array(futures::stream::iter(services.into_iter().map(show).map(Ok))))
 }
 
@@ -48,11 +57,12 @@ async fn with_statuses(engine: &mut Engine) -> Result<Vec<(model::Service, Optio
     Ok(services.into_iter().map(|(service, counts)| (service, Some(status(counts)))).collect())
 }
 
-pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Service>> {
+pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Value>> {
     let service = find_service(&mut engine, &name).await?;
-    let mut shown = round_trip::show(&service, &state::networks(&mut engine).await?);
+    let networks = state::networks(&mut engine).await?;
+    let mut shown = round_trip::show(&service, &networks, engine.caller().role);
     if query.flag("insertDefaults") {
-        convert::insert_defaults(&mut shown.spec);
+        round_trip::insert_defaults(&mut shown["Spec"], &service.spec);
     }
     Ok(Json(shown))
 }
@@ -60,14 +70,15 @@ pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Resu
 pub async fn create(
     mut engine: Engine,
     headers: HeaderMap,
-    Json(mut given): Json<ServiceSpec>,
+    Json(sent): Json<Value>,
 ) -> Result<(StatusCode, Json<SwarmObjectCreated>)> {
+    let mut given: ServiceSpec = from_value(&sent)?;
     state::require_manager(&mut engine).await?;
     if given.name.is_empty() {
         given.name = generate_name(&mut engine, &given.task_template.container_spec.image).await?;
     }
 
-    let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
+    let (mut spec, mut warnings) = accept(&mut engine, given, &sent, None).await?;
     warnings.extend(prepare_image(&mut engine, &mut spec, &[], &headers).await);
     let credentials = credentials_to_store(&spec, &headers)?;
     let created = client::services::create(&mut engine, spec, credentials).await.map_err(rejected)?;
@@ -106,8 +117,9 @@ pub async fn update(
     Name(name): Name,
     query: Query,
     headers: HeaderMap,
-    Json(given): Json<ServiceSpec>,
+    Json(sent): Json<Value>,
 ) -> Result<Json<ServiceUpdateResponse>> {
+    let given: ServiceSpec = from_value(&sent)?;
     let current = find_service(&mut engine, &name).await?;
     let expected_version = state::expected_version(&query, "service")?;
     if expected_version != current.meta.version {
@@ -121,7 +133,7 @@ pub async fn update(
     let (request, mut warnings) = match query.get("rollback") {
         Some("previous") => (rollback_request(&current), Vec::new()),
         None | Some("none") => {
-            let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
+            let (mut spec, mut warnings) = accept(&mut engine, given, &sent, Some(&current.spec)).await?;
             check_immutable(&current.spec, &spec)?;
             if engine.caller().role == Role::Admin {
                 check_kept_image(&engine, &spec, &current.spec, registry_auth::from_headers(&headers)).await?;
@@ -153,10 +165,11 @@ pub async fn remove(mut engine: Engine, Name(name): Name) -> Result<()> {
     client::services::remove(&mut engine, &service).await.map_err(rejected)
 }
 
-/// Returns the spec to store for `given`, and the warnings for the client.
+/// Returns the spec to store for `given`, which was read from `sent`, and the warnings for the client.
 async fn accept(
     engine: &mut Engine,
     mut given: ServiceSpec,
+    sent: &Value,
     current: Option<&model::ServiceSpec>,
 ) -> Result<(model::ServiceSpec, Vec<String>)> {
     if given.attachments().len() > MAX_NETWORKS {
@@ -173,7 +186,12 @@ async fn accept(
     }
 
     let mut warnings = Vec::new();
-    Ok((round_trip::accept(&given, current, &networks, &mut warnings)?, warnings))
+    let mut spec = round_trip::accept(&given, current, &networks, &mut warnings)?;
+    round_trip::record(&mut spec, &given, sent, &networks);
+    if let Some(current) = current {
+        round_trip::keep_pin(&mut spec, current, engine.caller().role);
+    }
+    Ok((spec, warnings))
 }
 
 /// Returns the full ID of a cluster network, or the name of a built-in network.

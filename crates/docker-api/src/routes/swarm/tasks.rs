@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use api::control::ListTasksRequest;
 use axum::response::Response;
 use client::tasks::TaskFilter;
-use docker_types::types::Task;
-use docker_types::{convert, select};
+use docker_types::round_trip::TaskTemplates;
+use docker_types::select;
 use model::{Service, ServiceId};
+use serde_json::Value;
 
 use super::state;
 use crate::http::{Engine, Json, Name, Query, Result, json_array};
@@ -28,18 +29,20 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     let tasks = if services.is_empty() { Vec::new() } else { state::tasks(&mut engine, request).await? };
     let networks = state::networks(&mut engine).await?;
     let services: BTreeMap<ServiceId, Service> = services.into_iter().map(|service| (service.id, service)).collect();
-    let describe = move |task: &model::Task| {
+    let mut templates = TaskTemplates::new(engine.caller().role);
+    let mut describe = move |task: &model::Task| {
         let service = services.get(&task.service)?;
         // `docker stack rm` waits forever if it has counted a terminated task that then disappears.
         let is_gone = service.removing && task.status.state.is_terminal();
-        (filter.matches(task, service) && !is_gone).then(|| convert::swarm_task(task, service, &networks))
+        (filter.matches(task, service) && !is_gone).then(|| templates.show(task, service, &networks))
     };
     Ok(json_array(futures::stream::iter(tasks.into_iter().filter_map(move |task| describe(&task)).map(Ok))))
 }
 
-pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Task>> {
+pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Value>> {
     let task = &state::find_task(&mut engine, &name).await?;
     let services = state::services_named(&mut engine, vec![task.service.to_string()]).await?;
     let service = select::service(&services, &task.service.to_string())?;
-    Ok(Json(convert::swarm_task(task, service, &state::networks(&mut engine).await?)))
+    let networks = state::networks(&mut engine).await?;
+    Ok(Json(TaskTemplates::new(engine.caller().role).show(task, service, &networks)))
 }
