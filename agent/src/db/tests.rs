@@ -361,6 +361,7 @@ fn local_network() -> LocalNetwork {
             subnet: "10.7.0.0/24".parse().unwrap(),
             range: Some("10.7.0.128/25".parse().unwrap()),
             gateway: IpAddr::from([10, 7, 0, 1]),
+            has_implied_gateway: false,
             auxiliary: BTreeMap::from([("router".into(), IpAddr::from([10, 7, 0, 2]))]),
         }],
     }

@@ -88,7 +88,13 @@ impl NetworkController {
         let Some(served) = self.get_by_id(id) else { return Vec::new() };
         let pool = |subnet: &model::IpSubnet| {
             let gateway = *served.gateways.iter().find(|gateway| subnet.contains(**gateway))?;
-            Some(AddressRange { subnet: *subnet, range: None, gateway, auxiliary: BTreeMap::new() })
+            Some(AddressRange {
+                subnet: *subnet,
+                range: None,
+                gateway,
+                has_implied_gateway: false,
+                auxiliary: BTreeMap::new(),
+            })
         };
         served.subnets.iter().filter_map(pool).collect()
     }
@@ -238,7 +244,10 @@ impl NetworkController {
 
         let host = net::netlink::host_subnets(&self.key).map_err(|error| error.to_string())?;
         let space = address_space(&self.config, self.local_id, taken, &host);
-        let pools = ipam::pools(families, &request, &space).map_err(|error| error.to_string())?;
+        let mut pools = ipam::pools(families, &request, &space).map_err(|error| error.to_string())?;
+        for pool in pools.iter_mut().filter(|pool| request.subnets.contains(&pool.subnet)) {
+            pool.has_implied_gateway = !request.gateways.contains(&pool.gateway);
+        }
 
         // A macvlan or ipvlan network is part of the host's network, so that overlap is expected.
         if link.parent().is_some() {

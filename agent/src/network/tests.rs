@@ -511,6 +511,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         subnet: "10.2.0.128/25".parse().unwrap(),
         range: None,
         gateway: address(2, 129).into(),
+        has_implied_gateway: false,
         auxiliary: BTreeMap::new(),
     };
 

@@ -36,7 +36,7 @@ fn dual_stack_network_serves_ipv4_and_ipv6() {
     node.ok(&["network", "create", "--ipv6", "--subnet", "10.77.0.0/24", "--subnet", "fd00:77::/64", "dual"]);
     let network = first_object(&node, &["network", "inspect", "dual"]);
     assert_eq!((&network["EnableIPv4"], &network["EnableIPv6"]), (&true.into(), &true.into()));
-    assert_eq!(network["IPAM"]["Config"][1]["Gateway"], "fd00:77::1");
+    assert_eq!(network["IPAM"]["Config"][1], serde_json::json!({"Subnet": "fd00:77::/64"}));
     assert_eq!(node.ok(&["network", "ls", "--filter", "name=dual", "--format", "{{.IPv4}} {{.IPv6}}"]), "true true\n");
 
     run(&node, &["--name", "web", "--network", "name=dual,ip6=fd00:77::99,alias=site", "-p", "8080:80"]);

@@ -190,6 +190,9 @@ pub struct AddressRange {
     pub range: Option<IpSubnet>,
     /// The node's address in the subnet.
     pub gateway: IpAddr,
+    /// Whether the user named the subnet but not the gateway. As in dockerd 26, `network inspect` then omits it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_implied_gateway: bool,
     /// Addresses reserved for other hosts, keyed by name (`--aux-address`).
     pub auxiliary: BTreeMap<String, IpAddr>,
 }

@@ -111,6 +111,7 @@ const OMITTED_FIELDS: &[(&str, &str, Value)] = &[
     ("AttachStdin", "Healthcheck StopTimeout", Value::Null(NilKind::Pointer)),
     ("AttachStdin", "Shell", Value::Null(NilKind::List)),
     ("AttachStdin", "StopSignal", Value::Text(String::new())),
+    ("Subnet", "Gateway IPRange", Value::Text(String::new())),
     ("RW", "Driver Name", Value::Text(String::new())),
     ("Type Target", "Source Consistency", Value::Text(String::new())),
     ("Type Target", "ReadOnly", Value::Bool(false)),

@@ -34,7 +34,13 @@ messages! {
         ipam_options,
     }
 
-    AddressRange as "pool" { subnet: Text, range: Optional<Text>, gateway: Text, auxiliary: Map<Same, Text> }
+    AddressRange as "pool" {
+        subnet: Text,
+        range: Optional<Text>,
+        gateway: Text,
+        auxiliary: Map<Same, Text>,
+        has_implied_gateway,
+    }
 
     Attachment as "attachment" { addresses: List<Text>, network: Text }
 

@@ -66,6 +66,7 @@ fn to_node_network(network: model::Network) -> Network {
             .find(|gateway| subnet.contains(**gateway))
             .map(ToString::to_string)
             .unwrap_or_default(),
+        has_implied_gateway: false,
         auxiliary: spec
             .ipam
             .auxiliary

@@ -81,7 +81,7 @@ fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
 fn ipam_config(pool: &AddressRange) -> IpamConfig {
     IpamConfig {
         subnet: pool.subnet.clone(),
-        gateway: pool.gateway.clone(),
+        gateway: if pool.has_implied_gateway { String::new() } else { pool.gateway.clone() },
         ip_range: pool.range.clone(),
         auxiliary_addresses: pool.auxiliary.clone(),
     }

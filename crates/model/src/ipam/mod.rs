@@ -244,7 +244,7 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
         return Err(IpamError::Duplicate { what: "address", value: format!("{name}={address}"), subnet });
     }
 
-    let pool = AddressRange { subnet, range, gateway, auxiliary };
+    let pool = AddressRange { subnet, range, gateway, has_implied_gateway: false, auxiliary };
     match pool.router().filter(|router| !subnet.is_usable(*router)) {
         Some(value) => Err(IpamError::Unusable { what: "default gateway".into(), value, subnet }),
         None => Ok(pool),
