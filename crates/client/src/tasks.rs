@@ -53,13 +53,18 @@ impl TaskFilter {
 
     /// Returns whether a task of `service` satisfies every condition.
     pub fn matches(&self, task: &Task, service: &Service) -> bool {
+        self.matches_as(task, service, convert::desired_state(task, service))
+    }
+
+    /// Like [`matches`](Self::matches), for a task that is shown with the desired state `shown`.
+    pub fn matches_as(&self, task: &Task, service: &Service, shown: TaskState) -> bool {
         let Self { filters, desired, nodes, .. } = self;
         self.matches_service(service)
             && filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
             && filters.any("name", |wanted| task.name.starts_with(wanted) || service.spec.name.starts_with(wanted))
             && filters.any("runtime", |wanted| matches!(wanted, "" | "container"))
             && filters.any("_up-to-date", |_| task.spec_version == service.spec_version)
-            && (desired.is_empty() || desired.contains(&convert::desired_state(task, service)))
+            && (desired.is_empty() || desired.contains(&shown))
             && (nodes.is_empty() || task.node.or(task.pinned_node).is_some_and(|node| nodes.contains(&node)))
     }
 }

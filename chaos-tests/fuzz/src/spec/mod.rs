@@ -133,7 +133,7 @@ fn show(leader: &Leader, stack: &str) {
         let _ =
             parse::service::service_spec(&convert::service_spec(&service.spec, &networks), &networks, &mut Vec::new());
         for task in tasks {
-            serde_json::to_string(&convert::swarm_task(task, service, &networks)).unwrap();
+            serde_json::to_string(&convert::swarm_task(task, service, &networks, leader.now)).unwrap();
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::control::ListTasksRequest;
 use client::services::list_named;
 use client::tasks::TaskFilter;
-use docker_types::convert::desired_state;
+use docker_types::convert::{desired_state, task_error};
 use docker_types::filters::Filters;
 use model::{ContainerPhase, Health, Service, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
@@ -85,7 +85,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 pub fn row(task: &Task, service: &Service, node: &str, no_trunc: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if no_trunc { usize::MAX } else { 12 };
-    let error = task.status.error.as_deref().map(str::to_owned).or_else(|| last_crash(task)).unwrap_or_default();
+    let error = task_error(task).unwrap_or_default();
     let state = capitalize(&current_state(task, now));
     let since: Duration = now.since(task.status.at);
 
@@ -118,10 +118,4 @@ fn current_state(task: &Task, now: Timestamp) -> String {
         }
         Some((phase, _)) => phase.to_string(),
     }
-}
-
-/// Describes the last exit of a container that its restart policy has restarted.
-fn last_crash(task: &Task) -> Option<String> {
-    let container = task.status.container.as_ref().filter(|it| it.restart_count > 0 && task.is_live())?;
-    Some(format!("exit code {}, restarts: {}", container.exit_code?, container.restart_count))
 }

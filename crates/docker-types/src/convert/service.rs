@@ -25,7 +25,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
             virtual_ips: service.endpoint.vips.iter().map(|vip| virtual_ip(vip, networks)).collect(),
         },
         previous_spec: service.former_spec().map(|spec| service_spec(spec, networks)),
-        update_status: service.update.as_ref().map(update_status),
+        update_status: super::projection::update_status(service).as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::{Network, PublishMode, Service, ServiceMode, ServiceSpec, TaskState};
+use model::{Network, PublishMode, Service, ServiceSpec, TaskState, Timestamp};
 
 use super::fields::meta;
+use super::projection::TaskProjection;
 use super::service::{cidr, port};
 use super::task_spec::{placement, task_spec};
 use crate::types::{
@@ -41,7 +42,7 @@ pub fn task(task: &model::Task, networks: &[Network]) -> Task {
 
 /// Converts a task of `service`, with the states that the task would have in Swarm. Clients rely on them to route
 /// traffic and to detect convergence.
-pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network]) -> Task {
+pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network], now: Timestamp) -> Task {
     let mut shown = task(source, networks);
     let spec = &service.spec;
     shown.node_id = source.node.or(source.pinned_node).map(|node| node.to_string());
@@ -52,28 +53,15 @@ pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network])
     if source.status.state == TaskState::Running {
         let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
         shown.status.port_status.ports = ports.map(port).collect();
-        // Swarm reports a task as running only once it is healthy, and never restarts a container in place.
-        if source.is_live() && !source.status.is_serving() {
-            shown.status.state = TaskState::Starting.to_string();
-        }
     }
 
-    shown.desired_state = desired_state(source, service).to_string();
+    let TaskProjection { slot, state, desired, error } = TaskProjection::new(source, service, now);
+    shown.slot = slot;
+    shown.status.state = state.to_string();
+    shown.status.err = error;
+    shown.desired_state = desired.to_string();
     shown.job_iteration = spec.mode.is_job().then_some(ObjectVersion { index: source.spec_version });
-    // Swarm numbers the slots of a job from 0.
-    if matches!(spec.mode, ServiceMode::ReplicatedJob { .. }) {
-        shown.slot = Some(source.slot.saturating_sub(1));
-    }
     shown
-}
-
-/// Returns the desired state that a task of `service` would have in Swarm.
-pub fn desired_state(task: &model::Task, service: &Service) -> TaskState {
-    match task.desired {
-        TaskState::Running if service.spec.mode.is_job() => TaskState::Complete,
-        TaskState::Running if task.status.state.is_terminal() => TaskState::Shutdown,
-        desired => desired,
-    }
 }
 
 fn attached_network(id: model::NetworkId, networks: &[Network]) -> AttachedNetwork {

@@ -51,14 +51,20 @@ impl TaskTemplates {
     }
 
     /// Describes a task of `service`.
-    pub fn show(&mut self, task: &model::Task, service: &model::Service, networks: &[Network]) -> Value {
+    pub fn show(
+        &mut self,
+        task: &model::Task,
+        service: &model::Service,
+        networks: &[Network],
+        now: model::Timestamp,
+    ) -> Value {
         if self.known.len() > Self::KNOWN_MAX {
             self.known.pop_first();
         }
         let entry = self.known.entry((service.id, task.spec_version));
         let template = entry.or_insert_with(|| task_template(task, service, networks, self.reader));
 
-        let mut shown = json!(convert::swarm_task(task, service, networks));
+        let mut shown = json!(convert::swarm_task(task, service, networks, now));
         if let Some(template) = template {
             shown["Spec"] = template.clone();
         }

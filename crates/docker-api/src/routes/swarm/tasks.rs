@@ -6,7 +6,7 @@ use api::control::ListTasksRequest;
 use axum::response::Response;
 use client::tasks::TaskFilter;
 use docker_types::round_trip::TaskTemplates;
-use docker_types::select;
+use docker_types::{convert, select};
 use model::{Service, ServiceId};
 use serde_json::Value;
 
@@ -29,12 +29,14 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     let tasks = if services.is_empty() { Vec::new() } else { state::tasks(&mut engine, request).await? };
     let networks = state::networks(&mut engine).await?;
     let services: BTreeMap<ServiceId, Service> = services.into_iter().map(|service| (service.id, service)).collect();
+    let now = client::clock::now();
     let mut templates = TaskTemplates::new(engine.caller().role);
     let mut describe = move |task: &model::Task| {
         let service = services.get(&task.service)?;
         // `docker stack rm` waits forever if it has counted a terminated task that then disappears.
         let is_gone = service.removing && task.status.state.is_terminal();
-        (filter.matches(task, service) && !is_gone).then(|| templates.show(task, service, &networks))
+        let desired = convert::TaskProjection::new(task, service, now).desired;
+        (filter.matches_as(task, service, desired) && !is_gone).then(|| templates.show(task, service, &networks, now))
     };
     Ok(json_array(futures::stream::iter(tasks.into_iter().filter_map(move |task| describe(&task)).map(Ok))))
 }
@@ -44,5 +46,5 @@ pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Value>
     let services = state::services_named(&mut engine, vec![task.service.to_string()]).await?;
     let service = select::service(&services, &task.service.to_string())?;
     let networks = state::networks(&mut engine).await?;
-    Ok(Json(TaskTemplates::new(engine.caller().role).show(task, service, &networks)))
+    Ok(Json(TaskTemplates::new(engine.caller().role).show(task, service, &networks, client::clock::now())))
 }
