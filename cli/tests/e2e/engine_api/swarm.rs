@@ -119,6 +119,9 @@ fn stack_of_the_cli_can_be_inspected_updated_and_removed() {
     };
     let task = current_tasks()[0].clone();
     assert!(task["NetworksAttachments"][0]["Addresses"][0].as_str().unwrap().ends_with("/24"), "{task}");
+    for name in [task["ID"].as_str().unwrap(), "shop_web.1"] {
+        assert_eq!(api.call(&format!("GET /containers/{name}/json")).status, 404, "{name}");
+    }
     write_back(0);
     assert_eq!(current_tasks()[0]["ID"], task["ID"]);
     write_back(1);

@@ -88,13 +88,23 @@ impl Engine {
         let search = local.control.locate_container(LocateContainerRequest { name: name.into() });
         let Ok(Ok(found)) = tokio::time::timeout(LOCATE_TIMEOUT, search).await else { return Err(missing.into()) };
         let found = found.into_inner();
-        if let Ok(container) = local.node.inspect_container(inspect(&found.container)).await {
-            return Ok((local, container.into_inner()));
+
+        // The managers also accept a task's ID and `SERVICE.SLOT`. `docker inspect TASK` needs a 404 here.
+        let is_id = found.container.starts_with(name);
+        if !is_id && found.task.starts_with(name) {
+            return Err(missing.into());
         }
 
-        let mut remote = self.on_node(&found.node)?;
-        let container = remote.node.inspect_container(inspect(&found.container)).await?.into_inner();
-        Ok((remote, container))
+        let (engine, container) = match local.node.inspect_container(inspect(&found.container)).await {
+            Ok(container) => (local, container.into_inner()),
+            Err(_) => {
+                let mut remote = self.on_node(&found.node)?;
+                let container = remote.node.inspect_container(inspect(&found.container)).await?.into_inner();
+                (remote, container)
+            }
+        };
+        let is_name = container.name == name.trim_start_matches('/');
+        if is_id || is_name { Ok((engine, container)) } else { Err(missing.into()) }
     }
 }
 
