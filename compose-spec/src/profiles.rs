@@ -76,6 +76,9 @@ pub fn prune(project: &mut Project) {
         models.extend(service.map("models").map(|(name, _)| name.to_owned()));
     }
 
+    let [_, _, secrets, ..] = &mut used;
+    secrets.extend(crate::routes::labelled_secrets(project.services.values(), &project.secrets));
+
     let sections =
         [&mut project.networks, &mut project.volumes, &mut project.secrets, &mut project.configs, &mut project.models];
     for (section, used) in sections.into_iter().zip(used) {

@@ -34,6 +34,7 @@ pub async fn create_container(
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no container spec"))?;
     let spec: ContainerSpec = spec.try_into()?;
     check_labels(&spec.labels)?;
+    let label_warning = model::setting_label::container_warning(&spec.labels);
     let request = CreateContainer {
         // Accept a leading slash, as in the names that `inspect` shows.
         name: name.map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned()).filter(|name| !name.is_empty()),
@@ -50,6 +51,7 @@ pub async fn create_container(
 
     let volumes = service.node().volumes.node_local_names();
     let mut created = service.containers().create(request).await?;
+    created.warnings.extend(label_warning);
     created.warnings.extend(super::volumes::announce_changes(service.node(), &volumes).await);
     Ok(wire::CreateContainerResponse { id: created.id.to_string(), name: created.name, warnings: created.warnings })
 }

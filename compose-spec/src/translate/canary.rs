@@ -1,6 +1,6 @@
 //! Translates `deploy.update_config.x-orca-canary`.
 
-use model::{CanaryConfig, ServiceSpec};
+use model::{CanaryConfig, ServiceSpec, setting_label};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -33,6 +33,10 @@ pub fn read(section: &Fields, diagnostics: &mut Diagnostics) -> Option<CanaryCon
 pub fn check(service: &Fields, spec: &ServiceSpec, diagnostics: &mut Diagnostics) {
     let Err(reason) = spec.validate_canary() else { return };
     let is_in_rollback = spec.rollback.is_some_and(|config| config.canary.is_some());
+    if !is_in_rollback && spec.labels.contains_key(setting_label::CANARY) {
+        return super::setting_labels::invalid(service, setting_label::CANARY, reason, diagnostics);
+    }
+
     let key = if is_in_rollback { "rollback_config" } else { "update_config" };
     if let Some(section) = service.nested("deploy").and_then(|deploy| deploy.nested(key)) {
         section.invalid(KEY, reason, diagnostics);

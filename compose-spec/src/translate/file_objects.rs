@@ -50,9 +50,14 @@ pub fn declare_route_secrets(
     stack: &mut Stack,
     diagnostics: &mut Diagnostics,
 ) {
+    // `deploy.labels` has no effect under `up`.
+    let in_stack = project.services.values().filter(|_| options.is_stack);
+    let labelled = crate::routes::labelled_secrets(in_stack, &project.secrets);
+
     let options = &TranslateOptions { is_stack: true, ..options.clone() };
     let reader = ObjectReader { project, options, files, section: "secrets", max_size: SecretSpec::MAX_SIZE };
-    let used: BTreeSet<&str> = project.services.values().flat_map(crate::routes::secrets).map(|(key, _)| key).collect();
+    let used = project.services.values().flat_map(crate::routes::secrets).map(|(key, _)| key);
+    let used: BTreeSet<&str> = used.chain(labelled.iter().map(String::as_str)).collect();
     for (key, node) in project.secrets.iter().filter(|(key, _)| used.contains(key.as_str())) {
         let Some(StoredObject { name, labels, data, template }) = reader.read(key, node, diagnostics) else { continue };
         if stack.secrets.iter().all(|secret| secret.name != name) {

@@ -24,6 +24,7 @@ mod report;
 mod resources;
 mod routes;
 mod schedule;
+mod setting_labels;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -234,6 +235,7 @@ fn service_spec(
     }
 
     routes::apply(project, &fields, stack, &mut spec, diagnostics);
+    setting_labels::apply(&fields, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");

@@ -24,29 +24,19 @@ pub fn apply(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, diagnostics
         deploy.invalid("mode", format!("a service with {KEY} must be a replicated-job or a global-job"), diagnostics);
     }
 
-    spec.mode = ServiceMode::ReplicatedJob { max_concurrent: replicas.max(1), total_completions: replicas };
+    spec.mode = ServiceMode::Replicated { replicas }.to_job();
     spec.normalize_job_restart();
 }
 
 fn long_form(fields: Fields, diagnostics: &mut Diagnostics) -> Schedule {
-    // A value of another type becomes an empty string, which no key accepts.
-    let text = |key| fields.take(key).map(|node| node.as_str().unwrap_or_default());
-    let mut schedule = Schedule::new(text("cron").unwrap_or_default());
-    if let Some(timezone) = text("timezone") {
-        schedule.timezone = timezone.into();
-    }
-
-    match text("overlap").map(str::parse::<model::OverlapPolicy>).transpose() {
-        Ok(overlap) => schedule.overlap = overlap.unwrap_or_default(),
-        Err(error) => fields.invalid(error.key, error.reason, diagnostics),
-    }
-
-    schedule.deadline = fields.duration("deadline", diagnostics);
-    schedule.timeout = fields.duration("timeout", diagnostics);
-    if let Some(node) = fields.take("history") {
-        // An interpolated number is a string.
-        let number = node.as_int().or_else(|| node.as_str()?.parse().ok());
-        schedule.history = number.and_then(|number| number.try_into().ok()).unwrap_or(0);
+    let mut schedule = Schedule::new("");
+    for key in Schedule::KEYS {
+        // A list or mapping becomes an empty string, which no key accepts.
+        if let Some(node) = fields.take(key)
+            && let Err(reason) = schedule.set(key, &node.scalar_text().unwrap_or_default())
+        {
+            fields.invalid(key, reason, diagnostics);
+        }
     }
 
     schedule.validate().unwrap_or_else(|error| fields.invalid(error.key, error.reason, diagnostics));
@@ -60,8 +50,9 @@ fn long_form(fields: Fields, diagnostics: &mut Diagnostics) -> Schedule {
 /// Rejects conditions that would make a service wait for a run of a scheduled job.
 pub fn check_dependencies(project: &Project, fields: &Fields, spec: &ServiceSpec, diagnostics: &mut Diagnostics) {
     for (key, _) in spec.depends_on.iter().filter(|(_, on)| on.condition != DependencyCondition::ServiceStarted) {
-        let schedule = project.any_service(key).and_then(|other| other.node.get("deploy")?.get(KEY));
-        if schedule.is_some_and(|node| !node.is_null()) {
+        let Some(deploy) = project.any_service(key).and_then(|other| other.node.get("deploy")) else { continue };
+        let label = deploy.get_path(&["labels", model::setting_label::SCHEDULE]).filter(|_| spec.is_swarm());
+        if label.or(deploy.get(KEY)).is_some_and(|node| !node.is_null()) {
             let reason = format!("{key} is a scheduled job, which does not run at startup: remove the condition");
             fields.invalid(&format!("depends_on.{key}"), reason, diagnostics);
         }

@@ -12,6 +12,7 @@ mod canary;
 mod compose;
 mod routes;
 mod schedule;
+mod setting_labels;
 mod swarm;
 
 struct SingleFile(&'static str);

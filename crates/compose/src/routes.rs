@@ -2,11 +2,10 @@
 
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, ListRoutesRequest, PlanRequest};
-use api::node::PreflightRequest;
 use api::rejected_setting::RejectedSetting;
 use client::routes::RouteTable;
 use compose_spec::{Position, Project, ResourceKind};
-use model::{ROUTES_ATTRIBUTE, ServiceSpec, Setting};
+use model::{ROUTES_ATTRIBUTE, ServiceSpec};
 
 use crate::error::{Error, Result};
 use crate::findings::at_attribute;
@@ -22,17 +21,10 @@ pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, ser
         return Ok(());
     };
 
-    // The tasks may run on other nodes, so the service's other settings are not checked.
-    let services = vec![ServiceSpec { routes: vec![route.clone()], ..ServiceSpec::default() }.into()];
-    let mut findings = match session.node().preflight(PreflightRequest { services }).await {
-        Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
-        reply => reply?.into_inner().findings,
-    };
-    findings.retain(|it| it.is_error && Setting::from_name(&it.setting) == Some(Setting::Routes));
-
-    let problems = Vec::from_iter(findings.into_iter().map(|finding| match project {
-        Some(project) => at_attribute(project, spec.key(), ROUTES_ATTRIBUTE, &route.name(), &finding.reason),
-        None => finding.reason,
+    let reasons = client::routes::proxy_port_problems(session.connection(), route).await?;
+    let problems = Vec::from_iter(reasons.into_iter().map(|reason| match project {
+        Some(project) => at_attribute(project, spec.key(), ROUTES_ATTRIBUTE, &route.name(), &reason),
+        None => reason,
     }));
     if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
 }

@@ -9,6 +9,7 @@
 //! - [`grants`]: what the deployers of a stack may use
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`proxy`]: the protocol between the agent and the HTTP proxy
+//! - [`setting_label`]: the labels that set routes, schedules and canaries
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
@@ -80,6 +81,7 @@ mod secret;
 mod security;
 mod service;
 mod setting;
+pub mod setting_label;
 pub mod shim;
 pub mod signal;
 pub mod size;

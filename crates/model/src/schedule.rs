@@ -80,11 +80,33 @@ impl Schedule {
     /// The upper limit of [`history`](Self::history).
     pub const MAX_HISTORY: u32 = 100;
 
+    /// The names of the settings.
+    pub const KEYS: [&str; 6] = ["cron", "timezone", "overlap", "deadline", "timeout", "history"];
+
     /// Creates a schedule in UTC with the default settings. Does not validate `cron`.
     pub fn new(cron: impl Into<String>) -> Self {
         let cron = cron.into();
         let timezone = "UTC".into();
         Self { cron, timezone, overlap: OverlapPolicy::Skip, deadline: None, timeout: None, history: 5 }
+    }
+
+    /// Changes the setting `key`. The caller must [validate](Self::validate) the schedule.
+    ///
+    /// # Errors
+    /// Returns a description of the expected key or value.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let duration = || crate::duration::parse_with_days(value).map_err(|error| error.to_string());
+        match key {
+            "cron" => self.cron = value.into(),
+            "timezone" => self.timezone = value.into(),
+            "overlap" => self.overlap = value.parse::<OverlapPolicy>().map_err(|error| error.reason)?,
+            "deadline" => self.deadline = Some(duration()?),
+            "timeout" => self.timeout = Some(duration()?),
+            // Validation rejects 0, and names the range.
+            "history" => self.history = value.parse().unwrap_or(0),
+            _ => return Err(format!("unknown setting: expected one of {}", Self::KEYS.join(", "))),
+        }
+        Ok(())
     }
 
     /// Validates all settings. The result depends on this release's parser and time zone database.

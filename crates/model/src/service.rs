@@ -264,6 +264,17 @@ impl ServiceMode {
         }
     }
 
+    /// Returns the mode of a job with the same number of tasks, which all run together.
+    pub fn to_job(self) -> Self {
+        match self {
+            Self::Replicated { replicas } => {
+                Self::ReplicatedJob { max_concurrent: replicas.max(1), total_completions: replicas }
+            }
+            Self::Global => Self::GlobalJob,
+            job => job,
+        }
+    }
+
     /// Returns Docker's name for the mode.
     pub fn as_str(self) -> &'static str {
         match self {

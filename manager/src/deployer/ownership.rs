@@ -137,6 +137,7 @@ pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
     let is_forged = |(key, value): &(&String, &String)| match key.as_str() {
         STACK_LABEL | compose_label::PROJECT | CONFINED_LABEL => value.as_str() != stack,
         CACHE_VOLUME_LABEL | SHARED_WITH_LABEL => false,
+        key if model::setting_label::is_setting(key) => false,
         key => key.starts_with("io.orca.") || key.starts_with("com.docker.swarm."),
     };
     let Some((key, value)) = labels.iter().find(is_forged) else { return Ok(()) };

@@ -30,6 +30,8 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         |route: &model::RouteSpec| route.tls == model::RouteTls::Local && !model::is_local_name(&route.host);
     forbid([(spec.routes.iter().any(is_forged), model::ROUTES_ATTRIBUTE, "`tls: local` for a public host name")])?;
     check_labels(labels, stack)?;
+    // An admin's next update would apply such a label, and no grant would be checked.
+    spec.check_labels_applied().map_err(|error| Forbidden::entry("deploy.labels", "the unapplied label", error.key))?;
 
     forbid([(
         *kind == ServiceKind::Project || placement.node.is_some(),

@@ -205,6 +205,11 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
         ("the label", |it| it.labels = pair(CONFINED_LABEL, "shop_eu")),
         ("the label", |it| it.container.labels = pair(model::compose_label::PROJECT, "blog")),
         ("the label", |it| it.container.labels = pair("io.orca.build", "")),
+        ("the unapplied label", |it| it.labels = pair("io.orca.route", "bank.example.com:80")),
+        ("`tls: local`", |it| {
+            it.labels = pair("io.orca.route", "host=bank.example.com,target=80,tls=local");
+            it.apply_labels().unwrap();
+        }),
         ("port 2378", |it| it.ports = vec![port(Some(2378))]),
         ("Compose project", |it| it.kind = ServiceKind::Project),
     ];
@@ -213,6 +218,13 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
     for (expected, change) in cases {
         assert_denied(deploy(&mut world, stack([web(change)])), expected);
     }
+}
+
+#[test]
+fn label_may_hold_a_setting_of_the_service() {
+    let mut spec = web(|it| it.labels = pair("io.orca.route", "shop.test:80"));
+    spec.apply_labels().unwrap();
+    assert!(service::check_settings(&spec, STACK).is_ok());
 }
 
 #[test]

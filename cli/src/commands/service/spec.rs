@@ -149,12 +149,7 @@ fn edit_canary(current: Option<model::CanaryConfig>, settings: &str) -> Result<O
     if settings == "none" {
         return Ok(None);
     }
-    let mut config = current.unwrap_or_default();
-    for setting in settings.split(',') {
-        let (key, value) = setting.split_once('=').ok_or("expected KEY=VALUE pairs, such as weight=10, or none")?;
-        config.set(&key.trim().replace('-', "_"), value.trim()).map_err(|reason| format!("{key}: {reason}"))?;
-    }
-    Ok(Some(config))
+    current.unwrap_or_default().edited(settings).map(Some)
 }
 
 impl RollbackFlags {

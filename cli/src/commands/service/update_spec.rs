@@ -195,11 +195,14 @@ impl CreateArgs {
         let mode = service_flags::mode(&self.mode, common.replicas, common.max_concurrent);
         let mode = mode.map_err(invalid("--mode", &self.mode))?;
 
+        let has_schedule_label = flags::labels(&self.label).contains_key(model::setting_label::SCHEDULE);
+        let mode = if has_schedule_label { mode.to_job() } else { mode };
+
         let mut argv = self.image_and_command.into_iter();
         let mut empty = types::ServiceSpec { name, ..types::ServiceSpec::default() };
         empty.task_template.container_spec.image = argv.next().unwrap_or_default();
         // A scheduled job is retried only on request.
-        if common.schedule.schedule.is_some() && common.restart_max_attempts.is_none() {
+        if (has_schedule_label || common.schedule.schedule.is_some()) && common.restart_max_attempts.is_none() {
             empty.task_template.restart_policy.condition = "none".into();
         }
         let empty = parse::service::service_spec(&empty, &[], &mut Vec::new())?;
@@ -230,7 +233,11 @@ impl CreateArgs {
             is_new: true,
             ..UpdateArgs::default()
         };
-        update.edit(&ServiceSpec { mode, routes: self.route, ..empty })
+
+        let mut spec = update.edit(&ServiceSpec { mode, ..empty })?;
+        spec.routes = self.route;
+        spec.apply_labels().map_err(parse::ValueError::from)?;
+        Ok(spec)
     }
 }
 
@@ -274,6 +281,7 @@ impl UpdateArgs {
         spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
         self.common.apply_extensions(&mut spec, current)?;
+        spec.check_labels_applied().map_err(parse::ValueError::from)?;
         spec.normalize_job_restart();
         Ok(spec)
     }
@@ -506,6 +514,18 @@ mod tests {
         for flag in ["--env-add A=1", "--replicas 2", "--image web:2", "--force", "--update-delay 1s"] {
             assert!(check(&format!("update --rollback {flag} web")).is_err(), "{flag}");
         }
+    }
+
+    #[test]
+    fn flags_cannot_change_what_a_label_sets() {
+        let spec = edited(ServiceSpec::default(), "--label-add io.orca.route=a.org:1").unwrap();
+        for flags in ["--route-rm a.org", "--route-add a.org:2"] {
+            let error = edited(spec.clone(), flags).unwrap_err().to_string();
+            assert!(error.contains("label io.orca.route"), "{error}");
+        }
+
+        let spec = edited(spec, "--label-rm io.orca.route --route-add a.org:2").unwrap();
+        assert_eq!(spec.routes, ["a.org:2".parse::<RouteSpec>().unwrap()]);
     }
 
     #[test]

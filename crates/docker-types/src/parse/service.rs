@@ -39,6 +39,16 @@ pub fn service_spec(
         ..model::ServiceSpec::default()
     };
 
+    warnings.extend(model::setting_label::container_warning(&spec.container.labels));
+    if spec.labels.contains_key(model::setting_label::SCHEDULE) {
+        // Terraform and Portainer have no job modes.
+        spec.mode = spec.mode.to_job();
+        // A scheduled job is retried only on request.
+        if task.restart_policy.condition.is_empty() && spec.container.restart.max_attempts.is_none() {
+            spec.container.restart.condition = model::RestartCondition::No;
+        }
+    }
+
     spec.normalize_job_restart();
     Ok(spec)
 }

@@ -23,6 +23,12 @@ impl From<model::port::ParseError> for ValueError {
     }
 }
 
+impl From<model::setting_label::LabelError> for ValueError {
+    fn from(error: model::setting_label::LabelError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// Returns a closure for `map_err` that prefixes a reason with the name of the request's field.
 pub(crate) fn invalid<E: std::fmt::Display>(field: &str) -> impl Fn(E) -> ValueError {
     move |reason| ValueError(format!("invalid {field}: {reason}"))

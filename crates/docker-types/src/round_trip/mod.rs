@@ -145,6 +145,7 @@ pub fn accept(
         keep_extensions(spec.rollback.as_mut(), current.rollback);
     }
 
+    spec.update_from_labels(current)?;
     Ok(spec)
 }
 

@@ -44,6 +44,21 @@ fn orca_spec() -> model::ServiceSpec {
     spec
 }
 
+#[test]
+fn schedule_label_makes_a_job_that_is_not_retried() {
+    let given = json!({
+        "Labels": {"io.orca.schedule": "@daily"},
+        "Mode": {"Replicated": {"Replicas": 1}},
+        "TaskTemplate": {"ContainerSpec": {"Image": "backup"}},
+    });
+    let spec = submit(given.clone(), None).unwrap();
+
+    assert_eq!(spec.schedule, Some(model::Schedule::new("@daily")));
+    assert!(spec.runs_at_most_once());
+    assert_eq!(json!(inspect(&spec).labels), given["Labels"]);
+    assert_eq!(submit(given, Some(&spec)).unwrap(), spec);
+}
+
 /// Returns a request that sets every field.
 fn docker_spec() -> Value {
     let file = |name| json!({"Name": name, "UID": "1", "GID": "2", "Mode": 256});

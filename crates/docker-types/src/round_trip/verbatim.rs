@@ -80,7 +80,10 @@ fn stands_for_pin(image: &str, stored: &model::ServiceSpec, reader: Role) -> boo
 
 /// Takes from `rendered` what the daemon decides, and removes values that others override.
 fn complete(mut spec: ServiceSpec, rendered: &ServiceSpec) -> ServiceSpec {
-    spec.mode.clone_from(&rendered.mode);
+    // That label makes a job of a service that the client wrote as replicated.
+    if !spec.labels.contains_key(model::setting_label::SCHEDULE) {
+        spec.mode.clone_from(&rendered.mode);
+    }
     spec.routes.clone_from(&rendered.routes);
     spec.singleton = rendered.singleton;
 

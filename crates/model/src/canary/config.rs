@@ -94,6 +94,18 @@ impl CanaryConfig {
         Ok(())
     }
 
+    /// Changes the settings that comma-separated `KEY=VALUE` pairs name.
+    ///
+    /// # Errors
+    /// Returns a description of the expected key or value.
+    pub fn edited(mut self, settings: &str) -> Result<Self, String> {
+        for setting in settings.split(',') {
+            let (key, value) = setting.split_once('=').ok_or("expected KEY=VALUE pairs, such as weight=10")?;
+            self.set(&key.trim().replace('-', "_"), value.trim()).map_err(|reason| format!("{key}: {reason}"))?;
+        }
+        Ok(self)
+    }
+
     /// Returns how long the traffic is compared: by default five minutes, or `None` if promotion is manual.
     pub fn observation(&self) -> Option<Duration> {
         self.duration.or((self.promote == Promotion::Auto).then_some(Duration::from_secs(300)))

@@ -67,6 +67,7 @@ impl Draft<'_> {
                 }
             }
         }
+        spec.drop_stale_route_labels();
     }
 
     /// Rejects a rollback to `previous` that drops a route or port which the service has taken over from another one.

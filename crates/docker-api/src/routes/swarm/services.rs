@@ -155,7 +155,9 @@ fn check_immutable(before: &model::ServiceSpec, after: &model::ServiceSpec) -> R
         return Err(ApiError::not_implemented("renaming services is not supported"));
     }
     if before.mode.as_str() != after.mode.as_str() {
-        return Err(ApiError::not_implemented("service mode change is not allowed"));
+        let is_rescheduled = before.schedule.is_some() != after.schedule.is_some();
+        let hint = if is_rescheduled { ": a schedule makes it a job, so remove it and create it again" } else { "" };
+        return Err(ApiError::not_implemented(format!("service mode change is not allowed{hint}")));
     }
     Ok(())
 }
@@ -190,6 +192,12 @@ async fn accept(
     round_trip::record(&mut spec, &given, sent, &networks);
     if let Some(current) = current {
         round_trip::keep_pin(&mut spec, current, engine.caller().role);
+    }
+
+    if let Some(route) = spec.routes.first().filter(|_| current.is_none_or(|it| it.routes.is_empty()))
+        && let Some(problem) = client::routes::proxy_port_problems(engine, route).await?.pop()
+    {
+        return Err(ApiError::conflict(problem));
     }
     Ok((spec, warnings))
 }

@@ -1,0 +1,191 @@
+//! The service labels that set routes, a schedule and a canary, for clients that know only Docker's format (ADR 100).
+//!
+//! Front ends copy the labels' settings into the spec, so the managers check them like any other setting.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use crate::{CACHE_VOLUME_LABEL, CanaryConfig, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec};
+
+/// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.
+pub const ROUTE: &str = "io.orca.route";
+/// Holds a cron expression. The other settings have the keys `io.orca.schedule.SETTING`.
+pub const SCHEDULE: &str = "io.orca.schedule";
+/// Holds a value of `--update-canary`.
+pub const CANARY: &str = "io.orca.canary";
+
+/// Why these labels have no effect on a container.
+pub const SERVICES_ONLY: &str = "it applies only as a label of a swarm service (`service create --label`, or \
+    `deploy.labels` in a stack); under `orca up`, use x-orca-routes or x-orca-schedule";
+
+/// Orca's other labels that a service may have.
+const OTHER_LABELS: [&str; 4] = [CONFINED_LABEL, SHARED_WITH_LABEL, CACHE_VOLUME_LABEL, SHARED_VOLUME_LABEL];
+
+type Labels = BTreeMap<String, String>;
+
+/// A label that is malformed or unknown, or that contradicts another setting.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid label {key}: {reason}")]
+pub struct LabelError {
+    pub key: String,
+    pub reason: String,
+}
+
+fn invalid(key: &str, reason: impl Into<String>) -> LabelError {
+    LabelError { key: key.to_owned(), reason: reason.into() }
+}
+
+fn contradiction(key: &str, setting: &str) -> LabelError {
+    invalid(key, format!("a flag or an x-orca key sets {setting} differently; change or remove the label"))
+}
+
+/// Returns what follows `label` and a dot in `key`.
+fn suffix<'a>(key: &'a str, label: &str) -> Option<&'a str> {
+    key.strip_prefix(label)?.strip_prefix('.')
+}
+
+/// Returns whether the label `key` holds a route.
+pub fn is_route(key: &str) -> bool {
+    key == ROUTE || suffix(key, ROUTE).is_some()
+}
+
+/// Returns whether the label `key` holds a route, a canary or a part of a schedule.
+pub fn is_setting(key: &str) -> bool {
+    is_route(key) || key == CANARY || key == SCHEDULE || suffix(key, SCHEDULE).is_some()
+}
+
+/// Returns a warning if the `labels` of a container include one that only a service can use.
+pub fn container_warning(labels: &Labels) -> Option<String> {
+    let key = labels.keys().find(|key| is_setting(key))?;
+    Some(format!("the container label {key} has no effect: {SERVICES_ONLY}"))
+}
+
+/// The settings that the labels of a service hold.
+#[derive(Default)]
+struct Settings {
+    /// Each route and the key of its label, by the route's name.
+    routes: BTreeMap<String, (String, RouteSpec)>,
+    schedule: Option<Schedule>,
+    canary: Option<CanaryConfig>,
+}
+
+impl Settings {
+    fn parse(labels: &Labels) -> Result<Self, LabelError> {
+        let mut settings = Self::default();
+        // The keys are sorted, so a schedule precedes its settings.
+        for (key, value) in labels.iter().filter(|(key, _)| key.starts_with("io.orca.")) {
+            settings.set(key, value).map_err(|reason| invalid(key, reason))?;
+        }
+
+        if let Some(Err(error)) = settings.schedule.as_ref().map(Schedule::validate) {
+            let key = if error.key == "cron" { SCHEDULE.to_owned() } else { format!("{SCHEDULE}.{}", error.key) };
+            return Err(invalid(&key, error.reason));
+        }
+        Ok(settings)
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        if is_route(key) {
+            let route = value.parse::<RouteSpec>().map_err(|error| error.reason)?;
+            if let Some((other, route)) = self.routes.insert(route.name(), (key.to_owned(), route)) {
+                return Err(format!("the label {other} also sets the route {}; remove one of them", route.name()));
+            }
+        } else if key == SCHEDULE {
+            self.schedule = Some(Schedule::new(value));
+        } else if let Some(setting) = suffix(key, SCHEDULE) {
+            let schedule = self.schedule.as_mut().filter(|_| setting != "cron");
+            schedule
+                .ok_or_else(|| format!("the label {SCHEDULE} must hold the cron expression"))?
+                .set(setting, value)?;
+        } else if key == CANARY {
+            self.canary = Some(CanaryConfig::default().edited(value)?);
+        } else if !OTHER_LABELS.contains(&key) {
+            return Err(format!(
+                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING or {CANARY}; give your own labels \
+                 another prefix"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds the settings that `spec` lacks.
+    fn add_to(&self, spec: &mut ServiceSpec) {
+        let present = BTreeSet::from_iter(spec.routes.iter().map(RouteSpec::name));
+        let missing = self.routes.values().filter(|(_, route)| !present.contains(&route.name()));
+        spec.routes.extend(missing.map(|(_, route)| route.clone()));
+
+        spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
+        if let Some(update) = spec.update_config_mut() {
+            update.canary = update.canary.or(self.canary);
+        }
+    }
+
+    fn check(&self, spec: &ServiceSpec) -> Result<(), LabelError> {
+        let actual = BTreeMap::from_iter(spec.routes.iter().map(|route| (route.name(), route)));
+        for (name, (key, route)) in &self.routes {
+            if actual.get(name) != Some(&route) {
+                return Err(contradiction(key, &format!("the route {name}")));
+            }
+        }
+
+        if self.schedule.is_some() && self.schedule != spec.schedule {
+            return Err(contradiction(SCHEDULE, "the schedule"));
+        }
+        if self.canary.is_some() && self.canary != spec.canary() {
+            return Err(contradiction(CANARY, "the canary"));
+        }
+        Ok(())
+    }
+}
+
+impl ServiceSpec {
+    /// Adds the settings that the service's labels hold.
+    ///
+    /// # Errors
+    /// Fails if a label is invalid, or if the spec has another value for its setting.
+    pub fn apply_labels(&mut self) -> Result<(), LabelError> {
+        let settings = Settings::parse(&self.labels)?;
+        settings.add_to(self);
+        settings.check(self)
+    }
+
+    /// Applies the labels to a spec that has inherited its settings from `before`. A label replaces an inherited
+    /// setting, and a setting whose label was removed is dropped.
+    ///
+    /// # Errors
+    /// Fails if a label is invalid.
+    pub fn update_from_labels(&mut self, before: Option<&Self>) -> Result<(), LabelError> {
+        let new = Settings::parse(&self.labels)?;
+        let old = before.and_then(|spec| Settings::parse(&spec.labels).ok()).unwrap_or_default();
+
+        // An unchanged route keeps its place, so that writing a spec back changes nothing.
+        self.routes.retain(|route| match new.routes.get(&route.name()) {
+            Some((_, wanted)) => wanted == route,
+            None => !old.routes.contains_key(&route.name()),
+        });
+        self.schedule.take_if(|_| old.schedule.is_some() || new.schedule.is_some());
+        if let Some(update) = self.update_config_mut() {
+            update.canary.take_if(|_| old.canary.is_some() || new.canary.is_some());
+        }
+
+        new.add_to(self);
+        Ok(())
+    }
+
+    /// Checks that the spec has every setting that its labels hold.
+    ///
+    /// # Errors
+    /// Returns the first label that is invalid or not in effect.
+    pub fn check_labels_applied(&self) -> Result<(), LabelError> {
+        Settings::parse(&self.labels)?.check(self)
+    }
+
+    /// Removes the labels of the routes that the spec no longer has.
+    pub fn drop_stale_route_labels(&mut self) {
+        let is_stale = |value: &str| value.parse::<RouteSpec>().is_ok_and(|route| !self.routes.contains(&route));
+        self.labels.retain(|key, value| !(is_route(key) && is_stale(value.as_str())));
+    }
+}
