@@ -184,6 +184,11 @@ impl Project {
         service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
     }
 
+    /// Returns the command that builds the project's images under the names that its services use.
+    pub fn build_command(&self) -> String {
+        format!("orca compose -p {} -f {} build", self.name, self.files.join(" -f "))
+    }
+
     /// Returns the platform that a service's image is pulled or built for: its `platform`, or
     /// `DOCKER_DEFAULT_PLATFORM`.
     pub fn platform(&self, service: Service) -> Option<String> {

@@ -28,6 +28,10 @@ pub fn spec(
     if image.is_none() && !is_built {
         fields.invalid("image", format!("service {:?} has no image", service.name), diagnostics);
     }
+    if is_built && options.is_stack {
+        let reason = format!("stack deploy does not build images; first run `{}`", project.build_command());
+        fields.no_effect("build", reason, diagnostics);
+    }
     if fields.take("environment").is_some_and(|variables| variables.get("").is_some()) {
         fields.invalid("environment", "a variable has no name", diagnostics);
     }

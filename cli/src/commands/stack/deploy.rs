@@ -10,7 +10,7 @@ use model::{Service, ServiceSpec};
 use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::{plan_summary, reporter};
 use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
 
@@ -56,7 +56,8 @@ pub async fn build_request(
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
-    pin_images(client, &mut stack.services, &before, resolve_image).await?;
+    let pinned = pin_images(client, &mut stack.services, &before, resolve_image).await;
+    pinned.map_err(|error| unbuilt_image(&loaded.project, &error).unwrap_or(error))?;
     let request = ApplyStackRequest {
         registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,
         stack: Some(stack.into()),
@@ -67,6 +68,19 @@ pub async fn build_request(
         ..ApplyStackRequest::default()
     };
     Ok((request, loaded.project))
+}
+
+/// Returns an error that says how to build the image that `error` reports as missing, if `project` can build it.
+fn unbuilt_image(project: &Project, error: &Error) -> Option<Error> {
+    let Error::Daemon { message, missing: true, .. } = error else { return None };
+    let parse = |name: &str| name.parse::<oci::Reference>().ok().map(oci::Reference::with_default_tag);
+    let missing = parse(message.split_once("image ")?.1.split_whitespace().next()?.trim_end_matches(':'))?;
+
+    let mut built = project.services().filter(|service| service.node.get("build").is_some());
+    let service = built.find(|service| parse(&project.image_name(*service)).as_ref() == Some(&missing))?;
+    let (at, path) = project.locate(service.name, &["build"], "");
+    let cause = message.lines().next()?;
+    Some(Error::Precondition(format!("{at}{path}: first build the image with `{}`\n{cause}", project.build_command())))
 }
 
 /// Deploys a stack and waits for it to converge.

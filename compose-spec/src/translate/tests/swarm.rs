@@ -104,3 +104,13 @@ fn stack_creates_a_bind_source_only_on_request() {
         assert_eq!(creates(translate(&project, &as_stack(), &file).unwrap().stack), [false, false, true], "{}", file.0);
     }
 }
+
+#[test]
+fn build_gets_a_warning_only_in_a_stack() {
+    let text = "services:\n  a:\n    build: .\n";
+    assert!(warnings(text).is_empty());
+
+    let warning = translate(&project(text).unwrap(), &as_stack(), &SingleFile(text)).unwrap().warnings[0].to_string();
+    assert!(warning.contains("compose.yaml:3"), "{warning}");
+    assert!(warning.contains("first run `orca compose -p p -f "), "{warning}");
+}
