@@ -80,6 +80,7 @@ fails_with() {
   local output code
   output=$("${@:2}" 2>&1)
   code=$?
+  echo "$output" >&2
   if [[ ${output,,} == *"${1,,}"* ]]; then echo "exit $code: $1"; else echo "exit $code, without \"$1\": $output"; fi
 }
 

@@ -429,8 +429,8 @@ impl AuthProxyLayer {
         let may_stall = request.extensions().get::<Scope>().is_some() && authz::is_long_lived(request.uri().path());
         let channel = if may_stall { self.connect(leader).await } else { self.channel(leader).await };
         let mut channel = channel.map_err(|status| failure(status.message().to_owned()))?;
-        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(error.to_string()))?;
-        let reply = channel.call(request).await.map_err(|error| failure(error.to_string()))?;
+        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(api::root_cause(&error)))?;
+        let reply = channel.call(request).await.map_err(|error| failure(api::root_cause(&error)))?;
         // The target is no longer the leader, or is not the leader yet.
         match Status::from_header_map(reply.headers()) {
             Some(status) if status.code() == Code::Unavailable => Err(failure(status.message().to_owned())),
@@ -448,8 +448,8 @@ impl AuthProxyLayer {
     async fn forward_dedicated(&self, leader: &str, request: Request<Body>) -> Result<Response<Body>, Status> {
         let failure = |reason: String| LeaderUnavailable::new(Some(leader), reason).into_status();
         let mut channel = self.connect(leader).await?;
-        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(error.to_string()))?;
-        let reply = channel.call(request).await.map_err(|error| failure(error.to_string()))?;
+        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(api::root_cause(&error)))?;
+        let reply = channel.call(request).await.map_err(|error| failure(api::root_cause(&error)))?;
         Ok(node_proxy::wrap_leader_response(reply, leader, channel))
     }
 }

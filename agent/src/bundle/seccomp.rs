@@ -118,8 +118,9 @@ pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>,
 
     if let Some(rule) = profile.syscalls.iter().find(|rule| rule.name.is_some() != rule.names.is_empty()) {
         return Err(invalid(format!(
-            "each syscall rule needs exactly one of the fields name and names, found {:?} and {:?}",
-            rule.name, rule.names
+            "each syscall rule needs exactly one of the fields name and names, found {:?} and [{}]",
+            rule.name.as_deref().unwrap_or_default(),
+            rule.names.join(", ")
         )));
     }
 

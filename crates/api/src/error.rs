@@ -137,10 +137,12 @@ impl From<Status> for Error {
 }
 
 /// Returns the innermost cause of `error`. The outer errors only say "transport error".
-pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
     }
-    error.to_string()
+
+    // The `Display` output of a status is a list of its fields.
+    error.downcast_ref::<Status>().map_or_else(|| error.to_string(), |status| status.message().to_owned())
 }

@@ -52,7 +52,7 @@ pub mod tls;
 pub mod tunnel;
 pub mod version;
 
-pub use error::Error;
+pub use error::{Error, root_cause};
 
 /// Generated code, with one module per protobuf package.
 #[allow(clippy::all)]

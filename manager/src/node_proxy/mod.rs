@@ -153,9 +153,9 @@ impl NodeProxy {
         let tunnel = self.get_or_create_tunnel(key, &name, request.uri().path() == LOG_RPC_PATH)?;
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = tunnel.opened.clone().await?.channel;
-        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(error.to_string()))?;
+        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(api::root_cause(&error)))?;
 
-        let response = channel.call(request).await.map_err(|error| broken(error.to_string()))?;
+        let response = channel.call(request).await.map_err(|error| broken(api::root_cause(&error)))?;
         let name_header = HeaderValue::from_str(&name).ok();
         let mut response = response.map(|inner| body::guarded(inner, format!("node {name}"), Some((channel, tunnel))));
         if let Some(name_header) = name_header {

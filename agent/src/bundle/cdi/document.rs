@@ -34,7 +34,7 @@ pub enum EditError {
     UnsupportedField,
     #[error("invalid environment variable {0:?}: expected NAME=VALUE")]
     Variable(String),
-    #[error("mount type {0:?} is not supported: only bind mounts are allowed")]
+    #[error("mount type {:?} is not supported: only bind mounts are allowed", .0.as_deref().unwrap_or_default())]
     MountType(Option<String>),
     #[error("cannot mount {host_path} on {container_path}: both paths must be absolute")]
     RelativeMount { host_path: String, container_path: String },
