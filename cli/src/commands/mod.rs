@@ -9,6 +9,7 @@ mod context;
 pub mod daemon;
 mod dashboard;
 mod firewall;
+mod help;
 mod image;
 mod inspect;
 mod manifest;
@@ -270,7 +271,7 @@ pub fn command() -> clap::Command {
 
 /// Returns the command tree without the Docker compatibility additions, for help and documentation.
 pub fn help_command() -> clap::Command {
-    Command::augment_subcommands(GlobalArgs::command())
+    help::with_groups(Command::augment_subcommands(GlobalArgs::command()))
 }
 
 fn with_compatibility(root: clap::Command) -> clap::Command {
