@@ -23,3 +23,4 @@ mod service;
 mod solve;
 
 pub use service::BuilderService;
+pub use solve::split_failure;

@@ -14,7 +14,7 @@ use super::remote_cache::{self, CacheLocation, CacheTo};
 use super::ssh_agent::SshAgent;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::output::options::warn;
+use crate::output::options::{Style, style, warn};
 use crate::registry;
 
 /// The inputs and destinations of one build.
@@ -61,7 +61,7 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     let mut events = session.start(client, start).await?;
     let mut done = None;
     let mut cache = None;
-    while let Some(event) = events.next_event().await.inspect_err(|_| progress.finish())? {
+    while let Some(event) = events.next_event().await.map_err(|error| report_failure(error, progress))? {
         match event {
             BuildEvent::Export(bytes) => sink.write(bytes).await?,
             BuildEvent::Done(last) => done = Some(last),
@@ -76,6 +76,21 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
         remote_cache::export_all(client, &id, &cache_to, quiet).await?;
     }
     done.ok_or_else(|| Error::Protocol("the daemon closed the build stream without a result".into()))
+}
+
+/// Ends the progress, prints the output and the Dockerfile lines of a failed step, and returns the rest of the error.
+fn report_failure(error: client::Error, progress: &mut BuildProgress) -> Error {
+    progress.finish();
+
+    // In JSON mode, the whole message belongs in the error's object.
+    if style() != Style::Json
+        && let client::Error::Request(status) = &error
+        && let Some((context, summary)) = builder::split_failure(status)
+    {
+        eprintln!("{context}");
+        return tonic::Status::with_metadata(status.code(), summary, status.metadata().clone()).into();
+    }
+    error.into()
 }
 
 /// Returns which of the user's git credentials `ADD` may use.

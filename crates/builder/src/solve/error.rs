@@ -83,6 +83,13 @@ impl BuildError {
     }
 }
 
+/// Splits the message of a failed build after the process output and the Dockerfile lines, if it has those.
+pub fn split_failure(status: &Status) -> Option<(&str, &str)> {
+    let layout: Layout = serde_json::from_slice(status.metadata().get(LAYOUT_KEY)?.as_bytes()).ok()?;
+    let (context, summary) = status.message().split_at_checked(layout.excerpt.end)?;
+    (!context.is_empty()).then_some((context, summary.trim_start()))
+}
+
 /// The parts of a failed build's status, without the process output.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FailureParts<'a> {

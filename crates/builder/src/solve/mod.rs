@@ -43,7 +43,7 @@ use tonic::{Status, Streaming};
 
 pub use self::confinement::BuildQueues;
 use self::confinement::Confinement;
-pub use self::error::FailureParts;
+pub use self::error::{FailureParts, split_failure};
 use self::job::BuildJob;
 pub use self::run::has_emulator;
 use self::session::BuildSession;
