@@ -1,11 +1,10 @@
 //! Connects the shared log multiplexer to the CLI's client and standard streams.
 
-use std::io::Write;
-
 use client::log_mux::LogSource;
 pub use client::log_mux::{LiveStream, LogEvent, LogMux, StartTimes};
 
 use crate::client::Client;
+use crate::output::screen::{self, Stream};
 
 impl From<Client> for LogSource {
     fn from(client: Client) -> Self {
@@ -16,9 +15,5 @@ impl From<Client> for LogSource {
 /// Writes container output, unescaped, to stdout or stderr. Returns `false` if the write fails, for example because the
 /// pipe is closed.
 pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
-    if stderr {
-        return std::io::stderr().lock().write_all(text).is_ok();
-    }
-    let mut stdout = std::io::stdout().lock();
-    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
+    screen::write_raw(if stderr { Stream::Stderr } else { Stream::Stdout }, text).is_ok()
 }

@@ -43,6 +43,7 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
+        output::terminal::restore_input();
         eprintln!(
             "orca: {panic}\nThis is a bug in Orca. Please report it with this output and the steps to reproduce it."
         );

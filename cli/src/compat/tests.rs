@@ -174,7 +174,7 @@ fn noop_flags_accept_only_their_fixed_value() {
     }
 
     for (line, prefix, code) in [
-        ("up --menu", "`orca compose up --menu` only accepts false: ", 1),
+        ("compose pull --no-parallel=x", "`orca compose pull --no-parallel` only accepts true or false: ", 1),
         ("run --isolation hyperv x", "`orca run --isolation` only accepts default: ", 125),
         ("push --disable-content-trust=false x", "`orca push --disable-content-trust` only accepts true: ", 125),
     ] {

@@ -19,7 +19,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use self::rate_limit::RateLimitedFormat;
 use crate::opts::ValueError;
 use crate::output::safe::SafeText;
-use crate::output::{options, terminal};
+use crate::output::{options, screen, terminal};
 use rotation::LogRotation;
 
 /// The size at which the background daemon's log is rotated.
@@ -171,7 +171,7 @@ fn init(
             // The lock keeps other threads from writing between the copy and the truncation.
             rotation.rotate_if_full(std::io::stderr().lock());
         }
-        std::io::stderr()
+        screen::RawStderr
     };
     // Also rotate at startup, for a process that fails repeatedly before it logs an event.
     writer();

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, ValueEnum};
 
+use super::screen::Stream;
 use super::terminal;
 use crate::error::{Error, Result};
 
@@ -153,7 +154,7 @@ pub fn is_coloured(to_terminal: bool) -> bool {
     let allowed = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     allowed
         && match current().ansi {
-            Ansi::Auto => to_terminal,
+            Ansi::Auto => to_terminal && !terminal::is_dumb(),
             Ansi::Never => false,
             Ansi::Always => true,
         }
@@ -163,7 +164,7 @@ pub fn is_coloured(to_terminal: bool) -> bool {
 pub fn style() -> Style {
     match IS_SILENCED.load(Ordering::Relaxed) {
         true => Style::Quiet,
-        false => resolve_style(current(), terminal::stderr_is_terminal()),
+        false => resolve_style(current(), Stream::Stderr.can_redraw()),
     }
 }
 

@@ -29,10 +29,7 @@ impl Reporter for StderrReporter {
     }
 
     fn working(&self, kind: &str, name: &str, status: &str) {
-        // On a terminal, Compose leaves only the last step of each resource on the screen.
-        if options::style() != options::Style::Tty {
-            progress::report(kind, name, status, false);
-        }
+        progress::working(kind, name, status);
     }
 
     fn done(&self, kind: &str, name: &str, status: &str) {

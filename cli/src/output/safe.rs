@@ -6,7 +6,9 @@
 //! lists them.
 
 use std::fmt::{self, Write as _};
-use std::io::{self, Write as _};
+use std::io;
+
+use super::screen::{self, Stream};
 
 /// Returns whether a terminal would act on `c`: C0 and C1 controls, DEL, the Unicode line and paragraph separators, and
 /// bidirectional overrides, embeddings and isolates (CVE-2021-42574).
@@ -35,7 +37,7 @@ impl SafeText {
         safe
     }
 
-    /// Wraps text whose control characters all come from the user's own template.
+    /// Wraps text whose control characters all come from the renderer or from the user's own template.
     pub(super) fn trusted(text: String) -> Self {
         Self(text)
     }
@@ -54,40 +56,21 @@ impl SafeText {
         self
     }
 
-    /// Appends one of Orca's own escape sequences.
-    pub fn control(&mut self, sequence: &'static str) -> &mut Self {
-        self.0.push_str(sequence);
-        self
-    }
-
-    /// Appends the sequence that moves the cursor up, unless `lines` is zero.
-    pub fn cursor_up(&mut self, lines: usize) -> &mut Self {
-        if lines > 0 {
-            self.0.push_str(&format!("\x1b[{lines}A"));
-        }
-        self
-    }
-
     /// Appends `text` in the colour with this SGR code (console_codes(4)).
     pub fn coloured(&mut self, code: impl Into<u32>, text: &str) -> &mut Self {
         self.0.push_str(&format!("\x1b[{}m", code.into()));
-        self.push(text).control("\x1b[0m")
-    }
-
-    /// Returns the text wrapped in sequences that draw it from the top of the screen and clear the rest of the screen.
-    pub fn full_screen(&self) -> Self {
-        Self(format!("\x1b[H{}\x1b[J", self.0.replace('\n', "\x1b[K\n")))
+        self.push(text).0.push_str("\x1b[0m");
+        self
     }
 
     /// Writes the text to standard output and flushes it.
     pub fn print(&self) -> io::Result<()> {
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(self.0.as_bytes()).and_then(|()| stdout.flush())
+        screen::write_raw(Stream::Stdout, self.0.as_bytes())
     }
 
     /// Writes the text to standard error. Errors are ignored, so that a closed pipe does not fail the command.
     pub fn eprint(&self) {
-        let _ = io::stderr().lock().write_all(self.0.as_bytes());
+        let _ = screen::write_raw(Stream::Stderr, self.0.as_bytes());
     }
 }
 
@@ -113,8 +96,8 @@ mod tests {
     #[test]
     fn only_trusted_escape_sequences_are_kept() {
         let mut text = SafeText::default();
-        text.cursor_up(0).cursor_up(2).control("\x1b[2K").coloured(31_u8, "a\x1b[8m");
-        assert_eq!(text.to_string(), "\x1b[2A\x1b[2K\x1b[31ma\\u001b[8m\x1b[0m");
+        text.coloured(31_u8, "a\x1b[8m");
+        assert_eq!(text.to_string(), "\x1b[31ma\\u001b[8m\x1b[0m");
     }
 
     proptest::proptest! {

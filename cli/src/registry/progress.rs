@@ -1,39 +1,35 @@
 //! Per-layer progress of pulls and pushes. On a terminal, each layer has a line that is redrawn. Otherwise each state
 //! change prints a line, without byte counts.
 
+use std::collections::BTreeMap;
+
 use api::image::{LayerProgress, LayerState, Progress, progress};
 use docker_types::convert::{digest_status, layer_message, pulling_message};
 use docker_types::types::JsonMessage;
 use tonic::Streaming;
 
 use crate::error::Result;
-use crate::output::options::{self, Style};
+use crate::output::human;
 use crate::output::safe::SafeText;
+use crate::output::screen::{Live, Priority, Row, Stream, View};
 use crate::output::table::printable;
-use crate::output::{human, terminal};
 
 /// Width of a progress bar, in characters.
 const BAR_WIDTH: usize = 50;
 
-/// The stream that progress is written to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OutputStream {
-    Stdout,
-    Stderr,
-}
+/// The width of a line from which it has room for a progress bar.
+const BAR_MIN_COLUMNS: usize = 95;
 
 /// A progress display with one line per layer.
 #[derive(Debug)]
 pub struct ProgressBars {
-    out: OutputStream,
+    out: Stream,
     redraw: bool,
-    json: bool,
     quiet: bool,
     push: bool,
-    /// The separator between the ID and the status in a line.
-    separator: &'static str,
-    lines: Vec<(String, String)>,
-    drawn: usize,
+    /// The latest status of each layer in plain output.
+    statuses: BTreeMap<String, String>,
+    live: Option<Live<LayerRows>>,
 }
 
 /// The result of pulling or pushing one tag.
@@ -42,24 +38,16 @@ pub type TransferDone = api::image::TransferDone;
 impl ProgressBars {
     /// Creates a display on standard output, for `orca pull` and `orca push`.
     pub fn stdout(quiet: bool, push: bool) -> Self {
-        Self::new(OutputStream::Stdout, terminal::stdout_is_terminal(), quiet, push)
+        Self::new(Stream::Stdout, quiet, push)
     }
 
     /// Creates a display on standard error, for a pull that is part of another command.
     pub fn stderr(quiet: bool) -> Self {
-        Self::new(OutputStream::Stderr, terminal::stderr_is_terminal(), quiet, false)
+        Self::new(Stream::Stderr, quiet, false)
     }
 
-    /// Creates a Compose-style display on standard error, for concurrent pulls or pushes.
-    pub fn compose(quiet: bool, push: bool) -> Self {
-        let style = options::style();
-        let quiet = quiet || style == Style::Quiet;
-        let bars = Self::new(OutputStream::Stderr, style == Style::Tty, quiet, push);
-        Self { separator: " ", json: style == Style::Json, ..bars }
-    }
-
-    fn new(out: OutputStream, redraw: bool, quiet: bool, push: bool) -> Self {
-        Self { out, redraw, json: false, quiet, push, separator: ": ", lines: Vec::new(), drawn: 0 }
+    fn new(out: Stream, quiet: bool, push: bool) -> Self {
+        Self { out, redraw: out.can_redraw(), quiet, push, statuses: BTreeMap::new(), live: None }
     }
 
     /// Displays the events of a progress stream until it ends. Returns the completed tags.
@@ -86,77 +74,73 @@ impl ProgressBars {
     /// Prints a message on a separate line, below the progress bars.
     pub fn print_message(&mut self, message: &str) {
         if !self.quiet {
-            self.freeze_lines();
-            self.write(&format!("{}\n", printable(message)));
+            self.live = None;
+            self.statuses.clear();
+            self.print_line(message);
         }
     }
 
-    /// Leaves the lines drawn so far on the screen, so that later progress starts on new lines.
-    fn freeze_lines(&mut self) {
-        self.lines.clear();
-        self.drawn = 0;
-    }
-
-    /// Updates the line of a layer. In Compose style, layers are only shown on a terminal.
-    pub fn update_layer(&mut self, layer: &LayerProgress) {
-        let JsonMessage { id, status, .. } = layer_message(layer, self.push);
-        let is_transferring = matches!(layer.state(), LayerState::Downloading | LayerState::Pushing);
-        let text = if is_transferring { format!("{status} {}", bar(layer.current, layer.total)) } else { status };
-        self.update_line(&id, text, !is_transferring && self.separator != " ");
-    }
-
-    /// Sets the status text of the line `id`. When the display does not redraw lines in place, the new text is printed
-    /// only if `plain` is set.
-    pub fn update_line(&mut self, id: &str, text: String, plain: bool) {
+    fn update_layer(&mut self, layer: &LayerProgress) {
         if self.quiet {
             return;
         }
 
-        match self.lines.iter_mut().find(|(existing, _)| existing == id) {
-            Some((_, before)) if *before == text => return,
-            Some((_, before)) => before.clone_from(&text),
-            None => self.lines.push((id.to_owned(), text.clone())),
-        }
-
         if self.redraw {
-            self.draw();
-        } else if plain && self.json {
-            let object = serde_json::json!({ "id": id, "status": "Working", "text": printable(&text) });
-            self.write(&format!("{object}\n"));
-        } else if plain {
-            self.write(&format!("{}{id}{}{}\n", self.margin(), self.separator, printable(&text)));
+            let open = || Live::open(self.out, LayerRows { push: self.push, layers: Vec::new() });
+            self.live.get_or_insert_with(open).update(|rows| rows.set(layer));
+            return;
         }
-    }
 
-    /// Returns the line prefix, which is a space in Compose style.
-    fn margin(&self) -> &'static str {
-        if self.separator == " " { " " } else { "" }
-    }
-
-    fn draw(&mut self) {
-        let columns = terminal::size().map_or(80, |size| size.columns as usize).max(30);
-        let mut text = SafeText::default();
-        text.cursor_up(self.drawn);
-        for (id, status) in &self.lines {
-            let line = format!("{}{id}{}{}", self.margin(), self.separator, printable(status));
-            let line: String = line.chars().take(columns - 1).collect();
-            text.control("\x1b[2K").push(&line).push("\n");
+        let JsonMessage { id, status, .. } = layer_message(layer, self.push);
+        let is_new = self.statuses.insert(id.clone(), status.clone()).is_none_or(|before| before != status);
+        if is_new && !is_transferring(layer) {
+            self.print_line(&format!("{id}: {status}"));
         }
-        self.drawn = self.lines.len();
-        self.write_safe(&text);
-    }
-
-    fn write(&self, text: &str) {
-        self.write_safe(&SafeText::new(text));
     }
 
     /// Writes to the output stream. Errors are ignored, so that a closed pipe does not abort the transfer.
-    fn write_safe(&self, text: &SafeText) {
+    fn print_line(&self, line: &str) {
+        let text = SafeText::new(&format!("{}\n", printable(line)));
         match self.out {
-            OutputStream::Stdout => drop(text.print()),
-            OutputStream::Stderr => text.eprint(),
+            Stream::Stdout => drop(text.print()),
+            Stream::Stderr => text.eprint(),
         }
     }
+}
+
+/// The latest state of each layer, in the order of their first events.
+#[derive(Debug)]
+struct LayerRows {
+    push: bool,
+    layers: Vec<LayerProgress>,
+}
+
+impl LayerRows {
+    fn set(&mut self, layer: &LayerProgress) {
+        match self.layers.iter_mut().find(|known| known.digest == layer.digest) {
+            Some(known) => known.clone_from(layer),
+            None => self.layers.push(layer.clone()),
+        }
+    }
+}
+
+impl View for LayerRows {
+    fn rows(&self, columns: usize) -> Vec<Row> {
+        let row = |layer: &LayerProgress| {
+            let JsonMessage { id, status, .. } = layer_message(layer, self.push);
+            let amount = match is_transferring(layer) {
+                true if columns >= BAR_MIN_COLUMNS => bar(layer.current, layer.total),
+                true => format!("{}/{}", human::size(layer.current), human::size(layer.total)),
+                false => return Row::new(Priority::Detail, format!("{id}: {status}")),
+            };
+            Row::new(Priority::Active, format!("{id}: {status} {amount}"))
+        };
+        self.layers.iter().map(row).collect()
+    }
+}
+
+fn is_transferring(layer: &LayerProgress) -> bool {
+    matches!(layer.state(), LayerState::Downloading | LayerState::Pushing)
 }
 
 fn bar(current: u64, total: u64) -> String {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-use rustix::termios::{Winsize, tcsetwinsize};
+use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use testkit::TIMEOUT;
 
 use crate::support::Node;
@@ -17,7 +17,7 @@ use crate::support::Node;
 pub struct PtySession {
     master: OwnedFd,
     child: Child,
-    output: Arc<Mutex<String>>,
+    output: Arc<Mutex<Vec<u8>>>,
 }
 
 impl PtySession {
@@ -33,8 +33,8 @@ impl PtySession {
         set_window_size(&master, 30, 90);
 
         let slave = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
-        let child = command.stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
-        let output = Arc::new(Mutex::new(String::new()));
+        let child = command.env("TERM", "xterm").stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
+        let output = Arc::new(Mutex::new(Vec::<u8>::new()));
         let reader = master.try_clone().unwrap();
         let sink = output.clone();
 
@@ -43,7 +43,7 @@ impl PtySession {
             let mut buffer = [0; 4096];
             // Reading the master fails once the last slave descriptor is closed.
             while let Ok(count @ 1..) = reader.read(&mut buffer) {
-                sink.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
+                sink.lock().unwrap().extend_from_slice(&buffer[..count]);
             }
         });
         Self { master, child, output }
@@ -53,19 +53,47 @@ impl PtySession {
         File::from(self.master.try_clone().unwrap()).write_all(keys.as_bytes()).unwrap();
     }
 
+    fn text(&self) -> String {
+        String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned()
+    }
+
+    /// Returns the lines that a terminal of the initial size shows, with single spaces between words.
+    pub fn screen(&self) -> String {
+        let mut parser = vt100::Parser::new(30_u16.try_into().unwrap(), 90_u16.try_into().unwrap(), 0);
+        parser.process(self.text().as_bytes());
+        let contents = parser.screen().contents();
+        contents.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
+    }
+
     pub fn wait_for(&self, text: &str) {
+        self.wait_until_in(Self::text, text);
+    }
+
+    pub fn wait_for_screen(&self, text: &str) {
+        self.wait_until_in(Self::screen, text);
+    }
+
+    fn wait_until_in(&self, read: fn(&Self) -> String, text: &str) {
         let started = Instant::now();
-        while !self.output.lock().unwrap().contains(text) {
-            assert!(started.elapsed() < TIMEOUT, "{text:?} is not in {:?}", self.output.lock().unwrap());
+        while !read(self).contains(text) {
+            assert!(started.elapsed() < TIMEOUT, "{text:?} is not in {:?}", read(self));
             std::thread::sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Returns whether the terminal echoes and edits lines, as it does at the start.
+    pub fn echoes(&self) -> bool {
+        tcgetattr(&self.master).unwrap().local_modes.contains(LocalModes::ECHO | LocalModes::ICANON)
+    }
+
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// Resizes the terminal. Sends SIGWINCH explicitly, because the child has no controlling terminal.
     fn resize(&self, rows: u16, columns: u16) {
         set_window_size(&self.master, rows, columns);
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::WINCH).unwrap();
+        self.signal(rustix::process::Signal::WINCH);
     }
 
     pub fn exit_code(mut self) -> Option<i32> {
@@ -95,7 +123,7 @@ fn terminal_can_detach_and_reattach() {
     session.resize(40, 100);
     node.wait_for("the container sees the new size", || {
         session.send_keys("stty size\r");
-        session.output.lock().unwrap().contains("40 100")
+        session.text().contains("40 100")
     });
     session.send_keys("\x10\x11");
     assert_eq!(session.exit_code(), Some(0));

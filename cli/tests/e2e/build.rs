@@ -204,8 +204,8 @@ fn run_variants_and_copy_flags_are_supported() {
     // On a terminal, the progress display is redrawn in place.
     let tty = ["build", "--progress", "tty", "--secret", "id=s,env=NO_COLOR", "ctx"];
     let session = PtySession::spawn(node.orca_command(&tty));
-    session.wait_for("A\x1b[J[+] Building ");
-    session.wait_for(" => [2/2] RUN --mount=type=secret,id=s,env=WORD");
+    session.wait_for_screen("=> [2/2] RUN --mount=type=secret,id=s,env=WORD");
+    node.wait_for("one frame is shown", || session.screen().matches("[+] Building ").count() == 1);
     assert_eq!(session.exit_code(), Some(0));
     assert!(String::from_utf8_lossy(&node.orca(&tty).stderr).contains("standard error is not a terminal"));
 
@@ -236,7 +236,8 @@ fn build_errors_report_dockerfile_line() {
         &[
             "Dockerfile:2",
             "did not complete successfully: exit code: 3",
-            "------\n > [2/2] RUN echo out; exit 3:\nout\n",
+            "\n------\n > [2/2] RUN echo out; exit 3:\nout\n",
+            "\norca: failed to solve: process",
         ],
     );
 

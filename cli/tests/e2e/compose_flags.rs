@@ -89,7 +89,7 @@ fn up_honors_attach_abort_and_recreate_flags() {
         &["--attach", "nobody"][..],
         &["-d", "--attach", "db"],
         &["--attach", "db", "--attach-dependencies"],
-        &["--menu"],
+        &["--menu=maybe"],
     ] {
         assert!(!node.orca(&[&["up"], wrong].concat()).status.success(), "{wrong:?}");
     }

@@ -94,6 +94,7 @@ mod support;
 mod swarm_stacks;
 mod syslog;
 mod system_containers;
+mod terminal;
 mod tls;
 mod traffic;
 mod userns_remap;

@@ -68,7 +68,7 @@ impl Deployment {
             lifecycle.wait_until_serving(&keys, &mut self.progress).await?;
         }
 
-        // Close the progress display, which would otherwise overwrite the URLs.
+        // Close the progress display, so that the URLs appear below it.
         drop(self.progress);
         let routed = self.stack.services.iter().filter(|spec| !spec.routes.is_empty());
         let routed = Vec::from_iter(routed.map(|spec| spec.name.clone()));

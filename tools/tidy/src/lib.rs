@@ -66,6 +66,11 @@ fn cli_prints_only_escaped_text() {
 }
 
 #[test]
+fn only_the_renderer_moves_the_cursor() {
+    assert_no_violations(&terminal::cursor_movements());
+}
+
+#[test]
 fn format_strings_have_no_variable_widths() {
     assert_no_violations(&widths::violations());
 }

@@ -1,15 +1,17 @@
-//! The CLI prints text only through `cli/src/output/safe.rs`, which escapes control characters (ADR 48).
+//! The CLI prints text only through `cli/src/output/safe.rs`, which escapes control characters (ADR 48), and
+//! moves the cursor only in `cli/src/output/screen` (ADR 103).
 
 use super::source::{code, files, location, root, without_tests};
 
 /// Ways to write to the standard streams directly. `eprintln!` is not listed, because the CLI redefines it to escape
 /// its output.
 const RAW: &[&str] =
-    &["io::stdout", "io::stderr", "stdout()", "stderr()", "print!", "println!", "eprint!", "write_raw"];
+    &["io::stdout", "io::stderr", "stdout()", "stderr()", "print!", "println!", "eprint!", "write_raw", "RawStderr"];
 
 /// Paths below `cli/src` that may write directly to stdout or stderr, each with a description of what it writes.
 const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
+    ("output/screen", "the live region, and the output of the other files"),
     ("logging/mod.rs", "log lines with escaped fields"),
     ("logging/journal.rs", "nothing: it only identifies the stream"),
     ("stdio.rs", "a container's own output"),
@@ -52,6 +54,40 @@ fn is_raw(line: &str) -> bool {
     let starts_word = |at: usize| !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == '.');
     let has = |word: &&str| line.match_indices(*word).any(|(at, _)| starts_word(at));
     RAW.iter().any(has) && !QUERIES.iter().any(|query| line.contains(query))
+}
+
+pub fn cursor_movements() -> Vec<String> {
+    let source = root().join("cli/src");
+    let mut found = Vec::new();
+    for path in files(&source, ".rs") {
+        if path.ends_with("tests.rs") || path.starts_with(source.join("output/screen")) {
+            continue;
+        }
+
+        let text = std::fs::read_to_string(&path).unwrap();
+        let lines = text.lines().take_while(|line| *line != "mod tests {").enumerate();
+        for (index, _) in lines.filter(|(_, line)| moves_cursor(line)) {
+            found.push(format!("{}: redraw with a screen::View", location(&path, index + 1)));
+        }
+    }
+    found
+}
+
+/// Returns whether `line` has an escape sequence other than a colour, or a string with a lone carriage return.
+fn moves_cursor(line: &str) -> bool {
+    let line = line.replace(r"\u{1b}", r"\x1b").replace(r"\x1B", r"\x1b").replace(r"\r\n", "").replace(r"'\r'", "");
+    let is_colour = |rest: &str| rest.trim_start_matches(|c: char| "[;{}0123456789".contains(c)).starts_with('m');
+    line.contains(r"\r") || !line.split(r"\x1b").skip(1).all(is_colour)
+}
+
+#[test]
+fn cursor_movement_is_detected() {
+    for line in [r"\x1b[{lines}A", r"\x1b[0m\u{1b}[2K", r"\r{percent}%"] {
+        assert!(moves_cursor(line), "{line}");
+    }
+    for line in [r"\x1b[{}m", r"OK\r\n", r"trim_end_matches('\r')"] {
+        assert!(!moves_cursor(line), "{line}");
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod rawjson;
 mod remote_cache;
 mod session;
 mod ssh_agent;
+mod step_rows;
 
 pub use args::{BuildArgs, build, source_date_epoch};
 pub use builder::{BuilderCommand, builder};

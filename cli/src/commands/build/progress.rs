@@ -10,12 +10,14 @@ use builder::client::layer_status;
 
 use super::layer_progress::format_transferred;
 use super::rawjson::RawJson;
+use super::step_rows::StepRows;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::log_mux::write_raw;
 use crate::opts::ValueError;
 use crate::output::options::{self, Style};
 use crate::output::safe::SafeText;
+use crate::output::screen::{Live, Stream};
 use crate::output::table::printable;
 use crate::output::{format, terminal};
 
@@ -36,7 +38,7 @@ impl ProgressMode {
     /// Parses a `--progress` value.
     pub fn parse(text: &str) -> Result<ProgressMode, ValueError> {
         match text {
-            "auto" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
+            "auto" if Stream::Stderr.can_redraw() => Ok(ProgressMode::Terminal),
             "auto" | "plain" => Ok(ProgressMode::Plain),
             "tty" if terminal::stderr_is_terminal() => Ok(ProgressMode::Terminal),
             "tty" => Err("standard error is not a terminal".into()),
@@ -81,17 +83,12 @@ pub fn report_check(prefix: &str, done: &BuildDone, mode: ProgressMode) -> Resul
     if done.warnings.is_empty() { Ok(()) } else { Err(Error::Exit(1)) }
 }
 
-/// The display state of one build step.
+/// The state of one build step in plain output.
 #[derive(Debug)]
 struct Step {
-    name: String,
     started_at: Instant,
     /// Output received after the last newline.
     partial: Vec<u8>,
-    /// The final status (`DONE`, `CACHED` or `ERROR`), or `None` while the step is running.
-    state: Option<String>,
-    /// The most recent line of output.
-    last_line: String,
     /// The start time, progress text and completion flag of each layer operation, keyed by its progress label.
     layers: BTreeMap<String, (Instant, String, bool)>,
 }
@@ -103,8 +100,7 @@ pub struct BuildProgress {
     /// The name that distinguishes this build from others, such as a Compose service name.
     name: Option<String>,
     steps: BTreeMap<u32, Step>,
-    started_at: Instant,
-    lines_drawn: usize,
+    live: Option<Live<StepRows>>,
     raw: RawJson,
     /// Whether plain progress goes to standard output.
     pub plain_to_stdout: bool,
@@ -116,7 +112,7 @@ impl BuildProgress {
         let steps = BTreeMap::new();
         let raw = RawJson::default();
         let name = name.map(str::to_owned);
-        BuildProgress { mode, name, steps, started_at: Instant::now(), lines_drawn: 0, raw, plain_to_stdout: false }
+        BuildProgress { mode, name, steps, live: None, raw, plain_to_stdout: false }
     }
 
     /// Returns the prefix for step names: `[name] `, or an empty string.
@@ -136,20 +132,23 @@ impl BuildProgress {
         }
 
         match event {
+            BuildEvent::Warning(text) => self.print_line(&printable(text)),
+            _ if self.mode == ProgressMode::Terminal => {
+                let prefix = self.prefix();
+                let live = self.live.get_or_insert_with(|| Live::open(Stream::Stderr, StepRows::new(prefix)));
+                live.update(|rows| rows.apply(event));
+            }
             BuildEvent::Step(step) => {
                 let name = step.name.clone();
                 let started_at = Instant::now();
                 self.print_plain(&format!("\n#{} {}", step.step, printable(&format!("{}{name}", self.prefix()))));
-                let (partial, state, last_line, layers) = Default::default();
-                self.steps.insert(step.step, Step { name, started_at, partial, state, last_line, layers });
+                self.steps.insert(step.step, Step { started_at, partial: Vec::new(), layers: BTreeMap::new() });
             }
             BuildEvent::Log(log) => self.on_log(log.step, &log.text),
             BuildEvent::Layer(layer) => layer.layer.iter().for_each(|progress| self.on_layer(layer.step, progress)),
             BuildEvent::Ended(end) => self.on_step_end(end.step, end.cached, end.error.as_deref()),
-            BuildEvent::Warning(text) => self.print_line(&printable(text)),
             _ => {}
         }
-        self.draw();
     }
 
     fn on_log(&mut self, number: u32, text: &[u8]) {
@@ -163,9 +162,6 @@ impl BuildProgress {
             lines.push(line.trim_end_matches('\r').to_owned());
         }
 
-        if let Some(last) = lines.last() {
-            step.last_line = printable(last);
-        }
         lines.iter().for_each(|line| self.print_output(number, seconds, line));
     }
 
@@ -190,7 +186,6 @@ impl BuildProgress {
             None => format!("DONE {seconds:.1}s"),
         };
 
-        step.state = Some(state.clone());
         if !rest.is_empty() {
             self.print_output(number, seconds, &rest);
         }
@@ -214,70 +209,16 @@ impl BuildProgress {
     }
 
     /// Prints a line that is not part of any step, in plain and terminal modes.
-    fn print_line(&mut self, line: &str) {
+    fn print_line(&self, line: &str) {
         self.print_plain(line);
         if self.mode == ProgressMode::Terminal {
-            self.lines_drawn = 0;
             self.write(&format!("{line}\n"));
         }
     }
 
-    /// Redraws all steps over the previous frame, in terminal mode only.
-    fn draw(&mut self) {
-        if self.mode != ProgressMode::Terminal {
-            return;
-        }
-
-        let size = terminal::size();
-        let columns = size.map_or(80, |size| size.columns as usize).max(30);
-        let rows = size.map_or(24, |size| size.rows as usize).max(5) - 2;
-        let mut lines = vec![format!(
-            "[+] Building {:.1}s ({}/{})",
-            self.started_at.elapsed().as_secs_f64(),
-            self.finished_steps(),
-            self.steps.len()
-        )];
-
-        for step in self.steps.values() {
-            let state =
-                step.state.clone().unwrap_or_else(|| format!("{:.1}s", step.started_at.elapsed().as_secs_f64()));
-            lines.push(format!(" => {} {}", printable(&format!("{}{}", self.prefix(), step.name)), state));
-            if step.state.is_some() {
-                continue;
-            }
-
-            for (id, (started_at, transferred, _)) in step.layers.iter().filter(|(_, (_, _, is_done))| !is_done) {
-                lines.push(printable(&format!(" => => {id}{transferred} {:.1}s", started_at.elapsed().as_secs_f64())));
-            }
-
-            if !step.last_line.is_empty() {
-                lines.push(format!(" => => # {}", step.last_line));
-            }
-        }
-
-        let overflow = lines.len().saturating_sub(rows);
-        lines.drain(1..=overflow.min(lines.len() - 1));
-        let mut text = SafeText::default();
-        if self.lines_drawn > 0 {
-            text.cursor_up(self.lines_drawn).control("\x1b[J");
-        }
-
-        for line in &lines {
-            text.push(&line.chars().take(columns - 1).collect::<String>()).push("\n");
-        }
-
-        self.lines_drawn = lines.len();
-        text.eprint();
-    }
-
-    fn finished_steps(&self) -> usize {
-        self.steps.values().filter(|step| step.state.is_some()).count()
-    }
-
     /// Draws the final frame and leaves it on the screen.
     pub fn finish(&mut self) {
-        self.draw();
-        self.lines_drawn = 0;
+        self.live = None;
     }
 
     /// Writes to standard error. Write errors are ignored so that a closed pipe does not abort the build.

@@ -169,10 +169,15 @@ impl AttachedApp {
     }
 
     /// Prints logs until every awaited container has exited. Stops the application on SIGINT or SIGTERM.
-    pub async fn run(mut self) -> Result<()> {
+    ///
+    /// If `controls` ends first, its result is returned and the application keeps running.
+    pub async fn run(mut self, controls: impl Future<Output = Result<()>>) -> Result<()> {
         let mut watch = self.watch().await?;
-        while self.abort_code.is_none() {
+        let mut controls = Box::pin(controls);
+        let mut is_signalled = false;
+        while self.abort_code.is_none() && !is_signalled {
             tokio::select! {
+                ended = &mut controls => return ended,
                 event = self.outputs.next() => self.print_event(event),
                 view = next(&mut watch) => {
                     let view = view?;
@@ -181,9 +186,14 @@ impl AttachedApp {
                         break;
                     }
                 }
-                _ = self.interrupts.recv() => return self.stop_on_signal().await,
-                _ = self.terminations.recv() => return self.stop_on_signal().await,
+                _ = self.interrupts.recv() => is_signalled = true,
+                _ = self.terminations.recv() => is_signalled = true,
             }
+        }
+
+        drop(controls);
+        if is_signalled {
+            return self.stop_on_signal().await;
         }
 
         match self.abort_code {

@@ -34,7 +34,7 @@ pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) ->
     }
 
     for container in containers.iter().filter(|_| !host.dry_run) {
-        progress::report("Container", &container.name, "Killing", false);
+        progress::working("Container", &container.name, "Killing");
     }
 
     select::for_each_container(host, &mut client, containers, "Killed", async |client, container| {

@@ -17,6 +17,7 @@ mod interrupt;
 mod kill;
 mod logs;
 mod ls;
+mod menu;
 mod pause;
 mod port;
 mod project;

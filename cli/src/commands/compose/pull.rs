@@ -1,14 +1,14 @@
 //! `orca compose pull`, and the implicit pulls of `up`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::image::{Progress, progress};
+use api::image::{LayerProgress, LayerState, progress};
 use clap::{Args, ValueEnum};
-use compose::DryRunStep;
 use compose::project::LoadedProject;
 use compose::pull::{
     ImageOptions, PullPolicy, RequiredImage, builders, explicit_pull_policy, filter_due, plan, required_images,
 };
+use compose::{DryRunStep, StepStatus};
 use compose_spec::Service;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
@@ -16,8 +16,9 @@ use tokio::sync::mpsc;
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result, combine_errors};
-use crate::output::{dry_run, options};
-use crate::registry::{self, ProgressBars};
+use crate::output::progress::Progress;
+use crate::output::{dry_run, human, options};
+use crate::registry;
 
 /// The number of progress events that can be queued for display.
 const QUEUE_CAPACITY: usize = 64;
@@ -82,7 +83,7 @@ pub async fn ensure_images(
     pull: ImageOptions,
 ) -> Result<()> {
     let due = plan(client, loaded, keys, pull).await?;
-    let mut failures = pull_all(client, due, false, !pull.quiet_pull).await;
+    let mut failures = pull_all(client, due, Progress::new(), !pull.quiet_pull).await;
     failures.retain(|(need, _)| builders(loaded, keys, &need.image).next().is_none());
     fail_if_any(loaded, failures)
 }
@@ -122,7 +123,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
         return Ok(());
     }
 
-    let mut skipped = ProgressBars::compose(args.quiet, false);
+    let mut display = Progress::unless_quiet(args.quiet);
     for service in loaded.project.services() {
         let reason = match service.image() {
             None => "Skipped No image to be pulled",
@@ -131,10 +132,10 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
             Some(_) if !keys.contains(service.name) => "Skipped Image can be built",
             Some(_) => "Skipped Image is already present locally",
         };
-        skipped.update_line(&service.image().map_or_else(|| service.name.to_owned(), line_id), reason.into(), true);
+        display.set(&service.image().map_or_else(|| service.name.to_owned(), line_id), reason, StepStatus::Done);
     }
 
-    let failures = pull_all(&client, due, args.quiet, true).await;
+    let failures = pull_all(&client, due, display, true).await;
     let buildable = failures.iter().flat_map(|(need, _)| builders(&loaded, &keys, &need.image));
     let buildable: Vec<&str> = buildable.map(|service| service.name).collect();
     if !buildable.is_empty() {
@@ -160,32 +161,39 @@ fn line_id(image: &str) -> String {
 async fn pull_all(
     client: &Client,
     due: Vec<RequiredImage>,
-    quiet: bool,
+    mut display: Progress,
     shows_layers: bool,
 ) -> Vec<(RequiredImage, Error)> {
-    let mut bars = ProgressBars::compose(quiet, false);
-    let (progress_tx, mut progress_rx) = mpsc::channel::<(String, Progress)>(QUEUE_CAPACITY);
+    let mut downloads = Downloads::default();
+    let (progress_tx, mut progress_rx) = mpsc::channel::<(String, LayerProgress)>(QUEUE_CAPACITY);
     let mut waiting = due.into_iter();
     let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
     let start_pull = |need: RequiredImage| pull_image(client.clone(), need, progress_tx.clone());
 
     for need in waiting.by_ref().take(options::max_parallel()) {
-        bars.update_line(&line_id(&need.image), "Pulling".into(), true);
+        display.set(&line_id(&need.image), "Pulling", StepStatus::Working);
         running.push(start_pull(need));
     }
 
     while !running.is_empty() {
         tokio::select! {
-            Some((line, progress)) = progress_rx.recv() => if shows_layers {
-                show_progress(&mut bars, &line, &progress);
+            Some((line, layer)) = progress_rx.recv() => if shows_layers {
+                downloads.show(&mut display, &line, layer);
             },
             Some((need, result)) = running.next() => {
-                let status = if result.is_ok() { "Pulled" } else { "Error" };
-                bars.update_line(&line_id(&need.image), status.into(), true);
+                // Queued events must not replace the result.
+                while shows_layers && let Ok((line, layer)) = progress_rx.try_recv() {
+                    downloads.show(&mut display, &line, layer);
+                }
+
+                match result.is_ok() {
+                    true => display.set(&line_id(&need.image), "Pulled", StepStatus::Done),
+                    false => display.set(&line_id(&need.image), "Error", StepStatus::Failed),
+                }
                 failures.extend(result.err().map(|error| (need, error)));
                 if let Some(need) = waiting.next() {
-                    bars.update_line(&line_id(&need.image), "Pulling".into(), true);
+                    display.set(&line_id(&need.image), "Pulling", StepStatus::Working);
                     running.push(start_pull(need));
                 }
             }
@@ -197,15 +205,16 @@ async fn pull_all(
 async fn pull_image(
     client: Client,
     need: RequiredImage,
-    progress_tx: mpsc::Sender<(String, Progress)>,
+    progress_tx: mpsc::Sender<(String, LayerProgress)>,
 ) -> (RequiredImage, Result<()>) {
     let line = line_id(&need.image);
     let result = async {
         let request = registry::pull_request(&need.image, need.platform.clone())?;
         let mut stream = client::images::pull(&client, request).await.map_err(pull_error)?;
         while let Some(progress) = stream.message().await.map_err(pull_error)? {
+            let Some(progress::Event::Layer(layer)) = progress.event else { continue };
             // The receiver outlives this task, so sending cannot fail.
-            let _ = progress_tx.send((line.clone(), progress)).await;
+            let _ = progress_tx.send((line.clone(), layer)).await;
         }
         Ok(())
     };
@@ -218,15 +227,27 @@ fn pull_error(status: tonic::Status) -> Error {
     if api::failed_pull::is_marked(&status) { Error::Pull(api::client::status_message(&status)) } else { status.into() }
 }
 
-fn show_progress(bars: &mut ProgressBars, line: &str, progress: &Progress) {
-    match &progress.event {
-        Some(progress::Event::Layer(layer)) => {
-            bars.update_layer(layer);
-            if layer.state() == api::image::LayerState::Retrying {
-                let why = layer.detail.clone().unwrap_or_default();
-                bars.update_line(line, format!("Retrying: {why}"), true);
+/// The downloaded and total bytes of each layer, by the image's progress line and the layer's digest.
+#[derive(Default)]
+struct Downloads(BTreeMap<String, BTreeMap<String, (u64, u64)>>);
+
+impl Downloads {
+    /// Shows the event of a layer on the line of its image.
+    fn show(&mut self, display: &mut Progress, line: &str, layer: LayerProgress) {
+        let current = match layer.state() {
+            LayerState::Waiting | LayerState::Downloading => layer.current,
+            LayerState::Downloaded => layer.total,
+            LayerState::Retrying => {
+                let why = layer.detail.unwrap_or_default();
+                return display.set(line, &format!("Retrying: {why}"), StepStatus::Working);
             }
-        }
-        Some(progress::Event::Message(_) | progress::Event::Pulling(_) | progress::Event::Done(_)) | None => {}
+            _ => return,
+        };
+
+        let layers = self.0.entry(line.to_owned()).or_default();
+        layers.insert(layer.digest, (current, layer.total));
+        let current = layers.values().map(|(current, _)| *current).fold(0, u64::saturating_add);
+        let total = layers.values().map(|(_, total)| *total).fold(0, u64::saturating_add);
+        display.set_transient(line, &format!("Pulling {} / {}", human::size(current), human::size(total)));
     }
 }

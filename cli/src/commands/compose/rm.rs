@@ -64,7 +64,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     ForeignReplicas::select(foreign, |_| true)
         .apply(Lifecycle::new(&session, &target.name), Action::Remove, false)
         .await?;
-    stopped.iter().for_each(|it| progress::report("Container", &it.name, "Removing", false));
+    stopped.iter().for_each(|it| progress::working("Container", &it.name, "Removing"));
     session.remove_replicas(&target.name, &stopped).await?;
     stopped.iter().for_each(|it| progress::done("Container", &it.name, "Removed"));
     Ok(removal::remove_anonymous(session.connection(), anonymous).await?)

@@ -153,7 +153,7 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     let mut deployment = create::create(&mut client, &loaded, stack, &options).await?;
     deployment.await_dependencies(&args.service, depends_on);
     deployment.create_and_start(&session, false).await?;
-    progress::report("Container", &name, "Creating", false);
+    progress::working("Container", &name, "Creating");
     let created = one_off::create(&session, &request).await?;
     progress::done("Container", &name, "Created");
 

@@ -14,6 +14,7 @@ use super::attached::{self, AttachedApp};
 use super::consent;
 use super::create::CreateFlags;
 use super::interrupt::unless_interrupted;
+use super::menu;
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -71,6 +72,9 @@ pub struct UpArgs {
     /// Watch local files and update the containers as configured in `develop.watch`
     #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start"])]
     watch: bool,
+    /// Enable the keys d (detach) and w (watch) when attached to a terminal (default: COMPOSE_MENU or true)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    menu: Option<bool>,
     /// Don't print the container name before each log line
     #[arg(long)]
     no_log_prefix: bool,
@@ -166,11 +170,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
 
     // Wait only until the containers have started. If one fails afterwards, the attached output reports it.
     foreground.wait_started(deployment.start(&session, false)).await?;
-    let Some(watching) = watching else { return foreground.run().await };
-    tokio::select! {
-        ended = foreground.run() => ended,
-        failed = watching.run(&mut client, &loaded) => failed,
-    }
+    foreground.run(menu::run(args.menu, &mut client, &loaded, watching, watch_options)).await
 }
 
 /// Returns the services whose logs `up` shows. The logs of their `pre_start` steps are shown too.

@@ -1,6 +1,5 @@
 //! `orca compose watch` and `up --watch`: applies local file changes to containers, as configured in `develop.watch`.
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use api::node::stream_output::Output;
@@ -19,6 +18,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::container::copy;
 use crate::error::{Error, Result};
 use crate::output::format;
+use crate::output::screen::{self, Stream};
 
 /// Arguments of `orca compose watch`.
 #[derive(Debug, Args)]
@@ -75,8 +75,8 @@ impl WatchHooks for Client {
         while let Some(message) = outputs.message().await? {
             // Ignore write errors, so that the command finishes even if the output is closed.
             match message.output {
-                Some(Output::Stdout(bytes)) => drop(std::io::stdout().write_all(&bytes)),
-                Some(Output::Stderr(bytes)) => drop(std::io::stderr().write_all(&bytes)),
+                Some(Output::Stdout(bytes)) => drop(screen::write_raw(Stream::Stdout, &bytes)),
+                Some(Output::Stderr(bytes)) => drop(screen::write_raw(Stream::Stderr, &bytes)),
                 Some(Output::ExitCode(code)) => return Ok(code),
                 _ => {}
             }

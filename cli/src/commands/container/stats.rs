@@ -10,8 +10,9 @@ use crate::client::{Client, DaemonTarget, locate};
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
+use crate::output::human;
 use crate::output::safe::SafeText;
-use crate::output::{human, terminal};
+use crate::output::screen::{self, Stream};
 
 /// Arguments of `orca stats`.
 #[derive(Debug, Args)]
@@ -77,8 +78,7 @@ async fn show_all(nodes: Vec<NodeQuery>, show: &DisplayArgs) -> Result<()> {
         streams.push(client.node.stats(request).await?.into_inner());
     }
 
-    let redraw =
-        !show.no_stream && matches!(format, Format::Table | Format::Columns(_)) && terminal::stdout_is_terminal();
+    let redraw = !show.no_stream && matches!(format, Format::Table | Format::Columns(_)) && Stream::Stdout.can_redraw();
     loop {
         let mut replies = Vec::new();
         for stream in &mut streams {
@@ -88,7 +88,7 @@ async fn show_all(nodes: Vec<NodeQuery>, show: &DisplayArgs) -> Result<()> {
             }
         }
         let text = render(&replies, &format, show.no_trunc)?;
-        format::write_safe(&if redraw { text.full_screen() } else { text })?;
+        format::write_safe(&if redraw { screen::full_screen(&text) } else { text })?;
     }
 }
 
