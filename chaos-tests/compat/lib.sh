@@ -1,6 +1,7 @@
 # Functions for scenarios. See README.md.
 . "$COMPAT_DIR/host.sh"
 . "$COMPAT_DIR/network.sh"
+. "$COMPAT_DIR/registry.sh"
 
 # status COMMAND...: runs the command without output and prints its exit code.
 status() {
