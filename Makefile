@@ -22,7 +22,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
+	test-public test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -96,6 +96,10 @@ test-docker-cli: web ## Run the differential scenarios through Docker's CLI, and
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server python3-venv
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
+
+test-public: build ## Pull and start 100 popular images (needs root and the internet): make test-public [ARGS=postgres]
+	@tools/scripts/need curl iproute2 mount nftables slirp4netns util-linux
+	chaos-tests/compat/public/run $(ORCA) $(ARGS)
 
 record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests/compat/ (needs root): make record-docker [ARGS=dns/]
 	@tools/scripts/need $(TEST_PACKAGES)
