@@ -201,8 +201,11 @@ impl Agent {
 
         volumes.set_bindings(&networks.assignments().volumes);
         images.set_needed(&networks.assignments().images);
-        let image_sources =
-            Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks.clone())));
+        let image_sources = Arc::new(ImageSources::new(
+            registries,
+            images.clone(),
+            ImagePeers::new(managers.clone(), networks.clone()),
+        ));
         let lease = Arc::new(Lease::load(paths.lease()));
         let default_log = logging.default.clone();
         let executor = Executor::new(ExecutorDeps {

@@ -125,6 +125,7 @@ impl Node {
                 mirrors: Vec::new(),
                 insecure: Vec::new(),
                 for_deployers: Vec::new(),
+                trusted: Vec::new(),
                 certificates: Vec::new(),
                 timeout: std::time::Duration::from_secs(1),
                 proxies: Default::default(),

@@ -130,8 +130,10 @@ pub struct ImageSources {
 
 impl ImageSources {
     /// Creates the image sources. Other nodes are tried before the registries.
-    pub fn new(registries: Settings, peers: ImagePeers) -> Self {
-        let registries = Registries::new(registries).with_network(peers.networks.clone());
+    pub fn new(registries: Settings, store: Arc<Store>, peers: ImagePeers) -> Self {
+        let registries = Registries::new(registries)
+            .with_network(peers.networks.clone())
+            .with_stored_manifests(move |digest| store.document(digest));
         Self { registries, peers, pulls: ActivePulls::default() }
     }
 

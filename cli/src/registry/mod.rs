@@ -45,7 +45,7 @@ pub fn logins() -> Result<CredentialStore> {
 const AUTH_CONFIG_ENV: &str = "DOCKER_AUTH_CONFIG";
 
 /// Returns the user's credentials for the registry of `reference`. Returns `None` for anonymous access, including when
-/// there is no configuration directory.
+/// there is no configuration directory or, as in Docker, its file cannot be read.
 pub fn lookup_credentials(reference: &Reference) -> Result<Option<registry::Credentials>> {
     let given = std::env::var(AUTH_CONFIG_ENV).unwrap_or_default();
     if let Some(credentials) =
@@ -54,7 +54,13 @@ pub fn lookup_credentials(reference: &Reference) -> Result<Option<registry::Cred
         return Ok(Some(credentials));
     }
     let Ok(logins) = logins() else { return Ok(None) };
-    Ok(logins.get(reference.domain())?)
+    match logins.get(reference.domain()) {
+        Err(error @ registry::Error::File { .. }) => {
+            crate::output::options::warn(&format!("continuing without registry credentials: {error}"));
+            Ok(None)
+        }
+        found => Ok(found?),
+    }
 }
 
 /// Returns the user's credentials for the registry of `reference`, in the format of the daemon API.

@@ -14,10 +14,12 @@ pub const CERT_DIRS: [&str; 2] = ["/etc/orca/certs.d", "/etc/docker/certs.d"];
 /// Returns a client that contacts registries directly, without the daemon. `insecure` lists the registries that do not
 /// need verified TLS.
 pub fn direct_client(insecure: Vec<InsecureRegistry>) -> Registries {
+    let trusted = std::env::var("ORCA_TRUSTED_REGISTRIES").unwrap_or_default();
     Registries::new(Settings {
         mirrors: Vec::new(),
         insecure,
         for_deployers: Vec::new(),
+        trusted: trusted.split(',').map(|host| host.trim().to_ascii_lowercase()).collect(),
         certificates: CERT_DIRS.iter().map(PathBuf::from).collect(),
         timeout: TIMEOUT,
         proxies: Proxies::from_environment(),

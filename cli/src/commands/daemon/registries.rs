@@ -24,6 +24,9 @@ pub struct RegistryArgs {
     /// Let deployers use a registry that is on this node or needs its client certificate: HOST[:PORT]
     #[arg(long, value_name = "REGISTRY")]
     deployer_registry: Vec<String>,
+    /// Let a registry redirect to private addresses and, if it is a mirror, receive docker.io logins: HOST[:PORT]
+    #[arg(long, value_name = "REGISTRY")]
+    trusted_registry: Vec<String>,
     /// Directory with registry CA and client certificates, laid out as HOST[:PORT]/ca.crt
     #[arg(long, value_name = "DIR", default_values = CERT_DIRS)]
     registry_certs: Vec<PathBuf>,
@@ -47,11 +50,16 @@ impl RegistryArgs {
             .deployer_registry
             .iter()
             .map(|text| endpoint::parse_authority(text).map_err(invalid_flag("--deployer-registry", text)));
+        let trusted = self
+            .trusted_registry
+            .iter()
+            .map(|text| endpoint::parse_authority(text).map_err(invalid_flag("--trusted-registry", text)));
 
         Ok(Settings {
             mirrors: mirrors.collect::<Result<_>>()?,
             insecure: insecure.collect::<Result<_>>()?,
             for_deployers: for_deployers.collect::<Result<_>>()?,
+            trusted: trusted.collect::<Result<_>>()?,
             certificates: self.registry_certs.clone(),
             timeout: Duration::from_secs(self.registry_timeout),
             proxies: Proxies::from_environment(),

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, Response, StatusCode};
+use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use url::Url;
 
 use super::challenge::{self, Challenge};
-use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES};
+use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo};
 use super::{Credentials, Error, Result, endpoint};
 
 /// Lifetime of a token if the server does not specify one.
@@ -25,6 +26,8 @@ pub struct Auth {
     credentials: Option<Credentials>,
     /// Cached authorizations, keyed by scope.
     granted: Mutex<BTreeMap<String, Grant>>,
+    /// The URL and headers of the registry's last challenge that was satisfied.
+    challenged: Mutex<Option<(Url, HeaderMap)>>,
 }
 
 struct Grant {
@@ -49,21 +52,27 @@ pub struct Authorization {
 
 impl Auth {
     pub fn new(credentials: Option<Credentials>) -> Auth {
-        Auth { credentials, granted: Mutex::default() }
+        Auth { credentials, granted: Mutex::default(), challenged: Mutex::default() }
     }
 
     /// Returns the cached `Authorization` header for `scope`, unless it has expired.
-    pub fn header(&self, scope: &str) -> Option<String> {
+    fn cached(&self, scope: &str) -> Option<String> {
         let granted = self.granted.lock();
         let grant =
             granted.get(scope).filter(|grant| grant.expires_at.is_none_or(|expires_at| Instant::now() < expires_at))?;
         Some(grant.header.clone())
     }
 
-    /// Returns whether the cached authorization for `scope` has expired.
-    pub fn is_expired(&self, scope: &str) -> bool {
-        let granted = self.granted.lock();
-        granted.get(scope).is_some_and(|grant| grant.expires_at.is_some_and(|expires_at| Instant::now() >= expires_at))
+    /// Returns the `Authorization` header for `scope`, or `None` before the first challenge. A missing or expired token
+    /// is requested in advance, because an upload cannot be sent twice, and some registries do not challenge again.
+    pub async fn header(&self, http: &HttpClient, scope: &str) -> Result<Option<String>> {
+        if let Some(header) = self.cached(scope) {
+            return Ok(Some(header));
+        }
+
+        let challenged = self.challenged.lock().clone();
+        let Some((url, headers)) = challenged else { return Ok(None) };
+        self.authorize(http, &url, &headers, scope).await
     }
 
     /// Handles the challenges in a 401 response from `url`, and returns an `Authorization` header for `scope`. Returns
@@ -90,8 +99,7 @@ impl Auth {
         scope: &str,
         offline_token: bool,
     ) -> Result<Option<Authorization>> {
-        let values = headers.get_all(http::header::WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
-        let challenges: Vec<Challenge> = values.flat_map(challenge::parse).collect();
+        let challenges = challenges(headers);
         let bearer = challenges.iter().find(|challenge| matches!(challenge, Challenge::Bearer { .. }));
         let (authorization, expires_at) = match bearer.or(challenges.first()) {
             Some(Challenge::Bearer { .. }) if let Some(Credentials::RegistryToken(token)) = &self.credentials => {
@@ -106,7 +114,12 @@ impl Auth {
                     host: endpoint::authority(url),
                     reason: "the token server returned no token".into(),
                 };
-                let text = token.token.or(token.access_token).filter(|text| !text.is_empty()).ok_or_else(protocol)?;
+                let text = token
+                    .token
+                    .into_iter()
+                    .chain(token.access_token)
+                    .find(|text| !text.is_empty())
+                    .ok_or_else(protocol)?;
                 (Authorization { header: format!("Bearer {text}"), identity_token: token.refresh_token }, expires_at)
             }
             Some(Challenge::Basic) => match self.credentials.as_ref().and_then(Credentials::basic) {
@@ -118,6 +131,7 @@ impl Auth {
 
         let grant = Grant { header: authorization.header.clone(), expires_at };
         self.granted.lock().insert(scope.to_owned(), grant);
+        *self.challenged.lock() = Some((url.clone(), headers.clone()));
         Ok(Some(authorization))
     }
 
@@ -188,4 +202,36 @@ impl Auth {
         };
         serde_json::from_slice(&bytes).map_err(invalid)
     }
+}
+
+/// Returns the supported challenges of a response.
+pub fn challenges(headers: &HeaderMap) -> Vec<Challenge> {
+    let values = headers.get_all(http::header::WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(challenge::parse).collect()
+}
+
+/// Repeats a read that the target of a redirect has challenged, with an anonymous token. Returns `None` if the target
+/// needs a login.
+pub async fn read_anonymously(
+    http: &HttpClient,
+    target: RedirectedTo,
+    scope: &str,
+) -> Result<Option<Response<Incoming>>> {
+    let RedirectedTo { mut call, headers } = target;
+    if !call.method.is_safe() {
+        return Ok(None);
+    }
+
+    // The repository may have another name there.
+    let names_scope = challenges(&headers).iter().any(|it| matches!(it, Challenge::Bearer { scope: Some(_), .. }));
+    let scope = if names_scope { "" } else { scope };
+    let token_client = http.for_redirect_target(&call.url);
+    let granted = Auth::new(None).authorize(&token_client, &call.url, &headers, scope).await;
+    call.authorization = match granted {
+        Ok(None) | Err(Error::Status { status: 401 | 403, .. }) => return Ok(None),
+        granted => granted?,
+    };
+
+    let response = http.get(&call).await?;
+    Ok((response.status() != StatusCode::UNAUTHORIZED).then_some(response))
 }

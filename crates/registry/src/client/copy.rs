@@ -316,7 +316,7 @@ impl Copier {
         while let Some((url, offset)) = upload.resume_point().await? {
             let Err(error) = self.send(to, blob, &url, offset).await else { return Ok(()) };
             if !upload.record_failure(url, offset, &error) {
-                wait_before_retry(upload.failures, error).await?;
+                wait_before_retry(upload.failures, to.blob_attempts(), error).await?;
             }
         }
         Ok(())

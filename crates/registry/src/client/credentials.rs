@@ -109,7 +109,8 @@ impl DockerConfig {
     pub fn inline_credentials(&self, domain: &str) -> Option<Credentials> {
         let matching = |(key, entry): (&String, &Value)| key_matches(key, domain).then(|| credentials(entry)).flatten();
         let auths = self.document.get("auths").and_then(Value::as_object);
-        auths.into_iter().flatten().find_map(matching)
+        let exact = auths.and_then(|auths| auths.get(key(domain))).and_then(credentials);
+        exact.or_else(|| auths.into_iter().flatten().find_map(matching))
     }
 
     /// Returns the credential helper for `domain`, if one is configured.
@@ -183,7 +184,9 @@ fn credentials(entry: &Value) -> Option<Credentials> {
         return Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() });
     }
 
-    let decoded = String::from_utf8(STANDARD.decode(text("auth")?).ok()?).ok()?;
+    // The `base64` program wraps long lines, and Go's decoder skips line breaks.
+    let encoded = text("auth")?.replace(['\r', '\n'], "");
+    let decoded = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     let (username, password) = decoded.split_once(':')?;
     // Old versions of Docker padded the password with zero bytes.
     let password = password.trim_end_matches('\0');

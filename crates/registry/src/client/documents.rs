@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use oci::manifest::Descriptor;
-use oci::reference::{CLUSTER_DOMAIN, Reference};
+use oci::reference::Reference;
 use url::Url;
 
 use super::http::HttpClient;
@@ -35,9 +35,6 @@ impl Registries {
     }
 
     pub(super) fn repository_client(&self, remote: &RemoteRef) -> Result<Arc<Repository>> {
-        if let Some(dialer) = self.cluster.as_ref().filter(|_| remote.reference.domain() == CLUSTER_DOMAIN) {
-            return self.node_client(dialer, &remote.reference);
-        }
         let repositories = self.repositories(&remote.reference, remote.credentials.as_ref())?;
         // Mirrors are used only for pulling complete images.
         repositories.into_iter().next_back().ok_or(Error::Internal("looking for a registry"))

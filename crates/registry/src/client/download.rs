@@ -13,7 +13,7 @@ use url::Url;
 
 use super::endpoint::{authority, display_url};
 use super::http::{HttpClient, HttpRequest};
-use super::retry::with_retries;
+use super::retry::{retry_up_to, with_retries};
 use super::{Error, Registries, RemoteRef, Result};
 
 /// The metadata of a remote file, from its HTTP response headers.
@@ -37,7 +37,7 @@ impl Registries {
     /// Downloads a blob from the repository of `remote` into the empty file `to`. The caller must verify the content.
     pub async fn blob(&self, remote: &RemoteRef, digest: &Digest, to: &File) -> Result<()> {
         let repository = self.repository_client(remote)?;
-        let fetch = with_retries(|| async {
+        let fetch = retry_up_to(repository.blob_attempts(), || async {
             let (url, response) = repository.blob(digest, 0).await?;
             save_body(repository.http(), &url, response, to).await
         });

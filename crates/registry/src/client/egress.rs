@@ -108,7 +108,8 @@ impl Egress {
     }
 }
 
-fn is_listed(url: &Url, listed: &[String]) -> bool {
+/// Returns whether `listed` has the `host[:port]` of `url`.
+pub fn is_listed(url: &Url, listed: &[String]) -> bool {
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     listed.contains(&authority(url)) || listed.contains(&format!("{host}:{port}"))

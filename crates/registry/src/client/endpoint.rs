@@ -18,7 +18,7 @@ pub struct Endpoint {
     pub base: Url,
     /// Whether plain HTTP and untrusted certificates are allowed.
     pub insecure: bool,
-    /// Whether this is a mirror of another registry. Mirrors receive no credentials.
+    /// Whether this is a mirror of another registry. Only trusted mirrors receive its credentials.
     pub mirror: bool,
 }
 
@@ -75,7 +75,7 @@ impl InsecureRegistry {
     }
 }
 
-/// Parses a value of `--deployer-registry`, and returns it in the form of [`authority`].
+/// Parses a value of `--deployer-registry` or `--trusted-registry`, and returns it in the form of [`authority`].
 ///
 /// # Errors
 /// Returns [`Error::InvalidSetting`] unless `text` is `host[:port]`.
@@ -178,6 +178,10 @@ pub fn join(base: &Url, path: &str) -> Result<Url> {
     base.join(path).map_err(|_| Error::InvalidSetting { text: path.to_owned(), reason: "not a valid URL path" })
 }
 
+/// The error message for a redirect from HTTPS to plain HTTP.
+pub const DOWNGRADE: &str =
+    "it downgrades from https to http; to allow this for a registry, add it to the daemon's --insecure-registry";
+
 /// The target of a redirect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
@@ -196,7 +200,7 @@ pub fn redirect(from: &Url, location: &str, insecure: bool) -> Result<Redirect, 
         return Err("the Location header is not an http or https URL");
     }
     if from.scheme() == "https" && to.scheme() == "http" && !insecure {
-        return Err("it downgrades from https to http");
+        return Err(DOWNGRADE);
     }
     let same_origin = from.origin() == to.origin();
     Ok(Redirect { url: to, same_origin })

@@ -58,7 +58,7 @@ pub enum Error {
     #[error("redirect of {url} refused: {reason}")]
     Redirect { url: String, reason: &'static str },
     #[error(
-        "{host} redirected the request to {target}, which requires authentication; credentials for {host} are not sent to other hosts. If the content has moved to {target}, use that name"
+        "{host} redirected the request to {target}, which requires authentication; credentials for {host} are not sent to other hosts. If the image is private, log in to {target} and use that name"
     )]
     ForeignChallenge { host: String, target: String },
     #[error(
@@ -108,7 +108,8 @@ impl Error {
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Error::Interrupted { .. } => true,
-            Error::Status { status, .. } => matches!(status, 408 | 425 | 429 | 500 | 502 | 503 | 504),
+            // CDNs report their own failures with unregistered statuses, such as 522.
+            Error::Status { status, .. } => matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 509..=599),
             _ => false,
         }
     }
@@ -137,24 +138,29 @@ impl Error {
         }
     }
 
-    /// Converts a connection failure into a retryable error. Used during a download, when the server is known to have
+    /// Converts a connection failure into a retryable error. Used during a transfer, when the server is known to have
     /// been reachable.
     pub(super) fn during_transfer(self) -> Error {
         match self {
-            Error::Connect { host, reason } => Error::Interrupted { host, what: "a layer download".to_owned(), reason },
+            Error::Connect { host, reason } => Error::Interrupted { host, what: "the response".to_owned(), reason },
             other => other,
         }
     }
 
     /// Appends the number of attempts to the error message.
     pub(super) fn with_attempts(self, attempts: u32) -> Error {
-        let tried = |text: String| format!("{text} (tried {attempts} times)").trim_start().to_owned();
+        self.with_note((attempts > 1).then(|| format!("tried {attempts} times")))
+    }
+
+    /// Appends `note` to the message of a failed request.
+    pub(super) fn with_note(self, note: Option<String>) -> Error {
+        let Some(note) = note else { return self };
+        let noted = |text: String| format!("{text} ({note})").trim_start().to_owned();
         match self {
-            Error::Interrupted { host, what, reason } if attempts > 1 => {
-                Error::Interrupted { host, what, reason: tried(reason) }
-            }
-            Error::Status { method, url, status, message, retry_after } if attempts > 1 => {
-                Error::Status { method, url, status, message: tried(message), retry_after }
+            Error::Connect { host, reason } => Error::Connect { host, reason: noted(reason) },
+            Error::Interrupted { host, what, reason } => Error::Interrupted { host, what, reason: noted(reason) },
+            Error::Status { method, url, status, message, retry_after } => {
+                Error::Status { method, url, status, message: noted(message), retry_after }
             }
             other => other,
         }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use url::Url;
 
 use super::dns::{DnsResolver, is_private};
-use super::egress::{Egress, Refusal, is_metadata};
+use super::egress::{Egress, Refusal, is_listed, is_metadata};
 use super::endpoint::{authority, display_url, redirect};
 use super::peer_selection::MinimumRate;
 use super::proxy::{Connector, PooledClient, Proxies, TunnelDialer};
@@ -32,7 +32,7 @@ const MAX_REDIRECTS: usize = 8;
 pub const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// The error message for a redirect from a public server to a private address.
-pub const PRIVATE_REDIRECT: &str = "a public server may not redirect to a private address; a registry that stores layers on a private network must itself have a private address";
+pub const PRIVATE_REDIRECT: &str = "a public server may not redirect to a private address; to allow this, add that server's HOST[:PORT] to the daemon's --trusted-registry, or to ORCA_TRUSTED_REGISTRIES for commands that contact it themselves";
 
 /// The HTTP client for one pull, push or login. It reuses connections between requests.
 pub struct HttpClient {
@@ -54,10 +54,14 @@ enum NodeTransport {
     Tunnel(TunnelDialer),
 }
 
-/// A response extension that holds the `host[:port]` that actually responded. Set only if a redirect led away from the
-/// request's origin.
+/// A response extension that is set only if a redirect led away from the request's origin.
 #[derive(Clone)]
-struct RedirectedTo(String);
+pub struct RedirectedTo {
+    /// The last request, which has no credentials.
+    pub call: HttpRequest,
+    /// The headers of the response, including its challenge.
+    pub headers: HeaderMap,
+}
 
 /// An HTTP request that can be resent. It does not implement `Debug`, because it holds credentials.
 #[derive(Clone)]
@@ -130,6 +134,13 @@ impl HttpClient {
         HttpClient { node: Some(NodeTransport::Tunnel(dialer)), ..HttpClient::new(settings, Egress::default()) }
     }
 
+    /// Creates a client for the token service that the target of a redirect names. The target does not inherit the
+    /// servers that the registry may use for a deployer.
+    pub fn for_redirect_target(&self, target: &Url) -> HttpClient {
+        let target = endpoint::Endpoint { base: target.clone(), insecure: false, mirror: false };
+        HttpClient::new(Arc::clone(&self.settings), self.egress.for_registry(&target, &self.egress.allowed))
+    }
+
     /// Makes all requests fail with [`Error::TooSlow`] once the download rate has stayed below `minimum` for too long.
     #[must_use]
     pub fn with_minimum_rate(self, minimum: Option<MinimumRate>) -> HttpClient {
@@ -171,8 +182,9 @@ impl HttpClient {
             }
 
             if left_origin {
+                let target = RedirectedTo { call: call.clone(), headers: response.headers().clone() };
                 response.headers_mut().remove(WWW_AUTHENTICATE);
-                response.extensions_mut().insert(RedirectedTo(authority(&call.url)));
+                response.extensions_mut().insert(target);
             }
 
             let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
@@ -191,19 +203,21 @@ impl HttpClient {
 
     /// Validates the URL `to`, which the server `from` supplied as a redirect, token realm or upload location. A public
     /// server must not direct the client to a private address, because services there may trust this machine. No server
-    /// may direct it to a cloud metadata address.
+    /// may direct it to a cloud metadata address. A trusted registry does not count as public.
     ///
     /// Returns whether later requests are restricted to public addresses. Pass the previous result as `public`: once
     /// set, the restriction remains.
     ///
     /// # Errors
-    /// Fails if `to` is a forbidden IP address. Host names are checked later, when they are resolved.
+    /// Fails if `to` has a forbidden address. A host name is checked again for each connection.
     pub async fn check_redirect(&self, from: &Url, to: &Url, public: bool) -> Result<bool> {
-        let public = public || self.is_public(from).await;
+        let public = public || (!is_listed(from, &self.settings.trusted) && self.is_public(from).await);
+        let is_resolved_here = endpoint::address(to).is_some() || !self.settings.proxies.applies_to(to);
+        if public && is_resolved_here && !self.is_public(to).await {
+            return Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT });
+        }
+
         match endpoint::address(to) {
-            Some(address) if public && is_private(address) => {
-                Err(Error::Redirect { url: display_url(from), reason: PRIVATE_REDIRECT })
-            }
             Some(address) if is_metadata(address) => {
                 Err(Error::Forbidden { host: authority(to), reason: Refusal::Metadata })
             }
@@ -322,11 +336,14 @@ impl HttpClient {
     pub async fn status_error(&self, method: &'static str, url: &Url, response: Response<Incoming>) -> Error {
         let status = response.status().as_u16();
         if response.status() == StatusCode::UNAUTHORIZED
-            && let Some(RedirectedTo(target)) = response.extensions().get()
+            && let Some(RedirectedTo { call, .. }) = response.extensions().get()
         {
-            return Error::ForeignChallenge { host: authority(url), target: target.clone() };
+            return Error::ForeignChallenge { host: authority(url), target: authority(&call.url) };
         }
-        let retry_after = retry_after(response.headers());
+
+        let quota = response.headers().get("ratelimit-remaining").filter(|_| status == 429);
+        let window = quota.and_then(|value| backoff::exhausted_quota(value.to_str().ok()?));
+        let retry_after = retry_after(response.headers()).or(window);
         // Report the status even if the error body cannot be read.
         let body =
             self.read(url, response.into_body(), MAX_RESPONSE_BYTES, "the error response").await.unwrap_or_default();
@@ -334,7 +351,8 @@ impl HttpClient {
     }
 }
 
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+/// Returns the delay that a response requests.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     backoff::retry_after(headers.get(RETRY_AFTER)?.to_str().ok()?, i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }

@@ -43,19 +43,18 @@ impl Registries {
     /// Fetches the manifest and config of the image `remote` for `platform`, without storing them.
     pub async fn remote_image(&self, remote: &RemoteRef, platform: &Platform) -> Result<RemoteImage> {
         let name = remote.reference.clone().with_default_tag();
-        let mut document = self.manifest(remote).await?;
+        let (repository, mut document) = self.find_manifest(&name, remote.credentials.as_ref()).await?;
         let digest = document.descriptor.digest;
         let mut depth = 0;
         while document.descriptor.is_index() && depth < NESTING_LIMIT {
             let index = Index::parse(&name.familiar(), &document.bytes)?;
             let chosen = index.pick(&name.familiar(), platform)?;
-            let reference = format!("{}@{}", name.name(), chosen.digest).parse()?;
-            document = self.manifest(&RemoteRef { reference, credentials: remote.credentials.clone() }).await?;
+            document = repository.manifest(&chosen.digest.to_string()).await.map_err(|error| error.for_pull(&name))?;
             depth += 1;
         }
 
         let manifest = Manifest::parse(&name.familiar(), &document.bytes)?;
-        let config = self.document(remote, &manifest.config).await?;
+        let config = repository.document(&manifest.config).await.map_err(|error| error.for_pull(&name))?;
         Ok(RemoteImage { digest, manifest: document, config })
     }
 

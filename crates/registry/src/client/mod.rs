@@ -10,6 +10,7 @@
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
 //! | `egress` | I/O | the addresses that the operator's and a deployer's requests may reach |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
+//! | `cache`, `schema2` | I/O | the manifests that a node has; the fallback for registries that refuse OCI manifests |
 //! | `documents`, [`artifact`] | I/O | single manifests; OCI artifacts |
 //! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTP servers |
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
@@ -29,6 +30,7 @@
 pub mod artifact;
 mod auth;
 mod backoff;
+mod cache;
 mod challenge;
 #[cfg(target_os = "linux")]
 mod copy;
@@ -59,6 +61,8 @@ mod range;
 pub(crate) mod repository;
 mod resume;
 mod retry;
+#[cfg(target_os = "linux")]
+mod schema2;
 #[cfg(target_os = "linux")]
 mod select_platform;
 #[cfg(test)]
@@ -103,7 +107,7 @@ pub use web::{WebClient, WebError};
 
 use oci::Digest;
 use oci::manifest::{Manifest, Platform, platforms};
-use oci::reference::Reference;
+use oci::reference::{CLUSTER_DOMAIN, Reference};
 
 /// Maximum number of concurrent layer downloads across all pulls of one requester (Docker's default).
 const MAX_CONCURRENT_DOWNLOADS: usize = 3;
@@ -119,6 +123,9 @@ pub struct Settings {
     pub insecure: Vec<InsecureRegistry>,
     /// The registries that deployers may use with the node's network access and client certificates, as `host[:port]`.
     pub for_deployers: Vec<String>,
+    /// The servers that may direct the client to private addresses, as `host[:port]`. A mirror among them receives the
+    /// credentials for Docker Hub.
+    pub trusted: Vec<String>,
     /// Certificate directories such as `/etc/docker/certs.d`. The first directory with an entry for the host is used.
     pub certificates: Vec<PathBuf>,
     /// How long to wait for data from a registry.
@@ -135,6 +142,7 @@ pub struct Registries {
     egress: egress::Egress,
     /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
+    cache: Option<Arc<cache::ManifestCache>>,
     #[cfg(target_os = "linux")]
     transfers: Arc<transfer::Transfers>,
     uploads: Arc<Mutex<HashMap<Requester, Arc<Semaphore>>>>,
@@ -170,6 +178,7 @@ impl Registries {
             settings: Arc::new(RwLock::new(Arc::new(settings))),
             egress: egress::Egress::default(),
             cluster: None,
+            cache: None,
             #[cfg(target_os = "linux")]
             transfers: Arc::new(transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
             uploads: Arc::default(),
@@ -180,6 +189,16 @@ impl Registries {
     #[must_use]
     pub fn with_cluster(self, dialer: TunnelDialer) -> Registries {
         Registries { cluster: Some(dialer), ..self }
+    }
+
+    /// Makes the client resolve names with HEAD requests, and download only the manifests that the node lacks. `read`
+    /// returns a verified document of the node's store, and may block.
+    #[must_use]
+    pub fn with_stored_manifests(
+        self,
+        read: impl Fn(&Digest) -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> Registries {
+        Registries { cache: Some(Arc::new(cache::ManifestCache::new(Arc::new(read)))), ..self }
     }
 
     /// Sets the network of the node that this client runs on. Without it, the only addresses that confined requests
@@ -247,13 +266,12 @@ impl Registries {
         let name = reference.clone().with_default_tag();
         let tag_or_digest =
             name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
+        let mut advice = None;
         for repository in self.repositories(&name, credentials)? {
             match repository.manifest(&tag_or_digest).await {
                 Ok(found) => return Ok((repository, found)),
-                Err(error) if repository.is_mirror() => {
-                    tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
-                }
-                Err(error) => return Err(error.for_pull(&name)),
+                Err(error) if repository.is_mirror() => advice = repository.report_mirror_failure(&error).or(advice),
+                Err(error) => return Err(error.with_note(advice).for_pull(&name)),
             }
         }
         Err(Error::no_source_for_image(&name))
@@ -265,13 +283,19 @@ impl Registries {
         reference: &Reference,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<Arc<repository::Repository>>> {
+        if let Some(dialer) = self.cluster.as_ref().filter(|_| reference.domain() == CLUSTER_DOMAIN) {
+            return Ok(vec![self.node_client(dialer, reference)?]);
+        }
+
         let settings = self.settings();
         let endpoints = endpoint::endpoints(reference.domain(), &settings.mirrors, &settings.insecure)?;
         let repository = |endpoint: endpoint::Endpoint| {
             let egress = self.egress.for_registry(&endpoint, &settings.for_deployers);
             let http = Arc::new(http::HttpClient::new(Arc::clone(&settings), egress));
-            let credentials = credentials.filter(|_| !endpoint.mirror).cloned();
-            Arc::new(repository::Repository::new(http, endpoint, reference.clone(), credentials))
+            let gets_credentials = !endpoint.mirror || egress::is_listed(&endpoint.base, &settings.trusted);
+            let credentials = credentials.filter(|_| gets_credentials).cloned();
+            let repository = repository::Repository::new(http, endpoint, reference.clone(), credentials);
+            Arc::new(repository.with_cache(self.cache.clone()))
         };
         Ok(endpoints.into_iter().map(repository).collect())
     }

@@ -78,6 +78,7 @@ impl Registries {
         }
 
         for name in names {
+            let mut advice = None;
             let mut rest = repositories.iter();
             loop {
                 // The registry itself is always the last endpoint.
@@ -90,9 +91,9 @@ impl Registries {
                 match pull.run(&name).await {
                     Ok(()) => break,
                     Err(error) if repository.is_mirror() => {
-                        tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
+                        advice = repository.report_mirror_failure(&error).or(advice);
                     }
-                    Err(error) => return Err(error.for_pull(&name)),
+                    Err(error) => return Err(error.with_note(advice).for_pull(&name)),
                 }
             }
         }

@@ -10,8 +10,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use image::store::{Lease, ManifestNode, Store};
 use oci::Digest;
-use oci::manifest::declared_media_type;
-use oci::manifest::{Descriptor, Index, MEDIA_INDEX, Platform};
+use oci::manifest::{Descriptor, Index, Platform};
 use oci::reference::Reference;
 use tokio::sync::mpsc;
 use url::Url;
@@ -20,7 +19,7 @@ use super::progress::{Event, LayerState, Reporter, TransferResult};
 use super::pull::blocking;
 use super::repository::{Document, Repository};
 use super::upload::BlobUpload;
-use super::{Credentials, Error, Registries, Requester, Result, http, retry};
+use super::{Credentials, Error, Registries, Requester, Result, http, retry, schema2};
 
 /// Size in bytes of one chunk of the request body.
 const CHUNK_SIZE: usize = 128 << 10;
@@ -110,68 +109,92 @@ impl Registries {
 impl Push<'_> {
     async fn push_image(&self, tag: &str, source: &str) -> Result<()> {
         let (id, document, _lease) = self.push_content(source).await?;
-        self.push_tag(tag, document, id).await
+        self.push_tag(tag, vec![document], id).await
     }
 
     /// Pushes each image by digest, then pushes an index of those images under `tag`.
     async fn push_new_index(&self, tag: &str, images: &[Digest]) -> Result<()> {
-        let mut listed = Vec::new();
+        let mut documents = Vec::new();
         let mut leases = Vec::new();
         for id in images {
             let (_, document, lease) = self.push_content(&id.to_string()).await?;
-            self.repository.put_manifest(&document.descriptor.digest.to_string(), &document).await?;
-            listed.push(document.descriptor);
+            documents.push(document);
             leases.push(lease);
         }
 
-        let bytes = Index::write(&listed)?;
-        let store = Arc::clone(self.store);
-        let index_bytes = bytes.clone();
-
-        // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
-        let store_index = move || {
-            let digest = Digest::sha256(&index_bytes);
-            let lease = store.lease([digest]);
-            store.put_document(&index_bytes)?;
-            Ok((digest, lease))
-        };
-
-        let (digest, _lease) = blocking("storing an index", store_index).await?;
-        let descriptor = Descriptor::new(MEDIA_INDEX, digest, bytes.len() as u64);
-        self.push_tag(tag, Document { bytes, descriptor }, images.first().copied().unwrap_or(digest)).await
+        let listed: Vec<Descriptor> = documents.iter().map(|document| document.descriptor.clone()).collect();
+        let index = Document::from_bytes(Index::write(&listed)?);
+        let id = images.first().copied().unwrap_or(index.descriptor.digest);
+        documents.push(index);
+        self.push_tag(tag, documents, id).await
     }
 
-    /// Pushes a locally stored index unchanged, together with the images of all its platforms.
+    /// Pushes a locally stored index, together with the images of all its platforms.
     async fn push_stored_index(&self, tag: &str, root: Digest) -> Result<()> {
         let store = Arc::clone(self.store);
         let text = tag.to_owned();
-        let (mut parts, id, _lease) = blocking("looking up an image", move || {
+        let (parts, id, _lease) = blocking("looking up an image", move || {
             let parts = store.manifest_tree(&root)?;
             let lease = store.lease(parts.iter().flat_map(ManifestNode::digests));
             Ok((parts, store.get(&text)?.id, lease))
         })
         .await?;
 
-        let document = |bytes: Vec<u8>, digest| {
-            let descriptor = Descriptor::new(&declared_media_type(&bytes), digest, bytes.len() as u64);
-            Document { bytes, descriptor }
-        };
-        let last = parts.pop().ok_or(Error::Internal("looking up an image"))?;
-
-        for ManifestNode { digest, bytes, references } in parts {
+        let mut documents = Vec::new();
+        for ManifestNode { bytes, references, .. } in parts {
             self.push_blobs(&references.layers, references.config.as_ref()).await?;
-            self.repository.put_manifest(&digest.to_string(), &document(bytes, digest)).await?;
+            documents.push(Document::from_bytes(bytes));
         }
-        self.push_tag(tag, document(last.bytes, root), id).await
+        self.push_tag(tag, documents, id).await
     }
 
-    /// Uploads the manifest or index under `tag`, and records its digest for the local image `id` if it has that tag.
-    /// The registry must already have everything that the document references.
-    async fn push_tag(&self, tag: &str, document: Document, id: Digest) -> Result<()> {
+    /// Uploads the last of `documents` as the tag `name`, after the others by digest. Returns the last one.
+    async fn put_manifests(&self, name: &str, documents: &[Document]) -> Result<Document> {
+        let (root, children) = documents.split_last().ok_or(Error::Internal("looking up an image"))?;
+        for child in children {
+            self.repository.put_manifest(&child.descriptor.digest.to_string(), child).await?;
+        }
+
+        self.repository.put_manifest(name, root).await?;
+        Ok(root.clone())
+    }
+
+    /// Like [`Push::put_manifests`], but tries Docker's schema 2 if the registry rejects the documents.
+    async fn put_in_accepted_format(&self, name: &str, documents: &[Document]) -> Result<Document> {
+        let rejection = match self.put_manifests(name, documents).await {
+            Err(error) if error.is_rejection() => error,
+            done => return done,
+        };
+
+        let Some(converted) = schema2::convert(documents) else { return Err(rejection) };
+        let root = self.put_manifests(name, &converted).await?;
+        let message = "The registry rejected the manifest, and accepted it as Docker schema 2";
+        self.reporter.emit(Event::Message(message.to_owned())).await;
+        Ok(root)
+    }
+
+    /// Stores a pushed manifest or index, as a pull does, so that other nodes can resolve its digest.
+    async fn store_document(&self, document: Document) -> Result<Lease> {
+        let store = Arc::clone(self.store);
+        blocking("storing a manifest", move || {
+            let lease = store.lease([document.descriptor.digest]);
+            if !store.has_blob(&document.descriptor.digest) {
+                store.put_document(&document.bytes)?;
+            }
+            Ok(lease)
+        })
+        .await
+    }
+
+    /// Uploads `documents`, the last one under `tag`, and records its digest for the local image `id` if it has that
+    /// tag. The registry must already have their blobs.
+    async fn push_tag(&self, tag: &str, documents: Vec<Document>, id: Digest) -> Result<()> {
         let name = tag.rsplit(':').next().unwrap_or_default();
-        let digest = document.descriptor.digest;
-        let size = document.descriptor.size;
-        self.repository.put_manifest(name, &document).await?;
+        let root = self.put_in_accepted_format(name, &documents).await?;
+        let digest = root.descriptor.digest;
+        let size = root.descriptor.size;
+        let _lease = self.store_document(root).await?;
+
         let store = Arc::clone(self.store);
         let reference = tag.parse::<Reference>()?;
 
@@ -275,14 +298,14 @@ impl Push<'_> {
                 continue;
             }
 
-            if let Some(wait) = retry::max_delay(upload.failures, &error) {
+            if let Some(wait) = retry::max_delay(upload.failures, self.repository.blob_attempts(), &error) {
                 let detail = Some(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil()));
                 let digest = blob.digest;
                 let state = LayerState::Retrying;
                 let total = blob.size;
                 self.reporter.emit(Event::Layer { digest, state, current: 0, total, detail }).await;
             }
-            retry::wait_before_retry(upload.failures, error).await?;
+            retry::wait_before_retry(upload.failures, self.repository.blob_attempts(), error).await?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
@@ -15,17 +16,20 @@ use image::store::TagInfo;
 use oci::Digest;
 use oci::manifest::{
     DOCUMENT_LIMIT, Descriptor, MEDIA_DOCKER_LIST, MEDIA_DOCKER_MANIFEST, MEDIA_INDEX, MEDIA_MANIFEST,
+    declared_media_type,
 };
 use oci::reference::{CLUSTER_DOMAIN, Reference};
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 use url::Url;
 
-use super::auth::Auth;
+use super::auth::{Auth, challenges, read_anonymously};
+use super::cache::ManifestCache;
+use super::egress::is_listed;
 use super::endpoint::{self, Endpoint, authority, join, resource};
-use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, timeout_message};
-use super::retry::with_retries;
-use super::{Credentials, Error, Result, range};
+use super::http::{HttpClient, HttpRequest, MAX_RESPONSE_BYTES, RedirectedTo, retry_after, timeout_message};
+use super::retry::{retry_up_to, with_retries};
+use super::{Credentials, Error, Result, backoff, range};
 use crate::body::{Body, empty};
 
 /// The accepted manifest media types, newest format first.
@@ -64,6 +68,11 @@ pub struct Repository {
     endpoint: Endpoint,
     base: OnceCell<Url>,
     auth: Auth,
+    /// The headers of the response to `/v2/`.
+    ping: OnceCell<HeaderMap>,
+    cache: Option<Arc<ManifestCache>>,
+    /// Whether a registry has responded before, so that a failure to connect is probably temporary.
+    was_reached: AtomicBool,
     reference: Reference,
     /// Whether the server is another node. Nodes hold images from all registries, so requests must name the registry.
     is_node: bool,
@@ -77,6 +86,14 @@ pub struct Document {
     /// The raw bytes, as received.
     pub bytes: Vec<u8>,
     pub descriptor: Descriptor,
+}
+
+impl Document {
+    /// Creates a document with the media type that `bytes` declares.
+    pub fn from_bytes(bytes: Vec<u8>) -> Document {
+        let descriptor = Descriptor::new(&declared_media_type(&bytes), Digest::sha256(&bytes), bytes.len() as u64);
+        Document { bytes, descriptor }
+    }
 }
 
 /// The result of starting a blob upload.
@@ -101,10 +118,24 @@ impl Repository {
         reference: Reference,
         credentials: Option<Credentials>,
     ) -> Repository {
-        let base = OnceCell::new();
-        let auth = Auth::new(credentials);
-        let is_unhealthy = AtomicBool::new(false);
-        Repository { http, endpoint, base, auth, reference, is_node: false, is_unhealthy }
+        Repository {
+            http,
+            endpoint,
+            base: OnceCell::new(),
+            auth: Auth::new(credentials),
+            ping: OnceCell::new(),
+            cache: None,
+            was_reached: AtomicBool::new(false),
+            reference,
+            is_node: false,
+            is_unhealthy: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes the client download only the manifests that `cache` lacks.
+    #[must_use]
+    pub fn with_cache(self, cache: Option<Arc<ManifestCache>>) -> Repository {
+        Repository { cache, ..self }
     }
 
     /// Creates a client for the repository on another node.
@@ -118,7 +149,24 @@ impl Repository {
     }
 
     pub fn is_mirror(&self) -> bool {
-        self.endpoint.mirror
+        self.endpoint.mirror && !self.is_node
+    }
+
+    /// Logs the failure of a mirror. Returns advice for the user if it failed because it gets no credentials.
+    pub fn report_mirror_failure(&self, error: &Error) -> Option<String> {
+        let mirror = self.host();
+        let is_denied = matches!(error, Error::Status { status: 401 | 403, .. });
+        let advice = (is_denied && !is_listed(&self.endpoint.base, &self.http.settings().trusted)).then(|| {
+            format!("the mirror {mirror} denied access; the daemon's --trusted-registry sends it your docker.io login")
+        });
+
+        tracing::warn!(%mirror, image = %self.reference, %error, advice = advice.as_deref(), "request to mirror failed, trying the next endpoint");
+        advice
+    }
+
+    /// Returns how often to try the transfer of a blob. A node gets fewer attempts, because other sources follow it.
+    pub fn blob_attempts(&self) -> u32 {
+        if self.is_node { backoff::MAX_ATTEMPTS } else { backoff::MAX_BLOB_ATTEMPTS }
     }
 
     /// Marks the server as unhealthy, so that other sources are used if there are any.
@@ -245,7 +293,7 @@ impl Repository {
         let mut call = HttpRequest::new(method, url.clone(), self.endpoint.insecure);
         let is_same_origin = base.origin() == url.origin();
         match is_same_origin {
-            true => call.authorization = self.auth.header(scope),
+            true => call.authorization = self.auth.header(&self.http, scope).await?,
             false => {
                 call.insecure = endpoint::may_be_insecure(url, &self.http.settings().insecure);
                 call.public_only = self.http.check_redirect(&base, url, false).await?;
@@ -254,7 +302,7 @@ impl Repository {
         Ok((call, is_same_origin))
     }
 
-    /// Sends a request without a body. On a 401 response, authenticates and retries once.
+    /// Sends a request without a body.
     async fn request(
         &self,
         method: Method,
@@ -262,28 +310,125 @@ impl Repository {
         scope: &str,
         headers: &[(HeaderName, String)],
     ) -> Result<Response<Incoming>> {
+        // Boxing keeps the futures of all callers small.
+        let sent = self.exchange(method, url, scope, headers, None).boxed().await;
+        self.track_connection(sent)
+    }
+
+    /// Makes a failure to connect retryable once a registry has responded.
+    fn track_connection(&self, sent: Result<Response<Incoming>>) -> Result<Response<Incoming>> {
+        let was_reached = self.was_reached.fetch_or(sent.is_ok() && !self.is_node, Ordering::Relaxed);
+        if was_reached { sent.map_err(Error::during_transfer) } else { sent }
+    }
+
+    /// Sends a request, and repeats it if the registry or the target of a redirect needs authentication.
+    async fn exchange(
+        &self,
+        method: Method,
+        url: &Url,
+        scope: &str,
+        headers: &[(HeaderName, String)],
+        body: Option<&[u8]>,
+    ) -> Result<Response<Incoming>> {
         let (mut call, is_same_origin) = self.build_request(method, url, scope).await?;
         call.headers = headers.to_vec();
-        let response = self.http.get(&call).await?;
-        if response.status() != StatusCode::UNAUTHORIZED || !is_same_origin {
+        let mut response = self.send(&call, body).await?;
+        if self.is_node || !is_same_origin {
             return Ok(response);
         }
 
-        match self.auth.authorize(&self.http, url, response.headers(), scope).await? {
-            None => Ok(response),
-            Some(header) => {
-                call.authorization = Some(header);
-                self.http.get(&call).await
+        if response.status().is_client_error() && response.extensions().get::<RedirectedTo>().is_none() {
+            let header = self.reauthorize(&call, response.status(), response.headers(), scope).await?;
+            // Repeating a rejected password could lock the account.
+            if header.is_some() && header != call.authorization {
+                call.authorization = header;
+                response = self.send(&call, body).await?;
             }
+        }
+
+        let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
+        let target = response.extensions().get::<RedirectedTo>().filter(|_| is_challenge).cloned();
+        let Some(target) = target else { return Ok(response) };
+        Ok(read_anonymously(&self.http, target, scope).await?.unwrap_or(response))
+    }
+
+    async fn send(&self, call: &HttpRequest, body: Option<&[u8]>) -> Result<Response<Incoming>> {
+        match body {
+            Some(body) => self.http.post(call, body.to_vec()).await,
+            None => self.http.get(call).await,
         }
     }
 
-    /// Fetches a manifest or index by tag or digest, and verifies its digest.
+    /// Returns an `Authorization` header with which a refused request may succeed.
+    async fn reauthorize(
+        &self,
+        call: &HttpRequest,
+        status: StatusCode,
+        headers: &HeaderMap,
+        scope: &str,
+    ) -> Result<Option<String>> {
+        if status == StatusCode::UNAUTHORIZED && !challenges(headers).is_empty() {
+            return self.auth.authorize(&self.http, &call.url, headers, scope).await;
+        }
+        if call.authorization.is_some() {
+            return Ok(None);
+        }
+
+        // dockerd reads the challenge only from `/v2/`, so some registries send it nowhere else (containerd#3291).
+        let ping = HttpRequest::new(Method::GET, join(&self.base().await?, "v2/")?, call.insecure);
+        let fetch = || async { self.http.get(&ping).await.map(|response| response.into_parts().0.headers) };
+        let Ok(headers) = self.ping.get_or_try_init(fetch).await else { return Ok(None) };
+        self.auth.authorize(&self.http, &ping.url, headers, scope).await
+    }
+
+    /// Returns a manifest or index by tag or digest. The registry is always asked, but a document that the node has is
+    /// not downloaded again.
     pub async fn manifest(&self, name: &str) -> Result<Document> {
+        let Some(cache) = &self.cache else { return self.download_manifest(name).await };
+        if let Some(bytes) = self.cached_manifest(cache, name).await? {
+            return Ok(Document::from_bytes(bytes));
+        }
+
+        let document = self.download_manifest(name).await?;
+        cache.insert(&document.bytes);
+        Ok(document)
+    }
+
+    /// Returns the cached document that the registry serves as `name`, according to a HEAD request.
+    async fn cached_manifest(&self, cache: &ManifestCache, name: &str) -> Result<Option<Vec<u8>>> {
+        let pinned = name.parse::<Digest>().ok();
+        if let Some(digest) = pinned
+            && cache.get(digest).await.is_none()
+        {
+            return Ok(None);
+        }
+
         let url = self.url(&format!("manifests/{name}")).await?;
-        let accept: Vec<(HeaderName, String)> = vec![(ACCEPT, MANIFEST_TYPES.join(", "))];
+        let (head, _) = with_retries(|| self.request_manifest(Method::HEAD, &url)).await?.into_parts();
+        if head.status != StatusCode::OK {
+            // Some registries do not support HEAD, and only the response to GET has an error message.
+            if let Some(wait) = retry_after(&head.headers).filter(|wait| *wait <= backoff::RETRY_AFTER_MAX) {
+                tokio::time::sleep(wait).await;
+            }
+            return Ok(None);
+        }
+
+        let digest = pinned.or_else(|| header_text(&head.headers, &DIGEST_HEADER)?.parse().ok());
+        let Some(digest) = digest else { return Ok(None) };
+        Ok(cache.get(digest).await)
+    }
+
+    async fn request_manifest(&self, method: Method, url: &Url) -> Result<Response<Incoming>> {
+        // Some registries do not split a list of types (containerd#5632).
+        let accept = MANIFEST_TYPES.map(|media_type| (ACCEPT, media_type.to_owned()));
+        self.request(method, url, &self.scope(Access::Pull), &accept).await
+    }
+
+    /// Downloads a manifest or index, and verifies its digest.
+    async fn download_manifest(&self, name: &str) -> Result<Document> {
+        let url = self.url(&format!("manifests/{name}")).await?;
         with_retries(|| async {
-            let response = self.request(Method::GET, &url, &self.scope(Access::Pull), &accept).await?;
+            let response = self.request_manifest(Method::GET, &url).await?;
             if response.status() != StatusCode::OK {
                 return Err(self.http.status_error("GET", &url, response).await);
             }
@@ -318,7 +463,7 @@ impl Repository {
             return Err(oci::Error::TooLarge { what, actual: descriptor.size, limit: DOCUMENT_LIMIT }.into());
         }
 
-        with_retries(|| async {
+        retry_up_to(self.blob_attempts(), || async {
             let response = self.request(Method::GET, &url, &self.scope(Access::Pull), &[]).await?;
             if response.status() != StatusCode::OK {
                 return Err(self.http.status_error("GET", &url, response).await);
@@ -396,11 +541,12 @@ impl Repository {
     /// Returns whether the repository has the blob.
     pub async fn has_blob(&self, digest: &Digest) -> Result<bool> {
         let url = self.url(&format!("blobs/{digest}")).await?;
-        with_retries(|| async {
+        retry_up_to(self.blob_attempts(), || async {
             let response = self.request(Method::HEAD, &url, &self.scope(Access::Push), &[]).await?;
             match response.status() {
                 StatusCode::OK => Ok(true),
-                StatusCode::NOT_FOUND => Ok(false),
+                // An account may be able to push but not read, and a blob store may sign its URLs only for GET.
+                StatusCode::NOT_FOUND | StatusCode::FORBIDDEN | StatusCode::METHOD_NOT_ALLOWED => Ok(false),
                 _ => Err(self.http.status_error("HEAD", &url, response).await),
             }
         })
@@ -416,7 +562,9 @@ impl Repository {
             scope = format!("{scope} repository:{from}:pull");
         }
 
-        with_retries(|| async {
+        // An upload follows a failed mount.
+        let attempts = if from.is_some() { 1 } else { self.blob_attempts() };
+        retry_up_to(attempts, || async {
             let response = self.request(Method::POST, &url, &scope, &[(CONTENT_LENGTH, "0".to_owned())]).await?;
             match response.status() {
                 StatusCode::CREATED => Ok(Upload::Mounted),
@@ -458,15 +606,8 @@ impl Repository {
     pub async fn put_blob(&self, to: &Url, blob: &Descriptor, offset: u64, body: Body) -> Result<()> {
         let mut url = to.clone();
         url.query_pairs_mut().append_pair("digest", &blob.digest.to_string());
-        let scope = self.scope(Access::Push);
-        let (mut call, is_same_origin) = self.build_request(Method::GET, to, &scope).await?;
-        if is_same_origin && self.auth.is_expired(&scope) {
-            // The body can be sent only once, so renew the expired token with a bodiless request first.
-            let challenge = self.http.get(&call).await?;
-            call.authorization = self.auth.authorize(&self.http, to, challenge.headers(), &scope).await?;
-        }
-
-        (call.method, call.url) = (Method::PUT, url.clone());
+        let built = self.build_request(Method::PUT, &url, &self.scope(Access::Push)).await;
+        let (mut call, _) = built.map_err(Error::during_transfer)?;
         call = call
             .header(CONTENT_TYPE, "application/octet-stream")
             .header(CONTENT_LENGTH, (blob.size - offset).to_string());
@@ -474,9 +615,9 @@ impl Repository {
             call = call.header(CONTENT_RANGE, format!("{offset}-{}", blob.size - 1));
         }
 
-        let response = self.http.send(&call, body).await?;
+        let response = self.track_connection(self.http.send(&call, body).await)?;
         match response.status() {
-            StatusCode::CREATED | StatusCode::NO_CONTENT => Ok(()),
+            status if status.is_success() => Ok(()),
             _ => Err(self.http.status_error("PUT", &url, response).await),
         }
     }
@@ -484,21 +625,13 @@ impl Repository {
     /// Uploads a manifest under a tag or digest.
     pub async fn put_manifest(&self, name: &str, document: &Document) -> Result<()> {
         let url = self.url(&format!("manifests/{name}")).await?;
+        let scope = self.scope(Access::Push);
+        let headers = [(CONTENT_TYPE, document.descriptor.media_type.clone())];
         with_retries(|| async {
-            let mut call = HttpRequest::new(Method::PUT, url.clone(), self.endpoint.insecure);
-            call = call.header(CONTENT_TYPE, document.descriptor.media_type.clone());
-            call.authorization = self.auth.header(&self.scope(Access::Push));
-            let mut response = self.http.post(&call, document.bytes.clone()).await?;
-            if response.status() == StatusCode::UNAUTHORIZED
-                && let Some(header) =
-                    self.auth.authorize(&self.http, &url, response.headers(), &self.scope(Access::Push)).await?
-            {
-                call.authorization = Some(header);
-                response = self.http.post(&call, document.bytes.clone()).await?;
-            }
-
+            let put = self.exchange(Method::PUT, &url, &scope, &headers, Some(document.bytes.as_slice()));
+            let response = self.track_connection(put.boxed().await)?;
             match response.status() {
-                StatusCode::CREATED | StatusCode::OK | StatusCode::ACCEPTED => Ok(()),
+                status if status.is_success() => Ok(()),
                 _ => Err(self.http.status_error("PUT", &url, response).await),
             }
         })
@@ -597,6 +730,7 @@ mod tests {
             mirrors: Vec::new(),
             insecure: Vec::new(),
             for_deployers: Vec::new(),
+            trusted: Vec::new(),
             certificates: Vec::new(),
             timeout: Duration::from_secs(1),
             proxies: Proxies::default(),

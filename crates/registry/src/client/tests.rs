@@ -127,6 +127,7 @@ fn settings() -> Settings {
         mirrors: Vec::new(),
         insecure: Vec::new(),
         for_deployers: Vec::new(),
+        trusted: Vec::new(),
         certificates: Vec::new(),
         timeout: Duration::from_secs(20),
         proxies: Proxies::default(),
@@ -187,6 +188,21 @@ async fn pull_falls_back_to_next_node() {
         pull(&sources).await.unwrap_or_else(|error| panic!("{fault:?}: {error}"));
         assert_eq!(store.get("r.example/app:1").unwrap().id, Digest::sha256(&image.config));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn image_that_is_never_pulled_costs_one_manifest_download() {
+    let image = image();
+    let server = scripted::Server::start(move |request| scripted::content(&image, request));
+    let registries = Registries::new(settings()).with_stored_manifests(|_| None);
+    let remote = RemoteRef { reference: format!("{}/app:1", server.address).parse().unwrap(), credentials: None };
+
+    let digest = registries.resolve(&remote.reference, None).await.unwrap().digest;
+    assert_eq!(registries.describe(&remote).await.unwrap().0.digest, digest);
+    assert_eq!(registries.remote_image(&remote, &Platform::host()).await.unwrap().digest, digest);
+
+    let requests = server.requests().into_iter().filter(|request| request.target.contains("/manifests/"));
+    assert_eq!(requests.map(|request| request.method).collect::<Vec<_>>(), ["HEAD", "GET", "HEAD", "HEAD"]);
 }
 
 /// If a forged layer were accepted under this diff ID, all later pulls would use it in place of the real one.

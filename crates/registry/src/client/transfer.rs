@@ -256,11 +256,11 @@ async fn stream(
             continue;
         }
 
-        if let Some(wait) = retry::max_delay(failures, &error) {
+        if let Some(wait) = retry::max_delay(failures, repository.blob_attempts(), &error) {
             state_channel
                 .send_replace(TransferState::Retrying(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil())));
         }
-        retry::wait_before_retry(failures, error).await?;
+        retry::wait_before_retry(failures, repository.blob_attempts(), error).await?;
     }
     Err(Error::no_source_for_layer(&layer.digest))
 }

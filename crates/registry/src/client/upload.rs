@@ -6,9 +6,8 @@ use url::Url;
 use super::repository::{Repository, Upload};
 use super::{Error, Result};
 
-/// Limit on failed attempts. Below it, an upload whose resume is rejected restarts from the beginning. At the limit,
-/// the rejection is a final error.
-const RESTARTS_MAX: u32 = 3;
+/// Maximum number of times that a rejected upload restarts from the beginning.
+const RESTARTS_MAX: u32 = 2;
 
 /// The state of one blob upload across attempts.
 pub struct BlobUpload<'a> {
@@ -21,12 +20,13 @@ pub struct BlobUpload<'a> {
     last_url: Option<Url>,
     /// Number of failed attempts.
     pub failures: u32,
+    restarts: u32,
 }
 
 impl<'a> BlobUpload<'a> {
     /// Creates an upload that has not started yet.
     pub fn new(to: &'a Repository, blob: &'a Descriptor) -> BlobUpload<'a> {
-        BlobUpload { to, blob, initial_url: None, last_url: None, failures: 0 }
+        BlobUpload { to, blob, initial_url: None, last_url: None, failures: 0, restarts: 0 }
     }
 
     /// Tries to mount the blob from each of `repositories` in the same registry, and returns the repository it was
@@ -50,10 +50,7 @@ impl<'a> BlobUpload<'a> {
     /// Returns the upload URL and the offset to send from, or `None` if the registry already has the whole blob.
     pub async fn resume_point(&mut self) -> Result<Option<(Url, u64)>> {
         if let Some(first) = self.initial_url.take() {
-            // The status query also obtains a token for the upload, because the mount request used a token with a
-            // different scope.
-            let position = self.to.upload_status(&first, self.blob.size).await;
-            return Ok(Some(position.unwrap_or((first, 0))));
+            return Ok(Some((first, 0)));
         }
 
         if let Some(started) = &self.last_url {
@@ -73,10 +70,12 @@ impl<'a> BlobUpload<'a> {
     }
 
     /// Records a failed attempt that started at byte `offset`. Returns true if the upload should restart immediately
-    /// from the beginning, which is needed for registries that do not support resuming.
+    /// from the beginning, which is needed for registries that do not support resuming or have lost the session.
     pub fn record_failure(&mut self, to: Url, offset: u64, error: &Error) -> bool {
         self.failures += 1;
-        let should_restart = offset > 0 && !error.is_transient() && self.failures < RESTARTS_MAX;
+        let is_lost = matches!(error, Error::Status { status: 404, .. });
+        let should_restart = (offset > 0 || is_lost) && !error.is_transient() && self.restarts < RESTARTS_MAX;
+        self.restarts += u32::from(should_restart);
         self.last_url = Some(to).filter(|_| !should_restart);
         should_restart
     }

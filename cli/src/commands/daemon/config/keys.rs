@@ -84,6 +84,7 @@ pub const KEYS: &[Key] = &[
     key("tlscert", "tlscert", Shape::Path),
     key("tlskey", "tlskey", Shape::Path),
     key("tlsverify", "tlsverify", Shape::Bool),
+    key("trusted-registries", "trusted-registry", Shape::Texts),
     key("user-databases", "user-databases", Shape::Path),
     key("userns-remap", "userns-remap", Shape::Text),
 ];

@@ -14,6 +14,7 @@ use super::scripted::{Request, Server, content, json, response};
 use super::{Image, image, reporter, settings};
 use crate::body::empty;
 use crate::client::auth::Auth;
+use crate::client::endpoint::DOWNGRADE;
 use crate::client::http::HttpClient;
 use crate::client::repository::Upload;
 use crate::client::{CopyEndpoint, Credentials, Error, InsecureRegistry, PullRequest, Registries, RemoteRef, Settings};
@@ -114,7 +115,7 @@ async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn challenge_from_redirect_target_is_ignored() {
+async fn challenge_from_redirect_target_gets_no_credentials() {
     let thief = token_service();
     let realm = thief.address;
     let target = Server::start(move |_| challenge(realm));
@@ -142,8 +143,13 @@ async fn challenge_from_redirect_target_is_ignored() {
         }
     }
 
-    assert_anonymous(&target);
-    assert!(thief.requests().is_empty());
+    // The target receives only the anonymous token.
+    assert_anonymous(&thief);
+    assert!(thief.requests().iter().all(|request| !request.target.contains("account=")));
+    for request in target.requests() {
+        assert!(matches!(request.authorization.as_deref(), None | Some("Bearer TOKEN")), "{request:?}");
+        assert_eq!(request.body, "");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -178,7 +184,7 @@ async fn https_registry_cannot_use_plain_http_token_service() {
     };
 
     let error = answer("https://10.0.0.2/v2/", tokens.address.to_string()).await.unwrap_err();
-    assert!(matches!(error, Error::Redirect { reason: "it downgrades from https to http", .. }), "{error}");
+    assert!(matches!(error, Error::Redirect { reason: DOWNGRADE, .. }), "{error}");
     let error = answer("https://10.0.0.1/v2/", "tokens.invalid".into()).await.unwrap_err();
     assert!(matches!(error, Error::PlainRealm { .. }), "{error}");
     assert!(tokens.requests().is_empty());
@@ -263,6 +269,16 @@ async fn mirror_and_its_token_service_get_no_upstream_credentials() {
     pull(Settings { mirrors, ..settings() }, place).await.unwrap();
     assert_anonymous(&tokens);
     assert!(mirror.requests().iter().all(|request| request.authorization != password().basic()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trusted_mirror_gets_the_upstream_credentials() {
+    let image = image();
+    let mirror = private(move |request| content(&image, request));
+    let mirrors = vec![Url::parse(&format!("http://{}/", mirror.address)).unwrap()];
+    let trusted = vec![mirror.address.to_string()];
+    let place = RemoteRef { reference: "app:1".parse().unwrap(), credentials: Some(password()) };
+    pull(Settings { mirrors, trusted, ..settings() }, place).await.unwrap();
 }
 
 /// Both repositories have the same path, so a token cache that is keyed by scope alone would mix them up.

@@ -15,6 +15,7 @@ use super::scripted::{Server, content};
 use super::{image, reporter, settings};
 use crate::client::egress::Egress;
 use crate::client::endpoint::{endpoints, parse_mirror};
+use crate::client::http::{HttpClient, HttpRequest};
 use crate::client::{Error, NodeNetwork, PullRequest, Refusal, Registries, Requester, Result, Settings};
 
 /// A node with the address 192.0.2.1, on which a deployer publishes port 5000.
@@ -112,6 +113,35 @@ async fn deployer_uses_only_listed_local_servers() {
     let mirror = parse_mirror(&format!("http://{registry}")).unwrap();
     mirrored.set_endpoints(vec![mirror], Vec::new(), vec![realm.to_string()]);
     resolve(&mirrored, "docker.io").await.unwrap();
+}
+
+#[tokio::test]
+async fn redirect_target_cannot_direct_a_deployer_to_a_listed_server() {
+    let tokens = token_service();
+    let realm = Url::parse(&format!("http://{}/token", tokens.address)).unwrap();
+    let call = HttpRequest::new(http::Method::GET, realm, true);
+    let egress = Egress { requester: shop(), network: None, allowed: vec![tokens.address.to_string()] };
+    let client = HttpClient::new(Arc::new(settings()), egress);
+    client.get(&call).await.unwrap();
+
+    let target = Url::parse("https://other.test/").unwrap();
+    assert_refused(client.for_redirect_target(&target).get(&call).await, Refusal::Internal);
+}
+
+#[tokio::test]
+async fn trusted_registry_may_name_private_addresses_but_not_metadata() {
+    let trusted = vec!["192.0.2.7".to_owned()];
+    let client = HttpClient::new(Arc::new(Settings { trusted, ..settings() }), Egress::default());
+    let url = |host: &str| Url::parse(&format!("https://{host}/")).unwrap();
+
+    for private in [url("10.0.0.1"), url("localhost")] {
+        assert!(!client.check_redirect(&url("192.0.2.7"), &private, false).await.unwrap());
+        for (from, after_public_server) in [("192.0.2.8", false), ("192.0.2.7", true)] {
+            let error = client.check_redirect(&url(from), &private, after_public_server).await.unwrap_err();
+            assert!(error.to_string().contains("--trusted-registry"), "{error}");
+        }
+    }
+    assert_refused(client.check_redirect(&url("192.0.2.7"), &url("169.254.169.254"), false).await, Refusal::Metadata);
 }
 
 #[test]

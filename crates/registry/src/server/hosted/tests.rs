@@ -32,6 +32,7 @@ fn registries() -> Registries {
         mirrors: Vec::new(),
         insecure: Vec::new(),
         for_deployers: Vec::new(),
+        trusted: Vec::new(),
         certificates: Vec::new(),
         timeout: Duration::from_secs(5),
         proxies: Proxies::default(),
