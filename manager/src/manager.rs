@@ -53,7 +53,7 @@ pub struct ManagerConfig {
     /// The client for an external CA.
     pub signers: OptionalSigner,
     /// Creates the HTTPS client for an ACME server.
-    pub acme: Option<certificates::Connect>,
+    pub acme: Option<Arc<dyn certificates::Connect>>,
     /// Whether this manager, as the leader, only performs removals (ADR 91).
     pub safe_mode: bool,
 }

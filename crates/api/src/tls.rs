@@ -280,7 +280,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 format!("the daemon's certificate is for another name ({reason}): connect with a name that the certificate lists")
             }
-            other => format!("the daemon's certificate was rejected: {other}"),
+            _ => format!("the daemon's certificate was rejected: {}", sys::tls::describe(error)),
         },
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
@@ -303,7 +303,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
             }
         },
         rustls::Error::InvalidMessage(_) => "the server does not support TLS".into(),
-        other => other.to_string(),
+        other => sys::tls::describe(other),
     }
 }
 

@@ -138,6 +138,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         addresses,
         feature_level,
         safe_mode,
+        proxies: agent.node().image_sources.registries().settings().proxies.clone(),
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));

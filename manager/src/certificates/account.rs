@@ -43,8 +43,8 @@ pub(super) async fn open(context: &Context, settings: &AcmeSettings) -> Result<A
 }
 
 async fn builder(context: &Context, ca: String) -> Result<AccountBuilder, Failure> {
-    let connect = context.connect.ok_or_else(|| Failure::unavailable("this manager has no HTTPS client"))?;
-    let transport = tokio::task::spawn_blocking(move || connect(&ca)).await;
+    let connector = context.connect.clone().ok_or_else(|| Failure::unavailable("this manager has no HTTPS client"))?;
+    let transport = tokio::task::spawn_blocking(move || connector.connect(&ca)).await;
     let transport = transport.unwrap_or_else(|error| Err(error.to_string())).map_err(Failure::unavailable)?;
     Ok(Account::builder_with_http(Box::new(Client(transport))))
 }

@@ -23,8 +23,11 @@ pub trait Transport: Send + Sync {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String>;
 }
 
-/// Creates a client that trusts the system's CAs and those in the given PEM text. It may block.
-pub type Connect = fn(&str) -> Result<Arc<dyn Transport>, String>;
+/// A source of HTTPS clients.
+pub trait Connect: std::fmt::Debug + Send + Sync {
+    /// Creates a client that trusts the system's CAs and those in `ca` (PEM). It may block.
+    fn connect(&self, ca: &str) -> Result<Arc<dyn Transport>, String>;
+}
 
 pub struct Client(pub Arc<dyn Transport>);
 

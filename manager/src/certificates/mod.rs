@@ -44,13 +44,13 @@ const STORE_RETRY: Duration = Duration::from_secs(2);
 struct Context {
     store: Arc<Store>,
     acks: Arc<AckTracker>,
-    connect: Option<Connect>,
+    connect: Option<Arc<dyn Connect>>,
     /// Keeps concurrent orders from registering an account each.
     registration: tokio::sync::Mutex<()>,
 }
 
 /// Manages certificates whenever this manager is the leader. Returns when Raft stops.
-pub(crate) async fn run(store: Arc<Store>, acks: Arc<AckTracker>, connect: Option<Connect>) {
+pub(crate) async fn run(store: Arc<Store>, acks: Arc<AckTracker>, connect: Option<Arc<dyn Connect>>) {
     let mut leadership = store.leadership();
     let context = Arc::new(Context { store, acks, connect, registration: Default::default() });
     loop {

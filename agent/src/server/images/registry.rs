@@ -134,12 +134,13 @@ pub async fn get_registries(
     _: wire::GetRegistriesRequest,
 ) -> Result<wire::GetRegistriesResponse, Status> {
     let settings = service.registries().settings();
+    let proxies = settings.proxies.masked();
     Ok(wire::GetRegistriesResponse {
         mirrors: settings.mirrors.iter().map(ToString::to_string).collect(),
         insecure: settings.insecure.iter().map(ToString::to_string).collect(),
-        http_proxy: registry::masked_proxy_env("HTTP_PROXY"),
-        https_proxy: registry::masked_proxy_env("HTTPS_PROXY"),
-        no_proxy: registry::masked_proxy_env("NO_PROXY"),
+        http_proxy: proxies.http,
+        https_proxy: proxies.https,
+        no_proxy: proxies.no_proxy,
     })
 }
 

@@ -33,6 +33,15 @@ pub struct RegistryArgs {
     /// Seconds to wait for data from a registry before timing out
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_SECS, value_parser = clap::value_parser!(u64).range(1..=3600))]
     registry_timeout: u64,
+    /// Proxy for the daemon's HTTP requests [default: $HTTP_PROXY]
+    #[arg(long, value_name = "URL")]
+    http_proxy: Option<String>,
+    /// Proxy for the daemon's HTTPS requests [default: $HTTPS_PROXY]
+    #[arg(long, value_name = "URL")]
+    https_proxy: Option<String>,
+    /// Comma-separated hosts, domains and subnets to reach without a proxy [default: $NO_PROXY]
+    #[arg(long, value_name = "LIST")]
+    no_proxy: Option<String>,
 }
 
 impl RegistryArgs {
@@ -62,8 +71,18 @@ impl RegistryArgs {
             trusted: trusted.collect::<Result<_>>()?,
             certificates: self.registry_certs.clone(),
             timeout: Duration::from_secs(self.registry_timeout),
-            proxies: Proxies::from_environment(),
+            proxies: self.proxies(),
         })
+    }
+
+    fn proxies(&self) -> Proxies {
+        let inherited = Proxies::from_environment();
+        let given = |flag: &Option<String>| flag.clone().filter(|value| !value.is_empty());
+        Proxies {
+            http: given(&self.http_proxy).unwrap_or(inherited.http),
+            https: given(&self.https_proxy).unwrap_or(inherited.https),
+            no_proxy: given(&self.no_proxy).unwrap_or(inherited.no_proxy),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response};
-use manager::certificates::Transport;
+use manager::certificates::{Connect, Transport};
 use registry::{Proxies, WebClient};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,8 +20,13 @@ impl Transport for AcmeTransport {
     }
 }
 
-/// Creates a client that uses the daemon's proxy settings. See [`manager::certificates::Connect`].
-pub fn connect(ca: &str) -> Result<Arc<dyn Transport>, String> {
-    let client = WebClient::new(ca, Proxies::from_environment()).map_err(|error| error.to_string())?;
-    Ok(Arc::new(AcmeTransport(client)))
+/// Creates clients that use the daemon's proxy settings.
+#[derive(Debug)]
+pub struct Connector(pub Proxies);
+
+impl Connect for Connector {
+    fn connect(&self, ca: &str) -> Result<Arc<dyn Transport>, String> {
+        let client = WebClient::new(ca, self.0.clone()).map_err(|error| error.to_string())?;
+        Ok(Arc::new(AcmeTransport(client)))
+    }
 }

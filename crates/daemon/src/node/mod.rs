@@ -102,6 +102,8 @@ pub struct NodeConfig {
     pub feature_level: u32,
     /// Whether the daemon only serves the API and performs removals (ADR 91).
     pub safe_mode: bool,
+    /// The proxies for requests to an ACME server.
+    pub proxies: registry::Proxies,
 }
 
 /// This node's cluster membership, and the manager and listener that it runs.
@@ -114,6 +116,7 @@ pub struct ClusterNode {
     /// The highest feature level that this node's manager supports.
     feature_level: u32,
     safe_mode: bool,
+    proxies: registry::Proxies,
     files: StateFiles,
     /// The node's private key, cached after it is first loaded.
     key: parking_lot::Mutex<Option<NodeKey>>,
@@ -177,6 +180,7 @@ impl ClusterNode {
             addresses: flags,
             feature_level,
             safe_mode,
+            proxies,
         } = config;
 
         let Channels { managers, status } = channels;
@@ -193,6 +197,7 @@ impl ClusterNode {
             flags,
             feature_level,
             safe_mode,
+            proxies,
             files,
             key: parking_lot::Mutex::default(),
             membership: watch::channel(membership.clone().map(Arc::new)).0,
@@ -338,7 +343,7 @@ impl ClusterNode {
             joins: membership.map(|membership| membership.cluster),
             unlock,
             signers: self.signers(None),
-            acme: Some(acme::connect),
+            acme: Some(Arc::new(acme::Connector(self.proxies.clone()))),
             safe_mode: self.safe_mode,
         };
         Manager::start(config).await

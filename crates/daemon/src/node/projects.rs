@@ -1,5 +1,6 @@
 //! The project manager: a manager of one node, which keeps the node's Compose projects while it is in a swarm (ADR 85).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use manager::raft::PeerConfig;
@@ -61,7 +62,7 @@ impl ClusterNode {
             joins: None,
             unlock: None,
             signers: None,
-            acme: Some(acme::connect),
+            acme: Some(Arc::new(acme::Connector(self.proxies.clone()))),
             safe_mode: self.safe_mode,
         };
         let manager = Manager::start(config).await.map_err(failed("read its projects"))?;

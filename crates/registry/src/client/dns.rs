@@ -5,21 +5,23 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use hickory_resolver::TokioResolver;
 use hyper_util::client::legacy::connect::dns::Name;
+use model::IpSubnet;
 use tokio::sync::OnceCell;
 use tower_service::Service;
 
 use super::egress::destination;
+use super::name_service::{NameServers, local_addresses};
 
-/// A DNS resolver that uses `/etc/hosts` and the servers in `/etc/resolv.conf`. Both files are read on the first
-/// lookup.
+/// A resolver for one operation. It reads `/etc/hosts` for each lookup, and `/etc/resolv.conf` for the first query.
 #[derive(Clone, Default)]
 pub struct DnsResolver {
-    resolver: Arc<OnceCell<TokioResolver>>,
+    servers: Arc<OnceCell<NameServers>>,
+    /// A name that is insecure because of its addresses, and those addresses.
+    insecure: Arc<OnceLock<(String, Vec<IpAddr>)>>,
     /// Whether to reject hosts that resolve to a private address.
     public_only: bool,
 }
@@ -43,22 +45,49 @@ impl DnsResolver {
 
     /// Resolves a host name to its addresses.
     pub async fn resolve(self, host: String) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-        let is_private = |addresses: &[SocketAddr]| addresses.iter().any(|address| is_private(address.ip()));
-        let rejected =
-            || io::Error::other(format!("cannot follow the redirect to {host}: it resolves to a private address"));
-
-        // RFC 6761 reserves `localhost` for the loopback addresses, so no DNS query is needed.
-        if host == "localhost" || host.ends_with(".localhost") {
-            let loopback =
-                vec![SocketAddr::from(([127, 0, 0, 1], 0)), SocketAddr::from(([0u16, 0, 0, 0, 0, 0, 0, 1], 0))];
-            return if self.public_only { Err(rejected()) } else { Ok(loopback.into_iter()) };
+        let found = self.addresses(&host).await?;
+        if self.public_only && found.iter().copied().any(is_private) {
+            let reason = format!("cannot follow the redirect to {host}: it resolves to a private address");
+            return Err(io::Error::other(reason));
         }
 
-        let failed = |error: hickory_resolver::net::NetError| io::Error::other(format!("lookup {host}: {error}"));
-        let resolver = self.resolver.get_or_try_init(|| async { TokioResolver::builder_tokio()?.build() });
-        let found = resolver.await.map_err(failed)?.lookup_ip(host.as_str()).await.map_err(failed)?;
-        let found: Vec<SocketAddr> = found.iter().map(|ip| SocketAddr::new(ip, 0)).collect();
-        if self.public_only && is_private(&found) { Err(rejected()) } else { Ok(found.into_iter()) }
+        let found: Vec<SocketAddr> = found.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect();
+        Ok(found.into_iter())
+    }
+
+    async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        if let Some((name, addresses)) = self.insecure.get()
+            && name == host
+        {
+            return Ok(addresses.clone());
+        }
+
+        let local = local_addresses(host).await;
+        if !local.is_empty() {
+            return Ok(local);
+        }
+        self.servers.get_or_try_init(NameServers::read).await?.lookup(host).await
+    }
+
+    /// Marks `host` as insecure if it has an address on loopback or in one of `ranges`. From then on, it resolves only
+    /// to such addresses, so that a second answer cannot lead an unverified connection elsewhere.
+    pub async fn mark_if_insecure(&self, host: &str, ranges: &[IpSubnet]) {
+        // Unless the admin has listed a range, a name server cannot turn verification off.
+        let mut found = if ranges.is_empty() {
+            local_addresses(host).await
+        } else {
+            self.addresses(host).await.unwrap_or_default()
+        };
+
+        found.retain(|&address| address.is_loopback() || ranges.iter().any(|range| range.contains(address)));
+        if !found.is_empty() {
+            self.insecure.get_or_init(|| (host.to_owned(), found));
+        }
+    }
+
+    /// Returns whether [`Self::mark_if_insecure`] has marked `host`.
+    pub fn is_insecure(&self, host: &str) -> bool {
+        self.insecure.get().is_some_and(|(name, _)| name == host)
     }
 }
 
@@ -69,7 +98,7 @@ impl DnsResolver {
 pub async fn lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     match host.parse() {
         Ok(address) => Ok(vec![address]),
-        Err(_) => Ok(DnsResolver::default().resolve(host.to_owned()).await?.map(|address| address.ip()).collect()),
+        Err(_) => DnsResolver::default().addresses(host).await,
     }
 }
 
@@ -108,6 +137,17 @@ impl Service<Name> for FixedAddresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_name_with_an_insecure_address_is_marked() {
+        let resolver = DnsResolver::default();
+        resolver.mark_if_insecure("r.invalid", &[]).await;
+        resolver.mark_if_insecure("r.localhost", &[]).await;
+
+        assert!(resolver.is_insecure("r.localhost"));
+        assert!(!resolver.is_insecure("r.invalid"));
+        assert!(resolver.with_public_only(true).resolve("r.localhost".into()).await.is_err());
+    }
 
     #[tokio::test]
     async fn public_only_resolver_rejects_private_addresses() {

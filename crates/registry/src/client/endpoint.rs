@@ -41,12 +41,13 @@ impl std::fmt::Display for InsecureRegistry {
 }
 
 impl InsecureRegistry {
-    /// Parses `host[:port]` or `ADDRESS/PREFIX`.
+    /// Parses `host[:port]` or `ADDRESS/PREFIX`. As in Docker, a leading `http://` or `https://` is ignored.
     ///
     /// # Errors
     /// Returns [`Error::InvalidSetting`] if `text` is neither.
     pub fn parse(text: &str) -> Result<InsecureRegistry> {
         let invalid = |reason| Error::InvalidSetting { text: text.to_owned(), reason };
+        let text = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
         if let Some((address, prefix)) = text.split_once('/') {
             let address: IpAddr = address.parse().map_err(|_| invalid("expected host[:port] or ADDRESS/PREFIX"))?;
             let bits = if address.is_ipv4() { 32 } else { 128 };
@@ -62,14 +63,22 @@ impl InsecureRegistry {
         Ok(InsecureRegistry::Host(text.to_ascii_lowercase()))
     }
 
+    /// Returns the range of addresses, unless this is a host.
+    pub fn range(&self) -> Option<IpSubnet> {
+        match self {
+            InsecureRegistry::Host(_) => None,
+            InsecureRegistry::Network(network, prefix) => IpSubnet::new(*network, *prefix),
+        }
+    }
+
     fn matches(&self, url: &Url) -> bool {
         match self {
             InsecureRegistry::Host(host) => {
-                *host == authority(url) || (!host.contains(':') && url.host_str() == Some(host.as_str()))
+                let name = url.host_str().unwrap_or_default();
+                host == name || *host == format!("{name}:{}", url.port_or_known_default().unwrap_or_default())
             }
-            InsecureRegistry::Network(network, prefix) => {
-                let subnet = IpSubnet::new(*network, *prefix);
-                subnet.zip(address(url)).is_some_and(|(subnet, ip)| subnet.contains(ip))
+            InsecureRegistry::Network(..) => {
+                self.range().zip(address(url)).is_some_and(|(range, ip)| range.contains(ip))
             }
         }
     }
@@ -229,6 +238,7 @@ mod tests {
         assert_eq!(bases("[::1]:5000", &[], &[]), upstream("https://[::1]:5000/", true));
         assert_eq!(bases("r.example:5000", &[], &["r.example"]), upstream("https://r.example:5000/", true));
         assert_eq!(bases("r.example:5000", &[], &["r.example:5001"]), upstream("https://r.example:5000/", false));
+        assert_eq!(bases("r.example:443", &[], &["https://r.example:443"]), upstream("https://r.example/", true));
         assert_eq!(bases("192.0.2.7", &[], &["192.0.2.0/24"]), upstream("https://192.0.2.7/", true));
         assert_eq!(bases("192.0.3.7", &[], &["192.0.2.0/24", "::/0"]), upstream("https://192.0.3.7/", false));
 
@@ -241,10 +251,11 @@ mod tests {
 
     #[test]
     fn invalid_mirrors_and_insecure_registries_are_rejected() {
-        for bad in ["", "a b", "http://x", "x/y", "192.0.2.0/33", "user@host"] {
+        for bad in ["", "a b", "ftp://x", "x/y", "192.0.2.0/33", "user@host"] {
             assert!(InsecureRegistry::parse(bad).is_err(), "{bad}");
             assert!(parse_authority(bad).is_err(), "{bad}");
         }
+        assert!(parse_authority("http://x").is_err());
         for bad in ["", "m.example", "ftp://m.example", "https://u:p@m.example", "https://m.example/?a", "https://"] {
             assert!(parse_mirror(bad).is_err(), "{bad}");
         }

@@ -40,9 +40,11 @@ pub enum Error {
     #[error("cannot reach {host}: {reason}")]
     Connect { host: String, reason: String },
     #[error(
-        "the certificate of {host} is not trusted: {reason}; add its CA to /etc/orca/certs.d/{host}/ca.crt, or add the host to the daemon's --insecure-registry"
+        "the certificate of {host} is not trusted: {reason}; a valid certificate is trusted if it or its CA is in /etc/orca/certs.d/{host}/ca.crt as PEM, and the daemon's --insecure-registry skips the check"
     )]
     Certificate { host: String, reason: String },
+    #[error("cannot load the certificates for {host}: {reason}")]
+    CertificateFiles { host: String, reason: String },
     #[error(
         "{host} does not use TLS (server gave HTTP response to HTTPS client); to allow this, add it to the daemon's --insecure-registry"
     )]

@@ -17,7 +17,8 @@ use super::dns::{DnsResolver, is_private};
 use super::egress::{Egress, Refusal, is_listed, is_metadata};
 use super::endpoint::{authority, display_url, redirect};
 use super::peer_selection::MinimumRate;
-use super::proxy::{Connector, PooledClient, Proxies, TunnelDialer};
+use super::proxy::{Connector, PooledClient, TunnelDialer};
+use super::proxy_rules::Proxies;
 use super::throughput::RateMeter;
 use super::{Error, Result, Settings, backoff, endpoint, error_body, tls};
 use crate::body::{Body, empty, full};
@@ -261,9 +262,29 @@ impl HttpClient {
         found.map_or(true, |mut addresses| !addresses.any(|address| is_private(address.ip())))
     }
 
+    /// Returns whether the name of a registry resolves into an insecure range. If so, this client does not verify that
+    /// host from now on. A proxy resolves names itself, so a name behind one never matches.
+    pub async fn detect_insecure(&self, registry: &Url) -> bool {
+        let Some(host) = registry.domain().filter(|_| self.node.is_none()) else { return false };
+        let is_proxied = ["http", "https"].into_iter().any(|scheme| {
+            Url::parse(&format!("{scheme}://{}", authority(registry)))
+                .is_ok_and(|url| self.settings.proxies.applies_to(&url))
+        });
+
+        if !is_proxied {
+            let ranges: Vec<_> = self.settings.insecure.iter().filter_map(endpoint::InsecureRegistry::range).collect();
+            self.resolver.mark_if_insecure(host, &ranges).await;
+        }
+        self.has_insecure_address(registry)
+    }
+
+    fn has_insecure_address(&self, url: &Url) -> bool {
+        url.domain().is_some_and(|host| self.resolver.is_insecure(host)) && !self.settings.proxies.applies_to(url)
+    }
+
     fn client(&self, call: &HttpRequest) -> Result<PooledClient> {
         let host = authority(&call.url);
-        let insecure = call.insecure;
+        let insecure = call.insecure || self.has_insecure_address(&call.url);
         let key = (call.url.origin().ascii_serialization(), insecure, call.public_only);
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&key) {
@@ -288,9 +309,9 @@ impl HttpClient {
             return Err(Error::Forbidden { host, reason: Refusal::ClientCertificate });
         }
 
-        let connector = Connector::new(self.resolver.with_public_only(public), proxies, timeout);
+        let connector = Connector::new(self.resolver.with_public_only(public), proxies, timeout, config);
         let dialer = if let Some(NodeTransport::Tunnel(dialer)) = &self.node { Some(Arc::clone(dialer)) } else { None };
-        let client = Connector { guard, dialer, ..connector }.into_client(config);
+        let client = Connector { guard, dialer, ..connector }.into_client();
         clients.insert(key, client.clone());
         Ok(client)
     }
@@ -370,8 +391,10 @@ fn classify_error(url: &Url, error: &hyper_util::client::legacy::Error) -> Error
     }
 
     match find_cause::<rustls::Error>(error) {
-        Some(rustls::Error::InvalidCertificate(reason)) => Error::Certificate { host, reason: format!("{reason}") },
+        Some(rustls::Error::InvalidCertificate(_)) => Error::Certificate { host, reason: error_chain(error) },
         Some(rustls::Error::InvalidMessage(_)) => Error::PlainHttp { host },
+        // In TLS 1.3, a server rejects a client certificate only after the connection is established.
+        Some(rustls::Error::AlertReceived(_)) => Error::Connect { host, reason: error_chain(error) },
         _ if error.is_connect() => Error::Connect { host, reason: error_chain(error) },
         _ => Error::Interrupted { host, what: format!("the response to {}", url.path()), reason: error_chain(error) },
     }
@@ -396,8 +419,14 @@ fn find_cause<'a, E: StdError + 'static>(error: &'a (dyn StdError + 'static)) ->
 
 /// Formats an error and its causes on one line.
 pub fn error_chain(error: &(dyn StdError + 'static)) -> String {
+    if let Some(error) = find_cause::<rustls::Error>(error) {
+        return sys::tls::describe(error);
+    }
+
+    // The message of hyper's client is only the name of a variant.
+    let cause = error.source().filter(|_| error.is::<hyper_util::client::legacy::Error>());
     let mut texts: Vec<String> = Vec::new();
-    let mut next = Some(error);
+    let mut next = cause.or(Some(error));
     while let Some(error) = next {
         let text = error.to_string();
         // Some errors already include the message of their cause.

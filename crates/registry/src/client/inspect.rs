@@ -106,7 +106,8 @@ impl Registries {
     /// Fetches an optional API endpoint. Returns `None` if the registry does not support it.
     async fn get_optional(&self, url: &Url) -> Result<Option<Vec<u8>>> {
         let http = HttpClient::new(self.settings(), self.egress.clone());
-        let insecure = super::endpoint::may_be_insecure(url, &http.settings().insecure);
+        let insecure =
+            super::endpoint::may_be_insecure(url, &http.settings().insecure) || http.detect_insecure(url).await;
         with_retries(|| async {
             let call = HttpRequest::new(Method::GET, url.clone(), insecure).header(ACCEPT, "application/json");
             let response = http.get(&call).await?;

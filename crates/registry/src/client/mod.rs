@@ -8,6 +8,7 @@
 //! | [`credentials`] | pure | Docker's `config.json` |
 //! | [`login`] | I/O | `config.json` on disk, and credential helpers |
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
+//! | `name_service`, `proxy_rules` | I/O | Go's rules for the hosts file, `resolv.conf` and the proxy variables |
 //! | `egress` | I/O | the addresses that the operator's and a deployer's requests may reach |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
 //! | `cache`, `schema2` | I/O | the manifests that a node has; the fallback for registries that refuse OCI manifests |
@@ -48,11 +49,13 @@ mod inspect;
 pub mod login;
 #[cfg(target_os = "linux")]
 mod multi_source;
+mod name_service;
 mod peer_selection;
 #[cfg(target_os = "linux")]
 mod peers;
 mod progress;
 mod proxy;
+mod proxy_rules;
 #[cfg(target_os = "linux")]
 mod pull;
 #[cfg(target_os = "linux")]
@@ -97,7 +100,8 @@ pub use inspect::{RemoteImage, SearchResult};
 #[cfg(target_os = "linux")]
 pub use peers::Peer;
 pub use progress::{Event, LayerState, Reporter, TransferResult};
-pub use proxy::{Proxies, TunnelDialer, masked_proxy_env};
+pub use proxy::TunnelDialer;
+pub use proxy_rules::Proxies;
 #[cfg(target_os = "linux")]
 pub use pull::PullRequest;
 #[cfg(target_os = "linux")]

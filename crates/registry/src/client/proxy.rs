@@ -1,11 +1,9 @@
-//! HTTP proxies for registry requests, configured by `HTTP_PROXY`, `HTTPS_PROXY`, `NO_PROXY` and their lower-case
-//! forms.
+//! Opens connections, directly or through an HTTP, HTTPS or SOCKS5 proxy.
 //!
-//! HTTPS registries are reached through a CONNECT tunnel, and plain HTTP requests are forwarded by the proxy.
+//! An HTTP or HTTPS proxy opens a CONNECT tunnel to HTTPS servers, and forwards plain HTTP requests.
 //! Connections to another node may use a cluster tunnel instead.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,78 +13,25 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use http::{HeaderValue, Uri};
+use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tower_service::Service;
-use url::Url;
 
 use super::dns::{DnsResolver, FixedAddresses};
 use super::egress::{Guard, MAX_ADDRESSES, Refusal};
+use super::http::error_chain;
+use super::proxy_rules::{Proxies, Proxy, port_of};
 use crate::body::Body;
 
 /// Timeout for looking up a name that a proxy resolves too. A host behind a proxy may have no working DNS.
 const PROXIED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The rules that select a proxy for a URL.
-#[derive(Clone, Default)]
-pub struct Proxies(Option<Arc<Matcher>>);
-
-/// Omits the details, because a proxy URL may contain a password.
-impl fmt::Debug for Proxies {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.is_some() { "Proxies(environment)" } else { "Proxies(none)" })
-    }
-}
-
-/// Returns the value of a proxy environment variable, in upper or lower case, with the username and password masked.
-pub fn masked_proxy_env(variable: &str) -> String {
-    let value = [variable.to_owned(), variable.to_lowercase()].into_iter().find_map(|name| std::env::var(name).ok());
-    masked(&value.unwrap_or_default())
-}
-
-fn masked(text: &str) -> String {
-    match text.rsplit_once('@') {
-        None => text.to_owned(),
-        Some((before, host)) => {
-            let scheme = before.split_once("://").map_or(String::new(), |(scheme, _)| format!("{scheme}://"));
-            format!("{scheme}xxxxx:xxxxx@{host}")
-        }
-    }
-}
-
-impl Proxies {
-    /// Reads the proxy settings from this process's environment.
-    pub fn from_environment() -> Self {
-        Self(Some(Arc::new(Matcher::from_env())))
-    }
-
-    /// Returns the proxy for `uri`. Loopback hosts never use a proxy.
-    fn proxy_for(&self, uri: &Uri) -> Option<Intercept> {
-        let host = uri.host()?.trim_start_matches('[').trim_end_matches(']');
-        let is_local = host == "localhost"
-            || host.ends_with(".localhost")
-            || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-        self.0.as_ref().filter(|_| !is_local)?.intercept(uri)
-    }
-
-    /// Returns whether requests to `url` go through a proxy, which then resolves the host name.
-    pub fn applies_to(&self, url: &Url) -> bool {
-        url.as_str().parse().is_ok_and(|uri| self.proxy_for(&uri).is_some())
-    }
-
-    /// Returns the `Proxy-Authorization` value for a plain HTTP request that the proxy forwards.
-    pub fn authorization(&self, uri: &Uri) -> Option<HeaderValue> {
-        let plain = uri.scheme_str() == Some("http");
-        self.proxy_for(uri).filter(|_| plain)?.basic_auth().cloned()
-    }
-}
 
 /// Opens connections to a node through a tunnel via other nodes.
 pub type TunnelDialer = Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>;
@@ -97,6 +42,8 @@ pub struct Connector {
     pub proxies: Proxies,
     pub resolver: DnsResolver,
     pub timeout: Duration,
+    /// The TLS configuration for the server and, as in Go, for an HTTPS proxy.
+    pub tls: Arc<ClientConfig>,
     /// The rules for the server's addresses, or `None` if only admins and managers can choose the server.
     pub guard: Option<Guard>,
     /// If set, all connections use this dialer instead of TCP.
@@ -107,9 +54,10 @@ pub struct Connector {
 pub type PooledClient = Client<HttpsConnector<Connector>, Body>;
 
 impl Connector {
-    /// Creates a connector whose TCP connection attempts fail after `timeout`.
-    pub fn new(resolver: DnsResolver, proxies: Proxies, timeout: Duration) -> Connector {
-        Connector { proxies, resolver, timeout, guard: None, dialer: None }
+    /// Creates a connector whose TCP connection attempts fail after `timeout`. Ignores the ALPN protocols of `tls`.
+    pub fn new(resolver: DnsResolver, proxies: Proxies, timeout: Duration, mut tls: ClientConfig) -> Connector {
+        tls.alpn_protocols.clear();
+        Connector { proxies, resolver, timeout, tls: Arc::new(tls), guard: None, dialer: None }
     }
 
     fn tcp<R>(&self, resolver: R) -> HttpConnector<R> {
@@ -122,8 +70,7 @@ impl Connector {
 
     async fn addresses(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
         let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-        let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
-        let port = uri.port_u16().unwrap_or(default_port);
+        let port = port_of(uri);
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
@@ -140,6 +87,34 @@ impl Connector {
 
         let connecting = self.tcp(FixedAddresses(addresses)).call(uri);
         Ok(Stream::new(connecting.await?.into_inner(), false))
+    }
+
+    async fn connect_through(self, proxy: Proxy, uri: Uri) -> Result<Stream, BoxError> {
+        let tcp = self.tcp(self.resolver.clone());
+        if proxy.is_socks() {
+            let mut socks = SocksV5::new(proxy.address, tcp);
+            if let Some((user, password)) = proxy.login {
+                socks = socks.with_auth(user, password);
+            }
+            // Without an explicit port, the library assumes 443.
+            let server: Uri = format!("{}:{}", uri.host().unwrap_or_default(), port_of(&uri)).parse()?;
+            return Ok(Stream::new(socks.call(server).await?.into_inner(), false));
+        }
+
+        if !matches!(proxy.address.scheme_str(), Some("http" | "https")) {
+            return Err("the scheme must be http, https, socks5 or socks5h".into());
+        }
+
+        let mut transport = HttpsConnector::from((tcp, self.tls));
+        if uri.scheme_str() != Some("https") {
+            return Ok(Stream::new(TokioIo::new(transport.call(proxy.address).await?), true));
+        }
+
+        let mut tunnel = Tunnel::new(proxy.address.clone(), transport);
+        if let Some(authorization) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(authorization);
+        }
+        Ok(Stream::new(TokioIo::new(tunnel.call(uri).await?), false))
     }
 
     /// Checks a server that a proxy connects to. The proxy may resolve the name to other addresses than this host does,
@@ -161,12 +136,11 @@ impl Connector {
         Ok(())
     }
 
-    /// Builds a client for `http` and `https` URLs. Ignores the ALPN protocols of `tls`.
+    /// Builds a client for `http` and `https` URLs.
     #[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
-    pub fn into_client(self, mut tls: rustls::ClientConfig) -> PooledClient {
-        tls.alpn_protocols.clear();
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
-        Client::builder(TokioExecutor::new()).build(https.wrap_connector(self))
+    pub fn into_client(self) -> PooledClient {
+        let tls = Arc::clone(&self.tls);
+        Client::builder(TokioExecutor::new()).build(HttpsConnector::from((self, tls)))
     }
 }
 
@@ -209,31 +183,13 @@ impl Service<Uri> for Connector {
             return Box::pin(connector.connect_directly(uri));
         };
 
-        let mut tcp = self.tcp(self.resolver.clone());
         Box::pin(async move {
             connector.check_proxied(&uri).await?;
 
-            let address = proxy.uri().clone();
-            let proxy_name =
-                format!("the proxy {}:{}", address.host().unwrap_or_default(), address.port_u16().unwrap_or(80));
-            if address.scheme_str() != Some("http") {
-                let scheme = address.scheme_str().unwrap_or_default();
-                return Err(format!("{proxy_name} uses {scheme}://, but only http:// proxies are supported").into());
-            }
-
-            let failed = |error: BoxError| -> BoxError { io::Error::other(format!("{proxy_name}: {error}")).into() };
-            if uri.scheme_str() != Some("https") {
-                let inner = tcp.call(address).await.map_err(|error| failed(error.into()))?;
-                return Ok(Stream::new(inner.into_inner(), true));
-            }
-
-            let mut tunnel = Tunnel::new(address, tcp);
-            if let Some(authorization) = proxy.basic_auth() {
-                tunnel = tunnel.with_auth(authorization.clone());
-            }
-
-            let inner = tunnel.call(uri).await.map_err(|error| failed(error.into()))?;
-            Ok(Stream::new(inner.into_inner(), false))
+            // Only the text is kept, so that the proxy's TLS errors are not taken for the server's.
+            let address = proxy.address.clone();
+            let result = connector.connect_through(proxy, uri).await;
+            result.map_err(|error| BoxError::from(format!("the proxy {address}: {}", error_chain(&*error))))
         })
     }
 }
@@ -266,20 +222,10 @@ impl Write for Stream {
 
 #[cfg(test)]
 mod tests {
+    use url::Url;
+
     use super::*;
     use crate::client::egress::{Egress, Requester};
-
-    #[test]
-    fn proxy_credentials_are_masked() {
-        assert_eq!(masked("http://me:secret@proxy:3128/"), "http://xxxxx:xxxxx@proxy:3128/");
-        assert_eq!(masked("me:s3:@cret@proxy"), "xxxxx:xxxxx@proxy");
-        assert_eq!((masked("http://proxy:3128").as_str(), masked("").as_str()), ("http://proxy:3128", ""));
-    }
-
-    fn proxies(no: &str) -> Proxies {
-        let matcher = Matcher::builder().http("plain:3128").https("http://user:secret@tls:8080").no(no).build();
-        Proxies(Some(Arc::new(matcher)))
-    }
 
     #[tokio::test]
     async fn proxy_gives_a_deployer_no_other_addresses() {
@@ -289,39 +235,13 @@ mod tests {
             ("https://169.254.169.254/", Refusal::Metadata),
             ("https://0.0.0.0/", Refusal::Internal),
         ] {
-            let mut connector = Connector::new(DnsResolver::default(), proxies(""), Duration::from_secs(1));
+            let proxies = Proxies { http: "plain:3128".into(), https: "tls:8080".into(), ..Proxies::default() };
+            let tls = sys::tls::client_config(sys::tls::Trust::Anyone, Vec::new()).unwrap();
+            let mut connector = Connector::new(DnsResolver::default(), proxies, Duration::from_secs(1), tls);
             connector.guard = Some(egress.guard(&Url::parse(url).unwrap(), false));
 
             let error = connector.call(url.parse::<Uri>().unwrap()).await.err().unwrap();
             assert_eq!(error.to_string(), expected.to_string());
         }
-    }
-
-    #[test]
-    fn proxy_selection_honors_scheme_and_no_proxy() {
-        let all = proxies("corp.test,10.0.0.0/8");
-        let to =
-            |uri: &str| all.proxy_for(&uri.parse().unwrap()).map(|proxy| proxy.uri().to_string()).unwrap_or_default();
-        assert!(to("http://r.test/v2/").contains("plain:3128"));
-        assert!(to("https://r.test/v2/").contains("tls:8080"));
-
-        for direct in [
-            "https://corp.test/",
-            "https://a.corp.test/",
-            "https://10.1.2.3:5000/",
-            "http://localhost:5000/",
-            "http://127.0.0.1:5000/",
-            "http://[::1]:5000/",
-        ] {
-            assert_eq!(to(direct), "", "{direct}");
-        }
-
-        assert_eq!(
-            all.authorization(&"https://r.test/".parse().unwrap()),
-            None,
-            "HTTPS credentials belong in the CONNECT request"
-        );
-        assert!(!format!("{all:?}").contains("secret"));
-        assert!(Proxies::default().proxy_for(&"http://r.test/".parse().unwrap()).is_none());
     }
 }

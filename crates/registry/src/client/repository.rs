@@ -642,7 +642,7 @@ impl Repository {
 /// Determines the base URL of a server. For an insecure registry, tries HTTPS first and falls back to HTTP.
 async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
     let base = endpoint.base.clone();
-    if !endpoint.insecure || base.scheme() == "http" {
+    if base.scheme() == "http" || !(endpoint.insecure || http.detect_insecure(&base).await) {
         return Ok(base);
     }
 

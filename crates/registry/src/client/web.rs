@@ -1,20 +1,17 @@
 //! An HTTP client for small requests to servers other than registries. It shares their DNS and proxy support.
 
-use std::error::Error as StdError;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Bytes;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
+use sys::tls::{Trust, client_config, parse_certificates, system_certificates};
 
 use super::dns::DnsResolver;
 use super::http::{CONNECT_TIMEOUT, error_chain};
-use super::proxy::{Connector, PooledClient, Proxies};
-use super::tls;
+use super::proxy::{Connector, PooledClient};
+use super::proxy_rules::Proxies;
 use crate::body::full;
 
 const RESPONSE_MAX: usize = 256 << 10;
@@ -48,13 +45,13 @@ impl WebClient {
     /// # Errors
     /// Fails if the TLS library rejects the configuration.
     pub fn new(extra_cas: &str, proxies: Proxies) -> Result<Self, rustls::Error> {
-        let roots = tls::roots(CertificateDer::pem_slice_iter(extra_cas.as_bytes()).map_while(Result::ok).collect());
-        Ok(Self::with_tls(trusting(roots)?, proxies))
+        let trusted = [parse_certificates(extra_cas.as_bytes()), system_certificates()].concat();
+        Ok(Self::with_tls(client_config(Trust::Certificates(trusted), Vec::new())?, proxies))
     }
 
     /// Creates an HTTPS client with the CAs and the client certificate of `config`.
     pub fn with_tls(config: ClientConfig, proxies: Proxies) -> Self {
-        let client = Connector::new(DnsResolver::default(), proxies, CONNECT_TIMEOUT).into_client(config);
+        let client = Connector::new(DnsResolver::default(), proxies, CONNECT_TIMEOUT, config).into_client();
         Self { client, scheme: "https", allows_truncation: false }
     }
 
@@ -63,7 +60,7 @@ impl WebClient {
     /// # Errors
     /// Fails if the TLS library rejects the configuration.
     pub fn plain() -> Result<Self, rustls::Error> {
-        Ok(Self { scheme: "http", ..Self::with_tls(trusting(RootCertStore::empty())?, Proxies::default()) })
+        Ok(Self { scheme: "http", ..Self::with_tls(trusting_nobody()?, Proxies::default()) })
     }
 
     /// Treats a broken connection as the end of the body. The caller must be able to detect an incomplete body.
@@ -87,7 +84,7 @@ impl WebClient {
 
     async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, WebError> {
         let response = self.client.request(request.map(full)).await.map_err(|error| {
-            let reason = error_chain(error.source().unwrap_or(&error));
+            let reason = error_chain(&error);
             if error.is_connect() { WebError::Connect(reason) } else { WebError::Interrupted(reason) }
         })?;
 
@@ -107,9 +104,8 @@ impl WebClient {
     }
 }
 
-fn trusting(roots: RootCertStore) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    Ok(builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth())
+fn trusting_nobody() -> Result<ClientConfig, rustls::Error> {
+    client_config(Trust::Certificates(Vec::new()), Vec::new())
 }
 
 #[cfg(test)]
@@ -118,7 +114,7 @@ mod tests {
 
     #[tokio::test]
     async fn https_client_refuses_plain_http() {
-        let client = WebClient::with_tls(trusting(RootCertStore::empty()).unwrap(), Proxies::default());
+        let client = WebClient::with_tls(trusting_nobody().unwrap(), Proxies::default());
         let request = Request::get("http://127.0.0.1:1/").body(Bytes::new()).unwrap();
 
         assert!(matches!(client.send(request, CONNECT_TIMEOUT).await, Err(WebError::Scheme("https"))));

@@ -1,9 +1,7 @@
 //! A TLS client for log servers over a non-blocking socket.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,18 +9,14 @@ use model::shim::LogTls;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+use sys::tls::{self, ClientIdentity, Trust};
 
 use super::connection::SendStatus;
 
 /// How long to wait on close for the server to read the remaining data.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum size in bytes of a certificate or key file.
-const MAX_PEM_BYTES: u64 = 1 << 20;
 
 /// A TLS client connection, whose handshake may still be in progress.
 pub struct Tls {
@@ -144,7 +138,7 @@ impl Tls {
         if let Err(error) = self.connection.process_new_packets() {
             // Send the TLS alert to the server.
             let _ = self.flush(socket);
-            return Err(invalid(error));
+            return Err(invalid(tls::describe(&error)));
         }
         Ok(true)
     }
@@ -179,46 +173,18 @@ fn invalid(error: impl std::fmt::Display) -> io::Error {
 }
 
 fn config(options: &LogTls) -> io::Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().map_err(invalid)?;
-    let builder = if options.skip_verify {
-        sys::tls::skip_verification(builder)
-    } else {
-        let mut roots = RootCertStore::empty();
-        match &options.ca {
-            Some(path) => roots.add_parsable_certificates(certificates(path)?),
-            // Unreadable system certificates are skipped. If none can be loaded, no server is trusted.
-            None => roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-        };
-        builder.with_root_certificates(roots)
+    let trust = match &options.ca {
+        _ if options.skip_verify => Trust::Anyone,
+        None => Trust::Certificates(tls::system_certificates()),
+        Some(path) => {
+            let trusted = tls::parse_certificates(&tls::read_pem(path)?);
+            if trusted.is_empty() {
+                return Err(invalid(format!("{}: no valid PEM certificates found", path.display())));
+            }
+            Trust::Certificates(trusted)
+        }
     };
 
-    match &options.client {
-        None => Ok(builder.with_no_client_auth()),
-        Some((cert, key)) => {
-            let secret = PrivateKeyDer::from_pem_slice(&read(key)?);
-            let secret = secret.map_err(|_| invalid_file(key, "no private key found"))?;
-            builder.with_client_auth_cert(certificates(cert)?, secret).map_err(invalid)
-        }
-    }
-}
-
-fn invalid_file(path: &Path, reason: &str) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
-}
-
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-    let mut bytes = Vec::new();
-    File::open(path).map_err(failed)?.take(MAX_PEM_BYTES).read_to_end(&mut bytes).map_err(failed)?;
-    Ok(bytes)
-}
-
-fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    match found {
-        Ok(found) if !found.is_empty() => Ok(found),
-        _ => Err(invalid_file(path, "no valid PEM certificates found")),
-    }
+    let identities = options.client.iter().map(|(cert, key)| ClientIdentity::read(cert, key));
+    tls::client_config(trust, identities.collect::<io::Result<_>>()?).map_err(invalid)
 }

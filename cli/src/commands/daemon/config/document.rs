@@ -14,7 +14,7 @@ pub struct Document {
     pub entries: Vec<Entry>,
 }
 
-/// A top-level key and its value.
+/// A top-level key and its value. Each field of `proxies` is a separate entry, named `proxies.FIELD`.
 #[derive(Debug)]
 pub struct Entry {
     pub name: String,
@@ -62,6 +62,16 @@ impl Document {
             }
             document.entries.push(entry);
         }
+
+        if let Some(index) = document.entries.iter().position(|entry| entry.name == "proxies") {
+            let group = document.entries.remove(index);
+            let fields = serde_json::from_value::<Option<Map<String, Value>>>(group.value.clone());
+            let fields =
+                fields.map_err(|_| document.error(&group, r#"expected an object such as {"https-proxy": "URL"}"#))?;
+            for (field, value) in fields.unwrap_or_default() {
+                document.entries.push(Entry { name: format!("proxies.{field}"), value, line: group.line });
+            }
+        }
         Ok(document)
     }
 
@@ -84,6 +94,18 @@ impl Document {
     pub fn settings(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| !entry.is_redundant())
     }
+}
+
+/// Converts the names and values of entries to the object that a file contains.
+pub fn nest(entries: Map<String, Value>) -> Value {
+    let mut object = Value::Object(Map::new());
+    for (name, value) in entries {
+        match name.strip_prefix("proxies.") {
+            Some(field) => object["proxies"][field] = value,
+            None => object[name.as_str()] = value,
+        }
+    }
+    object
 }
 
 /// Consumes a separator and the key or value after it. Returns `None` at the end of the object.

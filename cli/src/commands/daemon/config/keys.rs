@@ -75,6 +75,9 @@ pub const KEYS: &[Key] = &[
     key("no-auto-prune", "no-auto-prune", Shape::Bool),
     key("no-demo-image", "no-demo-image", Shape::Bool),
     key("node-generic-resources", "node-generic-resource", Shape::Texts),
+    key("proxies.http-proxy", "http-proxy", Shape::Text),
+    key("proxies.https-proxy", "https-proxy", Shape::Text),
+    key("proxies.no-proxy", "no-proxy", Shape::Text),
     key("registry-certs", "registry-certs", Shape::Paths),
     key("registry-mirrors", "registry-mirror", Shape::Texts),
     key("registry-timeout", "registry-timeout", Shape::Number),
@@ -144,7 +147,6 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("ip6tables", "limit published ports with the key ip or a firewall"),
     ("iptables", "limit published ports with the key ip or a firewall"),
     ("no-new-privileges", "set this security option on each container"),
-    ("proxies", "set HTTP_PROXY, HTTPS_PROXY and NO_PROXY in the daemon's environment"),
     ("seccomp-profile", "set the profile as a security option on each container"),
 ];
 

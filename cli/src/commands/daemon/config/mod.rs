@@ -156,7 +156,8 @@ fn validate(given: &Flags, document: &Document) -> Result<Loaded> {
     let ignored = document.settings().filter(|entry| entry.flag().is_none());
     let ignored: Vec<&str> = ignored.map(|entry| entry.name.as_str()).collect();
     let ignored = warning(&format!("these keys in {} have no effect in Orca", document.path.display()), &ignored);
-    Ok(Loaded { config, filter, warnings: ignored.into_iter().collect(), flags })
+    let warnings = ignored.into_iter().chain(config.registries.proxies.warnings()).collect();
+    Ok(Loaded { config, filter, warnings, flags })
 }
 
 /// Returns the file that the daemon reads. The host's file is not meant for a daemon with its own directories.
@@ -235,7 +236,7 @@ pub fn merge(path: &Path, given: &Flags) -> Result<(String, Loaded)> {
         let value = value.ok_or_else(|| Error::Usage(format!("the value of --{flag} cannot be written as JSON")))?;
         object.insert(key.name.to_owned(), value);
     }
-    Ok((format!("{:#}\n", Value::Object(object)), loaded))
+    Ok((format!("{:#}\n", document::nest(object)), loaded))
 }
 
 /// The command line of a running daemon, and what it started with.

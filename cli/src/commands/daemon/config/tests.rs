@@ -53,6 +53,8 @@ fn errors_name_file_line_and_key() {
         (r#""runtimes": {"a": {"path": "/bin/sh", "runtimeArgs": ["-x"]}}"#, "runtimes: expected"),
         (r#""default-ulimits": {"core": {"Soft": 1}}"#, "default-ulimits: expected"),
         (r#""default-ulimits": {"core": {"soft": 2, "hard": 1}}"#, "default-ulimits: invalid value"),
+        (r#""proxies": "a""#, "proxies: expected an object"),
+        (r#""proxies": {"default": {}}"#, "proxies.default: unknown key"),
         (r#""iptables": false"#, "iptables: not supported"),
         (r#""labels": []"#, "labels: already set on line 2"),
         (r#""icc": true"#, "icc: specified both"),
@@ -116,6 +118,18 @@ fn install_writes_docker_shapes_and_keeps_other_keys() {
     });
     assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), expected);
     assert_eq!(check("", &text).unwrap().flags, loaded.flags);
+}
+
+#[test]
+fn proxies_are_read_and_written_as_one_object() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), r#"{"proxies": {"https-proxy": "a:1", "no-proxy": "old"}}"#).unwrap();
+
+    let (text, loaded) = merge(file.path(), &flags("--no-proxy b,c")).unwrap();
+    let expected = json!({"proxies": {"https-proxy": "a:1", "no-proxy": "b,c"}});
+    assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), expected);
+    assert_eq!(loaded.config.registries.proxies.https, "a:1");
+    assert_eq!(loaded.config.registries.proxies.no_proxy, "b,c");
 }
 
 #[test]

@@ -1,0 +1,88 @@
+//! The TLS client for servers outside the cluster. It follows Go's `crypto/tls`, with which users have tested their
+//! certificates (ADR 98).
+
+mod ecdsa;
+mod error;
+mod identity;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls_native_certs::load_certs_from_paths;
+
+pub use error::describe;
+pub use identity::{ClientIdentity, IdentityError};
+pub use verify::Trust;
+
+/// Maximum number of bytes read from a certificate or key file.
+const FILE_MAX: u64 = 4 << 20;
+
+/// The CA bundles of Linux distributions. The first one that exists is used.
+const SYSTEM_FILES: [&str; 6] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/cacert.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+const SYSTEM_DIRS: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
+
+/// Builds the configuration of a client. It presents the first of `identities` that the server can accept.
+///
+/// # Errors
+/// Fails if the TLS library supports no protocol version.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
+pub fn client_config(trust: Trust, identities: Vec<ClientIdentity>) -> Result<ClientConfig, rustls::Error> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    Ok(builder
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust))
+        .with_client_cert_resolver(Arc::new(identity::Identities(identities))))
+}
+
+/// Reads the certificates that the host trusts, and skips unreadable files. On Linux, `SSL_CERT_FILE` replaces only the
+/// system's bundle, and `SSL_CERT_DIR` only its directories.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
+pub fn system_certificates() -> Vec<CertificateDer<'static>> {
+    if cfg!(target_os = "macos") {
+        return rustls_native_certs::load_native_certs().certs;
+    }
+
+    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let bundle = || SYSTEM_FILES.iter().map(PathBuf::from).find(|path| path.exists());
+    let mut file = variable("SSL_CERT_FILE").map(PathBuf::from).or_else(bundle);
+    let dirs = variable("SSL_CERT_DIR").unwrap_or_else(|| SYSTEM_DIRS.into());
+
+    // The first directory usually contains the file, and one call for both reads it only once.
+    let load = |dir: PathBuf| load_certs_from_paths(file.take().as_deref(), Some(dir.as_path())).certs;
+    std::env::split_paths(&dirs).flat_map(load).collect()
+}
+
+/// Returns the certificates in PEM text, and skips everything else.
+pub fn parse_certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    // Each section is parsed alone, so that a damaged one does not hide the next.
+    let text = String::from_utf8_lossy(pem);
+    let sections = text.split("-----BEGIN ").skip(1).map(|rest| format!("-----BEGIN {rest}"));
+    sections.filter_map(|section| CertificateDer::from_pem_slice(section.as_bytes()).ok()).collect()
+}
+
+/// Reads a certificate or key file.
+///
+/// # Errors
+/// Fails if the file cannot be read. The message names the file.
+pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+    let mut bytes = Vec::new();
+    File::open(path).map_err(failed)?.take(FILE_MAX).read_to_end(&mut bytes).map_err(failed)?;
+    Ok(bytes)
+}
