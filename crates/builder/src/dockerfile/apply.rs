@@ -38,7 +38,7 @@ pub fn apply(config: &mut RunConfig, kind: &Kind, expander: &Expander<'_>) -> Re
         Kind::Onbuild(trigger) => config.on_build.push(trigger.clone()),
         Kind::Stopsignal(text) => config.stop_signal = Some(parse_signal(&expander.expand_word(text)?)?),
         Kind::Shell(shell) => config.shell = Some(shell.clone()),
-        Kind::User(text) => config.user = single_argument("USER", &expander.expand_word(text)?)?,
+        Kind::User(text) => config.user = expander.expand_word(text)?,
         Kind::Volume(words) => {
             for word in words {
                 let path = expander.expand_word(word)?;
@@ -71,13 +71,7 @@ fn expand_pairs(
     expander: &Expander<'_>,
     config: &RunConfig,
 ) -> Result<Vec<(String, String)>, Reason> {
-    let pair = |(key, value): &(String, String)| {
-        let key = expander.expand_word(key)?;
-        if key.is_empty() {
-            return Err("names can not be blank".to_owned());
-        }
-        Ok((key, expander.expand_word(value)?))
-    };
+    let pair = |(key, value): &(String, String)| Ok((expander.expand_word(key)?, expander.expand_word(value)?));
     let pairs: Vec<(String, String)> = pairs.iter().map(pair).collect::<Result<_, Reason>>()?;
     check_size(size(config) + pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>())?;
     Ok(pairs)
@@ -102,18 +96,17 @@ pub fn shell_form(config: &RunConfig, line: &str) -> Vec<String> {
 /// build check warns about it.
 fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
     let value = text.rsplit(':').next().unwrap_or_default();
-    model::port::parse_exposed(value).map_err(|error| error.to_string())
+
+    // Nothing can listen on port 0, and a container cannot expose it.
+    if value.split('/').next() == Some("0") {
+        return Ok(Vec::new());
+    }
+    let value = value.strip_prefix("0-").map_or_else(|| value.to_owned(), |last| format!("1-{last}"));
+    model::port::parse_exposed(&value).map_err(|error| error.to_string())
 }
 
 fn parse_signal(text: &str) -> Result<String, Reason> {
     model::signal::parse(text).map(|_| text.to_owned()).ok_or_else(|| format!("{text:?} is not a signal"))
-}
-
-fn single_argument(name: &str, text: &str) -> Result<String, Reason> {
-    if text.is_empty() || text.contains(char::is_whitespace) {
-        return Err(format!("{name} requires exactly one argument"));
-    }
-    Ok(text.to_owned())
 }
 
 /// Sets the working directory to `path`. A relative path is resolved against the current working directory.

@@ -6,7 +6,7 @@ use super::Reason;
 use super::glob::ShellPattern;
 
 /// Maximum nesting depth of `${…}` expressions.
-const DEPTH_LIMIT: usize = 8;
+const DEPTH_LIMIT: usize = 32;
 /// Maximum size in bytes of the variable expansions in one instruction, and of all variable values in one stage.
 /// Without a limit, repeating `ARG A=$A$A` would double the size on every line.
 const VALUES_LIMIT: usize = 1 << 20;
@@ -16,43 +16,34 @@ pub(super) fn check_size(bytes: usize) -> Result<(), Reason> {
     if bytes > VALUES_LIMIT { Err(format!("variables expand to more than {VALUES_LIMIT} bytes")) } else { Ok(()) }
 }
 
-/// Returns the end of the first word in `text`, which is the first whitespace outside quotes.
-///
-/// # Errors
-/// Fails if a quote is not closed.
-pub(super) fn word_end(text: &str, escape: char) -> Result<usize, Reason> {
+/// Returns the end of the first word in `text`, which is the first whitespace outside quotes. An unclosed quote is
+/// an error only when the word is expanded.
+pub(super) fn word_end(text: &str, escape: char) -> usize {
     let mut quote: Option<char> = None;
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         match (quote, c) {
-            (None, c) if c.is_whitespace() => return Ok(at),
+            (None, c) if c.is_whitespace() => return at,
             (None, '\'' | '"') => quote = Some(c),
             (Some(open), c) if c == open => quote = None,
             (None | Some('"'), c) if c == escape => drop(chars.next()),
             _ => {}
         }
     }
-
-    match quote {
-        Some(open) => Err(format!("quote {open} is not closed")),
-        None => Ok(text.len()),
-    }
+    text.len()
 }
 
 /// Splits `text` at whitespace outside quotes. The words keep their quotes and escapes, which [`Expander::expand_word`]
 /// removes.
-///
-/// # Errors
-/// Fails if a quote is not closed.
-pub(super) fn split(text: &str, escape: char) -> Result<Vec<String>, Reason> {
+pub(super) fn split(text: &str, escape: char) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let end = word_end(rest, escape)?;
+        let end = word_end(rest, escape);
         words.push(rest[..end].to_owned());
         rest = rest[end..].trim_start();
     }
-    Ok(words)
+    words
 }
 
 /// Removes quotes and escapes from a word without expanding variables.
@@ -79,13 +70,19 @@ pub struct Expander<'a> {
     expanded_bytes: Cell<usize>,
 }
 
-/// The parts of a `${name<operator>word}` expression, with the variable's value.
-struct Braced<'a> {
-    name: &'a str,
-    value: Option<String>,
-    operator: &'a str,
-    word: &'a str,
+/// How a part of the text is read.
+#[derive(Clone, Copy, Default)]
+struct Mode {
+    /// The number of enclosing `${…}` expressions.
+    depth: usize,
+    /// In a heredoc, quotes are ordinary characters, and the escape character is always a backslash.
+    is_heredoc: bool,
+    /// A pattern keeps its escape characters.
+    is_pattern: bool,
 }
+
+/// An expanded value, and the text after it.
+type Scanned<'t> = Result<(String, &'t str), Reason>;
 
 impl<'a> Expander<'a> {
     /// Creates an expander with the given variable lookup and escape character.
@@ -103,7 +100,7 @@ impl<'a> Expander<'a> {
     /// # Errors
     /// Fails on an unclosed quote or brace, an unknown operator, or `${name:?message}` with an unset variable.
     pub fn expand_word(&self, text: &str) -> Result<String, Reason> {
-        self.expand(text, 0, true)
+        Ok(self.scan(text, Mode::default(), "")?.0)
     }
 
     /// Expands the text of a heredoc, in which quotes are literal.
@@ -111,7 +108,7 @@ impl<'a> Expander<'a> {
     /// # Errors
     /// See [`Expander::expand_word`].
     pub fn expand_heredoc(&self, text: &str) -> Result<String, Reason> {
-        self.expand(text, 0, false)
+        Ok(self.scan(text, Mode { is_heredoc: true, ..Mode::default() }, "")?.0)
     }
 
     /// Expands each word and drops the empty results.
@@ -120,28 +117,32 @@ impl<'a> Expander<'a> {
         Ok(words?.into_iter().filter(|word| !word.is_empty()).collect())
     }
 
-    fn expand(&self, text: &str, depth: usize, quotes: bool) -> Result<String, Reason> {
-        if depth > DEPTH_LIMIT {
-            return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
-        }
-
-        let mut out = String::with_capacity(text.len());
-        let mut rest = text;
+    /// Expands `text` up to its end, or up to the first character of `stops` that is neither quoted nor escaped.
+    fn scan<'t>(&self, text: &'t str, mode: Mode, stops: &str) -> Scanned<'t> {
+        let escape = if mode.is_heredoc { '\\' } else { self.escape };
+        let mut out = String::new();
+        let mut chars = text.chars();
         let mut double_quoted = false;
-        while let Some(c) = rest.chars().next() {
-            rest = &rest[c.len_utf8()..];
+        while double_quoted || !chars.as_str().starts_with(|c: char| stops.contains(c)) {
+            let Some(c) = chars.next() else { break };
             match c {
-                '"' if quotes => double_quoted = !double_quoted,
-                '\'' if quotes && !double_quoted => {
-                    let (literal, after) = rest.split_once('\'').ok_or("quote ' is not closed")?;
+                '"' if !mode.is_heredoc => double_quoted = !double_quoted,
+                '\'' if !mode.is_heredoc && !double_quoted => {
+                    let (literal, after) = chars.as_str().split_once('\'').ok_or("quote ' is not closed")?;
                     out.push_str(literal);
-                    rest = after;
+                    chars = after.chars();
                 }
-                c if c == self.escape => rest = self.unescape(rest, double_quoted || !quotes, &mut out),
                 '$' => {
-                    let (value, after) = self.variable(rest, depth)?;
+                    let (value, after) = self.variable(chars.as_str(), mode)?;
                     out.push_str(&value);
-                    rest = after;
+                    chars = after.chars();
+                }
+                c if c == escape => {
+                    // Inside double quotes, only three characters can be escaped.
+                    if mode.is_pattern || (double_quoted && !chars.as_str().starts_with(['"', '$', escape])) {
+                        out.push(c);
+                    }
+                    out.extend(chars.next());
                 }
                 c => out.push(c),
             }
@@ -150,164 +151,91 @@ impl<'a> Expander<'a> {
         if double_quoted {
             return Err("quote \" is not closed".to_owned());
         }
-        Ok(out)
+        Ok((out, chars.as_str()))
     }
 
-    /// Handles the character after an escape. Inside double quotes, only `"`, `$` and the escape character can be
-    /// escaped.
-    fn unescape<'t>(&self, rest: &'t str, double_quoted: bool, out: &mut String) -> &'t str {
-        let Some(next) = rest.chars().next() else {
-            out.push(self.escape);
-            return rest;
+    /// Expands the variable at the start of `text`, which follows a `$`.
+    fn variable<'t>(&self, text: &'t str, mode: Mode) -> Scanned<'t> {
+        let (value, rest) = match (text.strip_prefix('{'), split_name(text)) {
+            (Some(inner), _) => {
+                let (value, rest) = self.braced(inner, Mode { depth: mode.depth + 1, is_pattern: false, ..mode })?;
+                (value, rest.strip_prefix('}').ok_or("missing closing brace: ${ is not closed")?)
+            }
+            (None, ("", rest)) => ("$".to_owned(), rest),
+            (None, (name, rest)) => ((self.lookup)(name).unwrap_or_default(), rest),
         };
-        if double_quoted && !(matches!(next, '"' | '$') || next == self.escape) {
-            out.push(self.escape);
-        }
-        out.push(next);
-        &rest[next.len_utf8()..]
-    }
 
-    /// Expands the variable at the start of `text`, which follows a `$`. Returns its value and the remaining text.
-    fn variable<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
-        let (value, rest) = self.value(text, depth)?;
         self.expanded_bytes.set(self.expanded_bytes.get().saturating_add(value.len()));
         check_size(self.expanded_bytes.get()).map(|()| (value, rest))
     }
 
-    fn value<'t>(&self, text: &'t str, depth: usize) -> Result<(String, &'t str), Reason> {
-        if let Some(braced) = text.strip_prefix('{') {
-            let end = self.closing_brace(braced).ok_or("missing closing brace: ${ is not closed")?;
-            return Ok((self.braced(&braced[..end], depth)?, &braced[end + 1..]));
-        }
-
-        let end = name_length(text);
-        if end > 0 {
-            return Ok(((self.lookup)(&text[..end]).unwrap_or_default(), &text[end..]));
-        }
-
-        // Special shell parameters such as `$1` and `$@` expand to nothing.
-        match text.chars().next() {
-            Some(c) if c.is_ascii_digit() || "@*#?-!".contains(c) => Ok((String::new(), &text[1..])),
-            _ => Ok(("$".to_owned(), text)),
-        }
-    }
-
-    fn closing_brace(&self, text: &str) -> Option<usize> {
-        let mut depth = 0;
-        let mut chars = text.char_indices();
-        while let Some((at, c)) = chars.next() {
-            match c {
-                c if c == self.escape => drop(chars.next()),
-                '{' => depth += 1,
-                '}' if depth == 0 => return Some(at),
-                '}' => depth -= 1,
-                _ => {}
-            }
-        }
-        None
-    }
-
-    fn braced(&self, text: &str, depth: usize) -> Result<String, Reason> {
-        let end = name_length(text);
-        if end == 0 {
-            return Err(format!("${{{text}}} has no variable name"));
-        }
-
-        let (name, modifier) = text.split_at(end);
-        let value = (self.lookup)(name);
-        if modifier.is_empty() {
-            return Ok(value.unwrap_or_default());
-        }
-
+    /// Expands the expression after `${`, up to its closing brace.
+    fn braced<'t>(&self, text: &'t str, mode: Mode) -> Scanned<'t> {
         const OPERATORS: [&str; 12] = [":-", ":+", ":?", "-", "+", "?", "##", "#", "%%", "%", "//", "/"];
-        let operator = OPERATORS.into_iter().find(|operator| modifier.starts_with(operator));
-        let Some(operator) = operator else {
-            let known = "- + ? (each with an optional leading colon), # ## % %% / //";
-            return Err(format!("${{{text}}} has an unsupported modifier: {known} are supported"));
-        };
-        let word = &modifier[operator.len()..];
-        self.operate(Braced { name, value, operator, word }, depth + 1)
-    }
-
-    fn operate(&self, braced: Braced<'_>, depth: usize) -> Result<String, Reason> {
-        let Braced { name, value, operator, word } = braced;
-        let is_set = match operator.starts_with(':') {
-            true => value.as_deref().is_some_and(|value| !value.is_empty()),
-            false => value.is_some(),
-        };
-        let value = value.unwrap_or_default();
-
-        match operator {
-            ":-" | "-" if is_set => Ok(value),
-            ":-" | "-" => self.expand(word, depth, true),
-            ":+" | "+" if is_set => self.expand(word, depth, true),
-            ":+" | "+" => Ok(String::new()),
-            ":?" | "?" if is_set => Ok(value),
-            ":?" | "?" => {
-                let message = self.expand(word, depth, true)?;
-                let message = if message.is_empty() { "is not allowed to be unset".to_owned() } else { message };
-                Err(format!("{name}: {message}"))
-            }
-            "//" | "/" => {
-                let (pattern, replacement) = self.split_replacement(word);
-                let pattern = ShellPattern::new(&self.pattern(pattern, depth)?, self.escape);
-                pattern.replace(&value, &self.expand(replacement, depth, true)?, operator == "//")
-            }
-            _ => {
-                let pattern = ShellPattern::new(&self.pattern(word, depth)?, self.escape);
-                let longest = operator.len() == 2;
-                match operator.starts_with('#') {
-                    true => pattern.without_prefix(&value, longest),
-                    false => pattern.without_suffix(&value, longest),
-                }
-            }
-        }
-    }
-
-    /// Expands the variables in a pattern and preserves its escapes.
-    fn pattern(&self, text: &str, depth: usize) -> Result<String, Reason> {
-        if depth > DEPTH_LIMIT {
+        if mode.depth > DEPTH_LIMIT {
             return Err(format!("variables nest deeper than {DEPTH_LIMIT} levels"));
         }
 
-        let mut out = String::new();
-        let mut rest = text;
-        while let Some(c) = rest.chars().next() {
-            rest = &rest[c.len_utf8()..];
-            match c {
-                c if c == self.escape => {
-                    out.push(c);
-                    if let Some(next) = rest.chars().next() {
-                        out.push(next);
-                        rest = &rest[next.len_utf8()..];
-                    }
-                }
-                '$' => {
-                    let (value, after) = self.variable(rest, depth)?;
-                    out.push_str(&value);
-                    rest = after;
-                }
-                c => out.push(c),
-            }
+        let shown = || text.split(['}', '\n']).next().unwrap_or_default();
+        let (name, rest) = split_name(text);
+        if name.is_empty() {
+            return Err(format!("${{{}}} has no variable name", shown()));
         }
-        Ok(out)
+
+        let value = (self.lookup)(name);
+        if rest.is_empty() || rest.starts_with('}') {
+            return Ok((value.unwrap_or_default(), rest));
+        }
+
+        let Some(operator) = OPERATORS.into_iter().find(|operator| rest.starts_with(operator)) else {
+            let known = "- + ? (each with an optional leading colon), # ## % %% / //";
+            return Err(format!("${{{}}} has an unsupported modifier: {known} are supported", shown()));
+        };
+        let operand = &rest[operator.len()..];
+        if operator.starts_with(['#', '%', '/']) {
+            return self.apply_pattern(&value.unwrap_or_default(), operator, operand, mode);
+        }
+
+        let (word, rest) = self.scan(operand, mode, "}")?;
+        Ok((choose(name, value, operator, word)?, rest))
     }
 
-    /// Splits `pattern/replacement` at the first unescaped slash.
-    fn split_replacement<'t>(&self, text: &'t str) -> (&'t str, &'t str) {
-        let mut chars = text.char_indices();
-        while let Some((at, c)) = chars.next() {
-            match c {
-                c if c == self.escape => drop(chars.next()),
-                '/' => return (&text[..at], &text[at + 1..]),
-                _ => {}
+    /// Removes or replaces the part of `value` that the pattern at the start of `text` matches.
+    fn apply_pattern<'t>(&self, value: &str, operator: &str, text: &'t str, mode: Mode) -> Scanned<'t> {
+        let stops = if operator.starts_with('/') { "/}" } else { "}" };
+        let (pattern, rest) = self.scan(text, Mode { is_pattern: true, ..mode }, stops)?;
+        let pattern = ShellPattern::new(&pattern, self.escape);
+        let is_doubled = operator.len() == 2;
+
+        match operator {
+            "#" | "##" => Ok((pattern.without_prefix(value, is_doubled)?, rest)),
+            "%" | "%%" => Ok((pattern.without_suffix(value, is_doubled)?, rest)),
+            _ => {
+                let (replacement, rest) = self.scan(rest.strip_prefix('/').unwrap_or(rest), mode, "}")?;
+                Ok((pattern.replace(value, &replacement, is_doubled)?, rest))
             }
         }
-        (text, "")
     }
 }
 
-fn name_length(text: &str) -> usize {
-    let digit_first = text.starts_with(|c: char| c.is_ascii_digit());
-    if digit_first { 0 } else { text.bytes().take_while(|b| b.is_ascii_alphanumeric() || *b == b'_').count() }
+/// Evaluates the operators `-`, `+` and `?`. After a colon, an empty value counts as unset.
+fn choose(name: &str, value: Option<String>, operator: &str, word: String) -> Result<String, Reason> {
+    let value = value.filter(|value| !(operator.starts_with(':') && value.is_empty()));
+    match (operator.trim_start_matches(':'), value) {
+        ("+", Some(_)) | ("-", None) => Ok(word),
+        ("+", None) => Ok(String::new()),
+        (_, Some(value)) => Ok(value),
+        (_, None) if word.is_empty() => Err(format!("{name}: is not allowed to be unset")),
+        (_, None) => Err(format!("{name}: {word}")),
+    }
+}
+
+/// Splits `text` after a variable's name. As in a shell, that may be a number or a special parameter such as `@`.
+fn split_name(text: &str) -> (&str, &str) {
+    let end = match text.chars().next() {
+        Some('0'..='9') => text.find(|c: char| !c.is_ascii_digit()),
+        Some('@' | '*' | '#' | '?' | '-' | '$' | '!') => Some(1),
+        _ => text.find(|c: char| !c.is_alphanumeric() && c != '_'),
+    };
+    text.split_at(end.unwrap_or(text.len()))
 }

@@ -6,7 +6,7 @@ use oci::Reference;
 use oci::manifest::{Platform, RunConfig};
 
 use super::suggest::hint;
-use super::{Dockerfile, Expander, Instruction, Kind, ParseError, Scope, Stage, platform_args};
+use super::{Dockerfile, Expander, Instruction, Kind, Mount, ParseError, Scope, Stage, platform_args};
 
 /// The caller's options for a build.
 #[derive(Clone, Debug)]
@@ -252,7 +252,8 @@ impl PlannedStage {
         instructions: &[Instruction],
     ) -> Result<(), ParseError> {
         for instruction in instructions {
-            for from in sources(&instruction.kind) {
+            check_mounts(instruction, file.directives.escape)?;
+            for from in sources(&instruction.kind).into_iter().filter(|from| !from.is_empty()) {
                 let source = source(file, options, &from);
                 match source.map_err(|error| ParseError::at(instruction.span, error.to_string()))? {
                     FromSource::Stage(stage) => drop(self.dependencies.insert(stage)),
@@ -263,6 +264,16 @@ impl PlannedStage {
         }
         Ok(())
     }
+}
+
+/// Rejects an invalid mount before any step has run, unless it depends on variables.
+fn check_mounts(instruction: &Instruction, escape: char) -> Result<(), ParseError> {
+    let Kind::Run(run) = &instruction.kind else { return Ok(()) };
+    let expander = Expander::without_variables(escape);
+    for text in run.mounts.iter().filter(|text| !text.contains('$')) {
+        Mount::parse(text, &expander).map_err(|reason| ParseError::at(instruction.span, reason))?;
+    }
+    Ok(())
 }
 
 fn circular(file: &Dockerfile, at: usize) -> ParseError {
@@ -284,7 +295,10 @@ fn target(file: &Dockerfile, options: &Options) -> Result<usize, ParseError> {
 /// Returns the global scope: the platform arguments and the ARGs before the first FROM.
 pub(super) fn global_scope(file: &Dockerfile, options: &Options) -> Result<Scope, ParseError> {
     let mut global = Scope::default();
-    for (name, value) in platform_args(&options.platform, &options.host) {
+    let stage = file.stages[target(file, options)?].name.as_deref().unwrap_or("default");
+    let mut predefined = platform_args(&options.platform, &options.host);
+    predefined.push(("TARGETSTAGE".to_owned(), stage.to_owned()));
+    for (name, value) in predefined {
         let value = options.args.get(&name).cloned().unwrap_or(value);
         global.set(&name, Some(value));
     }

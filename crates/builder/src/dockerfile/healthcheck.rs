@@ -10,31 +10,29 @@ const MAX_DURATION_NS: i64 = 4_000_000_000_000_000_000;
 
 pub(super) fn parse(text: &str, escape: char) -> Result<Healthcheck, Reason> {
     let mut check = Healthcheck::default();
-    let (flags, rest) = lexer::flags(text, escape)?;
+    let (flags, rest) = lexer::flags(text, escape);
     for (name, value) in flags {
         let value = value.ok_or_else(|| format!("--{name} needs a value, as in --{name}=30s"))?;
-        apply_flag(&mut check, &name, &value)?;
+        apply_flag(&mut check, &name, if value.is_empty() { "0" } else { &value })?;
     }
 
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let command = command.trim();
     match (kind.to_ascii_uppercase().as_str(), command.is_empty()) {
-        ("NONE", true) if check == Healthcheck::default() => check.test = vec!["NONE".to_owned()],
-        ("NONE", _) => return Err("HEALTHCHECK NONE takes no arguments and no flags".to_owned()),
-        ("CMD", true) => return Err("missing command after HEALTHCHECK CMD".to_owned()),
-        ("CMD", false) => check.test = test(command),
+        ("NONE", true) => check = Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() },
+        ("NONE", false) => return Err("HEALTHCHECK NONE takes no arguments".to_owned()),
+        ("CMD", _) => check.test = test(command)?,
+        ("", _) => return Err("HEALTHCHECK needs an argument".to_owned()),
         (other, _) => return Err(format!("unknown type {other:?} in HEALTHCHECK: expected CMD or NONE")),
     }
     Ok(check)
 }
 
-fn test(command: &str) -> Vec<String> {
-    match json_form(command) {
-        Some(mut argv) => {
-            argv.insert(0, "CMD".to_owned());
-            argv
-        }
-        None => vec!["CMD-SHELL".to_owned(), command.to_owned()],
+fn test(command: &str) -> Result<Vec<String>, Reason> {
+    match json_form(command)? {
+        Some(argv) if !argv.is_empty() => Ok([vec!["CMD".to_owned()], argv].concat()),
+        None if !command.is_empty() => Ok(vec!["CMD-SHELL".to_owned(), command.to_owned()]),
+        _ => Err("missing command after HEALTHCHECK CMD".to_owned()),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Parses the flags and arguments of one instruction, without expanding variables.
 
 use oci::manifest::Healthcheck;
+use serde_json::Value;
 
 use super::device::Device;
 use super::healthcheck;
 use super::lexer::{self, Heredoc};
-use super::mount::Mount;
 use super::suggest::hint;
-use super::{Expander, Reason, Span};
+use super::{Reason, Span};
 
 /// An instruction of a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,16 +125,9 @@ const NAMES: [&str; 18] = [
 
 /// Parses an ONBUILD trigger that is stored in an image config.
 pub fn parse_trigger(text: &str, span: Span) -> Result<Instruction, Reason> {
-    let mut parts = text.split_inclusive('\n');
-    let first = parts.next().unwrap_or_default().trim_end().to_owned();
-    let mut rest: Vec<&str> = parts.map(|line| line.trim_end_matches('\n')).collect();
-    let mut heredocs = lexer::heredoc_markers(&first, '\\');
-    for heredoc in &mut heredocs {
-        let end = rest.iter().position(|line| *line == heredoc.name).unwrap_or(rest.len());
-        heredoc.content = rest[..end].iter().map(|line| format!("{line}\n")).collect();
-        rest = rest.split_off((end + 1).min(rest.len()));
-    }
-    Ok(Instruction { span, kind: parse(&first, heredocs, '\\')?, text: first })
+    let (_, lines) = lexer::split(text.as_bytes()).map_err(|error| error.message)?;
+    let [line] = <[lexer::Line; 1]>::try_from(lines).map_err(|_| "it must be exactly one instruction")?;
+    Ok(Instruction { span, kind: parse(&line.text, line.heredocs, '\\')?, text: line.text })
 }
 
 /// Parses one instruction.
@@ -144,19 +137,16 @@ pub(super) fn parse(text: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<
     if !NAMES.contains(&name.as_str()) {
         return Err(format!("unknown instruction: {}{}", lexer::split_keyword(text).0, hint(&name, &NAMES)));
     }
-    if rest.is_empty() {
-        return Err(format!("{name} needs an argument"));
-    }
     if name == "HEALTHCHECK" {
         return Ok(Kind::Healthcheck(healthcheck::parse(rest, escape)?));
     }
 
     // An ONBUILD trigger is stored as text, and is evaluated only when a later build runs it.
     if name == "ONBUILD" {
-        return trigger(rest, &heredocs, escape).map(Kind::Onbuild);
+        return trigger(rest, &heredocs).map(Kind::Onbuild);
     }
 
-    let (flags, rest) = lexer::flags(rest, escape)?;
+    let (flags, rest) = lexer::flags(rest, escape);
     let mut flags = Flags { name: &name, flags };
     let kind = with_flags(&name, &mut flags, rest, heredocs, escape)?;
     flags.reject_unknown()?;
@@ -170,29 +160,30 @@ fn with_flags(
     heredocs: Vec<Heredoc>,
     escape: char,
 ) -> Result<Kind, Reason> {
-    if rest.is_empty() {
+    if rest.is_empty() && !matches!(name, "RUN" | "CMD" | "ENTRYPOINT") {
         return Err(format!("{name} needs an argument"));
     }
 
     Ok(match name {
         "FROM" => from(flags, rest)?,
         "ARG" => Kind::Arg(args(rest, escape)?),
-        "RUN" => Kind::Run(run(flags, rest, heredocs, escape)?),
+        "RUN" => Kind::Run(run(flags, rest, heredocs)?),
         "COPY" | "ADD" => Kind::Copy(copy(name, flags, rest, heredocs, escape)?),
         "ENV" => Kind::Env(pairs(name, rest, escape)?),
         "LABEL" => Kind::Label(pairs(name, rest, escape)?),
-        "CMD" => Kind::Cmd(command(rest)),
-        "ENTRYPOINT" => Kind::Entrypoint(command(rest)),
-        "EXPOSE" => Kind::Expose(super::expand::split(rest, escape)?),
+        "CMD" => Kind::Cmd(command(rest)?),
+        "ENTRYPOINT" => Kind::Entrypoint(command(rest)?),
+        "EXPOSE" => Kind::Expose(super::expand::split(rest, escape)),
         "STOPSIGNAL" => Kind::Stopsignal(rest.to_owned()),
-        "SHELL" => match json_form(rest) {
+        "SHELL" => match json_form(rest)? {
             Some(shell) if !shell.is_empty() => Kind::Shell(shell),
             _ => return Err("SHELL requires the arguments to be in JSON form".to_owned()),
         },
         "USER" => Kind::User(rest.to_owned()),
-        "VOLUME" => match json_form(rest) {
-            Some(paths) => Kind::Volume(paths),
-            None => Kind::Volume(super::expand::split(rest, escape)?),
+        "VOLUME" => match json_form(rest)? {
+            Some(paths) if paths.is_empty() => return Err("VOLUME needs an argument".to_owned()),
+            Some(paths) => Kind::Volume(paths.iter().map(|path| path.trim().to_owned()).collect()),
+            None => Kind::Volume(super::expand::split(rest, escape)),
         },
         "WORKDIR" => Kind::Workdir(rest.to_owned()),
         _ => Kind::Maintainer(rest.to_owned()),
@@ -225,12 +216,12 @@ impl Flags<'_> {
         if values.len() > 1 {
             return Err(format!("duplicate flag specified: --{name}"));
         }
-        Ok(values.pop())
+        Ok(values.pop().filter(|value| !value.is_empty()))
     }
 
     fn take_bool(&mut self, name: &str) -> Result<Option<bool>, Reason> {
         let Some(at) = self.flags.iter().position(|(flag, _)| flag == name) else { return Ok(None) };
-        match self.flags.remove(at).1.as_deref() {
+        match self.flags.remove(at).1.map(|value| value.to_ascii_lowercase()).as_deref() {
             None | Some("true") => Ok(Some(true)),
             Some("false") => Ok(Some(false)),
             Some(other) => Err(format!("expecting boolean value for flag --{name}, not {other:?}")),
@@ -274,7 +265,7 @@ fn from(flags: &mut Flags<'_>, rest: &str) -> Result<Kind, Reason> {
 
 fn args(rest: &str, escape: char) -> Result<Vec<Arg>, Reason> {
     let mut args = Vec::new();
-    for word in super::expand::split(rest, escape)? {
+    for word in super::expand::split(rest, escape) {
         let (name, default) = match word.split_once('=') {
             Some((name, default)) => (name.to_owned(), Some(default.to_owned())),
             None => (word, None),
@@ -287,12 +278,8 @@ fn args(rest: &str, escape: char) -> Result<Vec<Arg>, Reason> {
     Ok(args)
 }
 
-fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) -> Result<Run, Reason> {
+fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>) -> Result<Run, Reason> {
     let mounts = flags.take_all("mount")?;
-    for mount in mounts.iter().filter(|mount| !mount.contains('$')) {
-        Mount::parse(mount, &Expander::without_variables(escape))?;
-    }
-
     let network = flags.take_one("network")?;
     if let Some(other) = network.as_deref().filter(|network| !["default", "none", "host"].contains(network)) {
         return Err(format!("invalid network mode {other:?}: expected default, none or host"));
@@ -304,7 +291,7 @@ fn run(flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, escape: char) 
     }
 
     let devices = flags.take_all("device")?.iter().map(|text| Device::parse(text)).collect::<Result<_, _>>()?;
-    let command = if heredocs.is_empty() { command(rest) } else { Command::Shell(rest.to_owned()) };
+    let command = if heredocs.is_empty() { command(rest)? } else { Command::Shell(rest.to_owned()) };
     Ok(Run { command, mounts, network, security, devices, heredocs })
 }
 
@@ -328,29 +315,22 @@ fn copy(name: &str, flags: &mut Flags<'_>, rest: &str, heredocs: Vec<Heredoc>, e
         copy.parents = flags.take_bool("parents")?.unwrap_or(false);
     }
 
-    let mut words = match json_form(rest) {
+    let mut words = match json_form(rest)? {
         Some(words) => words,
         None => lexer::join_heredoc_markers(rest.split_whitespace().map(str::to_owned).collect()),
     };
-    words.retain(|word| !is_heredoc_marker(word, &heredocs, escape));
     copy.destination = words.pop().unwrap_or_default();
-
-    if copy.destination.is_empty() || (words.is_empty() && heredocs.is_empty()) {
+    if words.is_empty() {
         return Err(format!(
             "{name} requires at least two arguments, but only one was provided. Destination could not be determined"
         ));
     }
 
-    if words.len() + heredocs.len() > 1
-        && !copy.destination.ends_with('/')
-        && !copy.destination.contains('$')
-        && !matches!(copy.destination.rsplit('/').next(), Some("." | ".."))
-    {
-        return Err(format!(
-            "when using {name} with more than one source file, the destination must be a directory and end with a /"
-        ));
+    if is_heredoc_marker(&copy.destination, &heredocs, escape) {
+        return Err(format!("{name} cannot accept a heredoc as a destination"));
     }
 
+    words.retain(|word| !is_heredoc_marker(word, &heredocs, escape));
     copy.sources = words;
     copy.heredocs = heredocs;
     Ok(copy)
@@ -360,19 +340,32 @@ fn is_heredoc_marker(word: &str, heredocs: &[Heredoc], escape: char) -> bool {
     !heredocs.is_empty() && !lexer::heredoc_markers(word, escape).is_empty()
 }
 
-/// Parses a command. As in Docker, text that is not a JSON array of strings is treated as shell form.
-fn command(text: &str) -> Command {
-    json_form(text).map_or_else(|| Command::Shell(text.to_owned()), Command::Exec)
+/// Parses a command. As in Docker, text that is not a JSON array is treated as shell form.
+fn command(text: &str) -> Result<Command, Reason> {
+    Ok(json_form(text)?.map_or_else(|| Command::Shell(text.to_owned()), Command::Exec))
 }
 
-/// Parses `text` as a JSON array of strings.
-pub(super) fn json_form(text: &str) -> Option<Vec<String>> {
-    if text.starts_with('[') { serde_json::from_str(text).ok() } else { None }
+/// Parses a JSON array, which a comment may follow. Returns `None` for any other text.
+///
+/// # Errors
+/// Fails if an element is not a string.
+pub(super) fn json_form(text: &str) -> Result<Option<Vec<String>>, Reason> {
+    let mut arrays = serde_json::Deserializer::from_str(text).into_iter::<Vec<Value>>();
+    let Some(Ok(values)) = arrays.next() else { return Ok(None) };
+    if text[arrays.byte_offset()..].trim_start().starts_with(|c: char| c != '#') {
+        return Ok(None);
+    }
+
+    let string = |value| match value {
+        Value::String(text) => Ok(text),
+        other => Err(format!("when using JSON array syntax, arrays must be comprised of strings only: quote {other}")),
+    };
+    values.into_iter().map(string).collect::<Result<_, _>>().map(Some)
 }
 
 /// Parses `KEY=VALUE …`, or the legacy form `KEY rest of the line`.
 fn pairs(name: &str, text: &str, escape: char) -> Result<Vec<(String, String)>, Reason> {
-    let words = super::expand::split(text, escape)?;
+    let words = super::expand::split(text, escape);
     if is_legacy(&words) {
         let (key, value) =
             text.split_once(char::is_whitespace).ok_or_else(|| format!("{name} must have two arguments"))?;
@@ -396,12 +389,13 @@ pub(super) fn is_legacy(words: &[String]) -> bool {
 }
 
 /// Validates an ONBUILD trigger and returns the text to store, including its heredocs.
-fn trigger(text: &str, heredocs: &[Heredoc], escape: char) -> Result<String, Reason> {
+fn trigger(text: &str, heredocs: &[Heredoc]) -> Result<String, Reason> {
     let name = lexer::split_keyword(text).0.to_ascii_uppercase();
     match name.as_str() {
         "ONBUILD" => return Err("chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed".to_owned()),
         "FROM" | "MAINTAINER" => return Err(format!("{name} isn't allowed as an ONBUILD trigger")),
-        _ => drop(parse(text, heredocs.to_vec(), escape)?),
+        "" => return Err("ONBUILD needs an argument".to_owned()),
+        _ => {}
     }
     let mut kept = text.to_owned();
     for heredoc in heredocs {

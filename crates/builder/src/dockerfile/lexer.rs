@@ -1,8 +1,7 @@
 //! Splits a Dockerfile into logical lines. Handles parser directives, comments, line continuations and heredocs.
 
-use super::expand::Expander;
 use super::lint::LintConfig;
-use super::{ParseError, Reason, Span};
+use super::{ParseError, Span};
 
 /// Maximum size of a Dockerfile, in bytes.
 pub const SIZE_LIMIT: usize = 1 << 20;
@@ -23,14 +22,14 @@ pub struct Directives {
 pub struct Heredoc {
     /// The delimiter. For COPY and ADD, it is also the name of the created file.
     pub name: String,
-    /// The delimiter as written after `<<`, including quotes.
-    pub raw: String,
     /// Whether variables in the content are expanded. This is the case if the delimiter is unquoted.
     pub expand: bool,
     /// Whether leading tabs are stripped from each line (`<<-`).
     pub chomp: bool,
-    /// The content, with a newline after every line.
+    /// The content as text for a shell, with LF after every line.
     pub content: String,
+    /// The content with its original encoding and line ends.
+    pub bytes: Vec<u8>,
 }
 
 /// One instruction, with continuation lines joined.
@@ -47,14 +46,16 @@ pub(super) struct Line {
 ///
 /// # Errors
 /// Fails on an invalid or duplicate directive, or an unterminated heredoc.
-pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
-    if text.len() > SIZE_LIMIT {
-        let message = format!("the Dockerfile has {} bytes, more than the limit of {SIZE_LIMIT}", text.len());
+pub(super) fn split(bytes: &[u8]) -> Result<(Directives, Vec<Line>), ParseError> {
+    if bytes.len() > SIZE_LIMIT {
+        let message = format!("the Dockerfile has {} bytes, more than the limit of {SIZE_LIMIT}", bytes.len());
         return Err(ParseError::at(Span::line(1), message));
     }
 
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let raw: Vec<&str> = text.lines().collect();
+    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
+    let original: Vec<&[u8]> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
+    let text = String::from_utf8_lossy(bytes);
+    let raw: Vec<&str> = text.lines().map(|line| line.trim_end_matches('\r')).collect();
     let directives = directives(&raw)?;
     let mut lines = Vec::new();
     let mut at = 0;
@@ -73,7 +74,7 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
         let mut line = Line { span, text, heredocs: Vec::new(), empty_continuation };
         if supports_heredocs(&line.text) {
             for heredoc in heredoc_markers(&line.text, directives.escape) {
-                let (heredoc, after) = read_heredoc(heredoc, &raw, at, start)?;
+                let (heredoc, after) = read_heredoc(heredoc, &original, at, start)?;
                 line.heredocs.push(heredoc);
                 at = after;
             }
@@ -109,7 +110,7 @@ fn join(raw: &[&str], mut at: usize, escape: char) -> (String, usize, bool) {
             }
         }
     }
-    (joined.trim_end().to_owned(), at, has_gap)
+    (joined.trim().to_owned(), at, has_gap)
 }
 
 /// Returns `line` without its trailing escape character, or `None` if it has no unescaped one.
@@ -168,8 +169,7 @@ fn supports_heredocs(text: &str) -> bool {
 
 /// Returns the heredocs that a line opens, without their content.
 pub(super) fn heredoc_markers(text: &str, escape: char) -> Vec<Heredoc> {
-    // Unclosed quotes are left for the shell to report.
-    let Ok(words) = super::expand::split(text, escape) else { return Vec::new() };
+    let words = super::expand::split(text, escape);
     join_heredoc_markers(words).iter().filter_map(|word| parse_heredoc_marker(word, escape)).collect()
 }
 
@@ -200,23 +200,28 @@ fn parse_heredoc_marker(word: &str, escape: char) -> Option<Heredoc> {
     if raw.is_empty() || raw.contains('<') {
         return None;
     }
-    let name = Expander::without_variables(escape).expand_word(raw).ok()?;
-    let expand = name == raw;
-    Some(Heredoc { name, raw: raw.to_owned(), expand, chomp, content: String::new() })
+    let name = super::expand::unquoted(raw, escape);
+    let expand = !raw.contains(['"', '\'']);
+    Some(Heredoc { name, expand, chomp, content: String::new(), bytes: Vec::new() })
 }
 
 fn read_heredoc(
     mut heredoc: Heredoc,
-    raw: &[&str],
+    raw: &[&[u8]],
     mut at: usize,
     start: usize,
 ) -> Result<(Heredoc, usize), ParseError> {
     while let Some(line) = raw.get(at) {
         at += 1;
-        let line = if heredoc.chomp { line.trim_start_matches('\t') } else { line };
+        let tabs = line.iter().take_while(|byte| heredoc.chomp && **byte == b'\t').count();
+        let bytes = &line[tabs..];
+        let text = String::from_utf8_lossy(bytes);
+        let line = text.trim_end_matches(['\r', '\n']);
         if line == heredoc.name {
             return Ok((heredoc, at));
         }
+
+        heredoc.bytes.extend_from_slice(bytes);
         heredoc.content.push_str(line);
         heredoc.content.push('\n');
     }
@@ -235,11 +240,11 @@ pub(super) type Flag = (String, Option<String>);
 
 /// Parses the leading `--name[=value]` flags of an instruction's arguments, and unquotes their values. Returns the
 /// flags and the remaining text.
-pub(super) fn flags(text: &str, escape: char) -> Result<(Vec<Flag>, &str), Reason> {
+pub(super) fn flags(text: &str, escape: char) -> (Vec<Flag>, &str) {
     let mut flags = Vec::new();
     let mut rest = text.trim_start();
     while let Some(after) = rest.strip_prefix("--") {
-        let end = super::expand::word_end(rest, escape)?;
+        let end = super::expand::word_end(rest, escape);
         let word = &rest[2..end];
         rest = rest[end..].trim_start();
         if after.starts_with(char::is_whitespace) || word.is_empty() {
@@ -250,5 +255,5 @@ pub(super) fn flags(text: &str, escape: char) -> Result<(Vec<Flag>, &str), Reaso
             None => flags.push((word.to_owned(), None)),
         }
     }
-    Ok((flags, rest))
+    (flags, rest)
 }

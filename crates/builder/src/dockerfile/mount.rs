@@ -7,7 +7,7 @@ use super::{Expander, Reason};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
     pub kind: MountKind,
-    /// The mount point, relative to the working directory. Bind mounts default to the working directory; secrets and
+    /// The mount point, relative to the working directory. That directory is also the default, except that secrets and
     /// SSH sockets have their own default paths.
     pub target: Option<String>,
 }
@@ -29,7 +29,7 @@ pub enum MountKind {
         gid: u32,
     },
     /// An in-memory filesystem.
-    Tmpfs { size: Option<u64> },
+    Tmpfs { size: Option<u64>, read_only: bool },
     /// A secret from the client, exposed as a file or an environment variable.
     Secret { id: String, env: Option<String>, required: bool, mode: u32, uid: u32, gid: u32 },
     /// The client's SSH agent socket.
@@ -103,18 +103,18 @@ impl Mount {
     }
 }
 
-/// Returns whether `name` is a valid shell variable name.
+/// Returns whether `name` can be the name of both a variable and the file that holds its value.
 fn is_variable(name: &str) -> bool {
-    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    name.bytes().all(is_word) && name.bytes().next().is_some_and(|first| !first.is_ascii_digit())
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    name.starts_with(is_word) && name.chars().all(|c| is_word(c) || "-.:".contains(c))
 }
 
 impl MountOptions {
     fn set(&mut self, key: &str, value: Option<String>) -> Result<(), Reason> {
-        let flag = |value: Option<&str>| match value {
-            None | Some("true" | "1") => Ok(true),
-            Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("invalid value {other:?} for {key} in --mount: expected true or false")),
+        let flag = |value: Option<&str>| {
+            let value = value.unwrap_or("true");
+            let invalid = || format!("invalid value {value:?} for {key} in --mount: expected true or false");
+            model::parse_go_bool(value).ok_or_else(invalid)
         };
 
         match key {
@@ -136,12 +136,14 @@ impl MountOptions {
         let number = |radix: u32| {
             u32::from_str_radix(&value, radix).map_err(|_| format!("invalid value {value:?} for {key} in --mount"))
         };
+        let text = (!value.is_empty()).then(|| value.clone());
+
         match key {
             "type" => self.kind = value.to_ascii_lowercase(),
-            "from" => self.from = Some(value),
-            "source" | "src" => self.source = Some(value),
-            "target" | "dst" | "destination" => self.target = Some(value),
-            "id" => self.id = Some(value),
+            "from" => self.from = text,
+            "source" | "src" => self.source = text,
+            "target" | "dst" | "destination" => self.target = text,
+            "id" => self.id = text,
             "env" if !is_variable(&value) => {
                 return Err(format!("invalid value {value:?} for env in --mount: expected a variable name"));
             }
@@ -151,7 +153,7 @@ impl MountOptions {
             "gid" => self.gid = Some(number(10)?),
             "size" => self.size = Some(size(&value)?),
             "sharing" => {
-                self.sharing = Some(match value.as_str() {
+                self.sharing = Some(match value.to_ascii_lowercase().as_str() {
                     "shared" => Sharing::Shared,
                     "locked" => Sharing::Locked,
                     "private" => Sharing::Private,
@@ -171,16 +173,15 @@ impl MountOptions {
         // Without `from`, a cache is always mounted from its root, so `source` cannot select a subpath.
         let has_subpath =
             self.from.is_none() && self.source.as_ref().is_some_and(|part| !matches!(part.as_str(), "/" | "."));
-        let given: [(&'static str, bool, &[&str]); 9] = [
-            ("source", has_subpath, &["bind", "secret"]),
+        let given: [(&'static str, bool, &[&str]); 8] = [
+            ("source", has_subpath, &["bind", "secret", "ssh"]),
             ("uid", self.uid.is_some(), owner_types),
             ("gid", self.gid.is_some(), owner_types),
             ("mode", self.mode.is_some(), owner_types),
             ("size", self.size.is_some(), &["tmpfs"]),
             ("sharing", self.sharing.is_some(), &["cache"]),
-            ("from", self.from.is_some(), &["bind", "cache"]),
+            ("from", self.from.is_some(), &["bind", "cache", "tmpfs", "ssh"]),
             ("required", self.required, &["secret", "ssh"]),
-            ("env", self.env.is_some(), &["secret"]),
         ];
 
         let unsupported =
@@ -190,11 +191,6 @@ impl MountOptions {
 
     fn into_mount(self) -> Result<Mount, Reason> {
         let unsupported = self.unsupported_key();
-        let needs_target = matches!(self.kind.as_str(), "cache" | "tmpfs");
-        if needs_target && self.target.as_deref().unwrap_or_default().is_empty() {
-            return Err(format!("--mount=type={} needs a target", self.kind));
-        }
-
         let uid = self.uid.unwrap_or(0);
         let gid = self.gid.unwrap_or(0);
         let source = self.source.clone().unwrap_or_else(|| "/".to_owned());
@@ -210,7 +206,7 @@ impl MountOptions {
                 uid,
                 gid,
             },
-            "tmpfs" => MountKind::Tmpfs { size: self.size },
+            "tmpfs" => MountKind::Tmpfs { size: self.size, read_only: self.writable == Some(false) },
             "secret" => {
                 let from_target = || self.target.as_deref().and_then(|path| path.rsplit('/').next()).map(str::to_owned);
                 let id = self.id.or(self.source).or_else(from_target);

@@ -43,7 +43,13 @@ impl Dockerfile {
     /// # Errors
     /// Returns the error and location of the first invalid instruction.
     pub fn parse(text: &str) -> Result<Dockerfile, ParseError> {
-        let (directives, lines) = lexer::split(text)?;
+        Dockerfile::parse_bytes(text.as_bytes())
+    }
+
+    /// Like [`Dockerfile::parse`], for a file in any encoding that extends ASCII. Bytes that are not UTF-8 become
+    /// U+FFFD, except in [`Heredoc::bytes`](super::Heredoc::bytes).
+    pub fn parse_bytes(bytes: &[u8]) -> Result<Dockerfile, ParseError> {
+        let (directives, lines) = lexer::split(bytes)?;
         if lines.len() > INSTRUCTION_LIMIT {
             let message = format!("the Dockerfile has more than {INSTRUCTION_LIMIT} instructions");
             return Err(ParseError::at(lines[INSTRUCTION_LIMIT].span, message));

@@ -116,6 +116,7 @@ pub fn platform_args(target: &Platform, build: &Platform) -> Vec<(String, String
         let mut set = |name: &str, value: String| args.push((format!("{prefix}{name}"), value));
         set("PLATFORM", platform.to_string());
         set("OS", platform.os.clone());
+        set("OSVERSION", String::new());
         set("ARCH", platform.architecture.clone());
         set("VARIANT", platform.variant.clone().unwrap_or_default());
     }

@@ -108,8 +108,7 @@ async fn load(
 
     let job = inputs::load(frontend, &request, client, start, context).await?;
     // Docker responds to a syntax error with status 400.
-    crate::dockerfile::Dockerfile::parse(&String::from_utf8_lossy(&job.start.dockerfile))
-        .map_err(client::Error::input)?;
+    crate::dockerfile::Dockerfile::parse_bytes(&job.start.dockerfile).map_err(client::Error::input)?;
     Ok(job)
 }
 

@@ -30,6 +30,7 @@ use super::confinement::Confinement;
 use super::error::{BuildError, Result};
 use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
+use super::state::StageState;
 use crate::dockerfile::{Dockerfile, LintConfig};
 use crate::layer::Context;
 
@@ -78,10 +79,10 @@ impl BuildJob {
         mut start: wire::BuildStart,
         confinement: Option<Confinement>,
     ) -> Result<BuildJob> {
-        let text = String::from_utf8(std::mem::take(&mut start.dockerfile));
-        let text = text.map_err(|_| BuildError::invalid(format!("{} is not UTF-8", start.name)))?;
-        let file =
-            Dockerfile::parse(&text).map_err(|error| BuildError::from(error).with_excerpt(&start.name, &text))?;
+        let bytes = std::mem::take(&mut start.dockerfile);
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let file = Dockerfile::parse_bytes(&bytes)
+            .map_err(|error| BuildError::from(error).with_excerpt(&start.name, &text))?;
         let checks = match start.args.get("BUILDKIT_DOCKERFILE_CHECK") {
             Some(text) => LintConfig::parse(text).map_err(BuildError::invalid)?,
             None => file.directives.check.clone().unwrap_or_default(),
@@ -184,6 +185,10 @@ impl BuildJob {
 
     /// Returns the image with this name, pulling it if it is not present locally.
     pub(super) async fn image(&self, name: &str, platform: &Platform) -> Result<Image> {
+        if name == "scratch" {
+            return Ok(Store::assemble(&StageState::scratch(platform, self.now).config, &[])?);
+        }
+
         let key = (name.to_owned(), platform.to_string());
         let cell = self.images.lock().entry(key).or_default().clone();
         cell.get_or_try_init(|| self.load_image(name, platform)).await.cloned()

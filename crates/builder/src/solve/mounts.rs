@@ -87,15 +87,16 @@ impl Builder {
     pub(super) fn parse_mounts(&self, state: &StageState, run: &Run) -> Result<RunMounts> {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         let expander = Expander::new(&lookup, self.file.directives.escape);
-        let mut mounts = Vec::new();
+        let mut mounts = Vec::<(Mount, String)>::new();
         for text in &run.mounts {
             let mut mount = Mount::parse(text, &expander).map_err(BuildError::invalid)?;
             let target = match (&mount.target, &mount.kind) {
                 (Some(target), _) => absolute(state, target),
-                (None, MountKind::Bind { .. }) => absolute(state, "."),
-                (None, MountKind::Secret { id, .. }) => format!("/run/secrets/{id}"),
+                (None, MountKind::Secret { id, .. }) => {
+                    format!("/run/secrets/{}", id.rsplit('/').next().unwrap_or_default())
+                }
                 (None, MountKind::Ssh { .. }) => format!("/run/buildkit/ssh_agent.{}", mounts.len()),
-                _ => String::new(),
+                (None, _) => absolute(state, "."),
             };
 
             let target = target.trim_end_matches('/').to_owned();
@@ -103,20 +104,35 @@ impl Builder {
                 return Err(BuildError::invalid("invalid mount target \"/\": it would hide the whole image"));
             }
 
-            if let (MountKind::Cache { id, .. }, Some(namespace)) =
-                (&mut mount.kind, self.start.args.get(CACHE_NAMESPACE))
-            {
-                *id = Some(format!("{namespace}/{}", id.as_ref().unwrap_or(&target)));
+            if let MountKind::Cache { id, mode, uid, gid, .. } = &mut mount.kind {
+                *id = Some(self.cache_id(id.as_ref().unwrap_or(&target), (*mode, *uid, *gid)));
             }
-            if let (MountKind::Cache { id, .. }, Some(stack)) = (&mut mount.kind, &self.confinement) {
-                *id = Some(stack.cache_id(id.as_ref().unwrap_or(&target)));
-            }
+
+            // A later mount hides an earlier one. A secret may also set a variable, so it stays.
+            mounts.retain(|(earlier, path)| *path != target || matches!(earlier.kind, MountKind::Secret { .. }));
             mounts.push((mount, target));
         }
 
         let own = run.heredocs.iter().filter(|own| own.content.starts_with("#!"));
         let scripts = own.map(|own| (format!("{SCRIPTS_DIR}/{}", own.name), own.content.clone())).collect();
         Ok(RunMounts { mounts, scripts })
+    }
+
+    /// Returns the ID under which the node stores a cache mount. As in BuildKit, each owner and mode has a separate
+    /// cache, because a step could not write to the files of another user.
+    fn cache_id(&self, name: &str, permissions: (u32, u32, u32)) -> String {
+        let mut id = match permissions {
+            (0o755, 0, 0) => name.to_owned(),
+            (mode, uid, gid) => format!("{name},mode={mode:o},uid={uid},gid={gid}"),
+        };
+        if let Some(namespace) = self.start.args.get(CACHE_NAMESPACE) {
+            id = format!("{namespace}/{id}");
+        }
+
+        match &self.confinement {
+            Some(stack) => stack.cache_id(&id),
+            None => id,
+        }
     }
 
     /// Adds the mounts to a cache key. Client files are hashed by content, and stages and images by their layers. With
@@ -221,9 +237,10 @@ impl Builder {
                 }
                 mounted.mounts.push(model::Mount { target, read_only, source: bind(&dir) });
             }
-            MountKind::Tmpfs { size } => {
-                let source = MountSource::Tmpfs { size, mode: None, options: Vec::new(), long_syntax: true };
-                mounted.mounts.push(model::Mount { target, read_only: false, source });
+            MountKind::Tmpfs { size, read_only } => {
+                let options = vec!["exec".to_owned()];
+                let source = MountSource::Tmpfs { size, mode: None, options, long_syntax: true };
+                mounted.mounts.push(model::Mount { target, read_only, source });
             }
             MountKind::Secret { id, env, required, mode, uid, gid } => {
                 let Some(data) = self.secret(&id).await? else {

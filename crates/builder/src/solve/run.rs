@@ -212,9 +212,15 @@ impl Builder {
     /// Returns the variables that add to or override the image's environment: proxy settings and `ARG` values.
     fn run_env(&self, state: &StageState) -> BTreeMap<String, String> {
         let is_set = |name: &str| state.config.config.env_value(name).is_some();
-        let proxies = self.start.args.iter().filter(|(name, _)| Scope::is_proxy(name) && !is_set(name));
-        let proxies = proxies.map(|(name, value)| (name.as_str(), value.as_str()));
-        proxies.chain(state.scope.values()).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+        let mut env = BTreeMap::new();
+        for (name, value) in self.start.args.iter().filter(|(name, _)| Scope::is_proxy(name)) {
+            // Programs disagree about the case of these names, so BuildKit sets both.
+            let names = [name.to_ascii_lowercase(), name.to_ascii_uppercase()];
+            env.extend(names.into_iter().filter(|name| !is_set(name)).map(|name| (name, value.clone())));
+        }
+
+        env.extend(state.scope.values().map(|(name, value)| (name.to_owned(), value.to_owned())));
+        env
     }
 
     /// Runs the container and streams its output to the client. Returns the exit code and the tail of the output.
@@ -285,8 +291,9 @@ fn named_network(name: &str) -> NetworkMode {
 
 /// Fails if this machine cannot run binaries for `platform`, either natively or through emulation.
 fn check_platform(platform: &Platform, host: &Platform) -> Result<()> {
-    let is_own = (&platform.os, &platform.architecture) == (&host.os, &host.architecture);
-    if is_own || (platform.os == host.os && has_emulator(&platform.architecture)) {
+    let architecture = platform.architecture.as_str();
+    let is_native = architecture == host.architecture || (architecture == "386" && host.architecture == "amd64");
+    if platform.os == host.os && (is_native || has_emulator(architecture)) {
         return Ok(());
     }
     Err(BuildError::invalid(format!(

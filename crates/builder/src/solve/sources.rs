@@ -28,9 +28,6 @@ impl Builder {
         let Some(from) = from else { return self.context_source(Origin::default()).await };
         match Graph::source(&self.file, &self.options, from).map_err(|error| BuildError::invalid(error.to_string()))? {
             FromSource::Stage(stage) => Ok(Source::Layers(self.wait_for_stage(stage).await?)),
-            FromSource::Image(name) if name == "scratch" => {
-                Err(BuildError::invalid("scratch has no files: --from needs a stage, a context or an image"))
-            }
             FromSource::Image(name) => self.image_source(&name).await,
             FromSource::Context(name) => match self.start.contexts.get(&name).filter(|value| !value.is_empty()) {
                 Some(value) => self.image_source(value.strip_prefix("docker-image://").unwrap_or(value)).await,

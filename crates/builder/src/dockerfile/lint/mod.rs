@@ -37,11 +37,11 @@ impl LintConfig {
         let mut checks = LintConfig::default();
         for option in text.split(' ').next().unwrap_or_default().split_terminator(';') {
             let (key, value) = option.split_once('=').unwrap_or((option, ""));
+            let flag = model::parse_go_bool(value);
             match (key, value) {
                 ("skip", "all") => checks.skips_all = true,
                 ("skip", rules) if !rules.is_empty() => checks.skipped.extend(rules.split(',').map(str::to_owned)),
-                ("error", "true" | "1") => checks.is_error = true,
-                ("error", "false" | "0") => checks.is_error = false,
+                ("error", _) if flag.is_some() => checks.is_error = flag == Some(true),
                 // The `experimental` option is accepted and ignored, because there are no experimental rules.
                 ("experimental", _) => {}
                 _ => {

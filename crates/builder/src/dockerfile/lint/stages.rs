@@ -112,7 +112,7 @@ impl StageState {
                 let message = format!("JSON arguments recommended for {keyword} {reason}");
                 report.add_tentative(self.unknown_base, "JSONArgsRecommended", span, message);
             }
-            Kind::Env(_) | Kind::Label(_) if expand::split(rest, escape).is_ok_and(|words| is_legacy(&words)) => {
+            Kind::Env(_) | Kind::Label(_) if is_legacy(&expand::split(rest, escape)) => {
                 let message =
                     format!("\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" format");
                 report.add("LegacyKeyValueFormat", span, message);

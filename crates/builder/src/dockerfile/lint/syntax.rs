@@ -64,7 +64,7 @@ fn check_casing(file: &Dockerfile) -> Vec<Finding> {
 fn check_stage_name(file: &Dockerfile, at: usize) -> Vec<Finding> {
     let stage = &file.stages[at];
     let (from, rest) = lexer::split_keyword(&stage.text);
-    let rest = lexer::flags(rest, file.directives.escape).map_or(rest, |(_, rest)| rest);
+    let rest = lexer::flags(rest, file.directives.escape).1;
     let words: Vec<&str> = rest.split_whitespace().collect();
     let [_, keyword, name] = words.as_slice() else { return Vec::new() };
     let mut found = Vec::new();

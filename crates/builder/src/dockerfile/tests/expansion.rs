@@ -18,7 +18,10 @@ fn operators_match_shell_behavior() {
     for (text, value) in [
         ("$foo", "foobarbaz"),
         ("${foo}d$x", "foobarbazdX y"),
-        ("a$1b$$c$", "ab$$"),
+        ("a$1b$$c$", "abc$"),
+        ("${1:-a}${@}$12b", "ab"),
+        ("${none:-{a}${none:-'}'}", "{a}"),
+        ("${foo#\"foo\"}", "barbaz"),
         ("\\$foo '$foo' \"\\$foo ${x}\"", "$foo $foo $foo X y"),
         ("${none:-d}${empty:-e}${empty-f}${none-g}", "deg"),
         ("${foo:+a}${empty:+b}${empty+c}${none+d}", "ac"),

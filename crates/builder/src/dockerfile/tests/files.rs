@@ -83,6 +83,13 @@ fn onbuild_trigger_keeps_heredocs() {
 }
 
 #[test]
+fn trigger_from_buildkit_keeps_the_tabs_of_its_heredoc_until_it_runs() {
+    let Kind::Copy(copy) = parse_trigger("COPY <<-f /x\n\tbody\nf", Span::line(1)).unwrap().kind else { panic!() };
+    assert_eq!(copy.heredocs[0].bytes, b"body\n");
+    assert!(parse_trigger("RUNN x", Span::line(1)).unwrap_err().contains("did you mean RUN"));
+}
+
+#[test]
 fn parses_copy_and_run_flags() {
     let item = copy("COPY --from=0 --chown=1:2 --chmod=u+x --link --parents --exclude=*.o --exclude=x ./a b /c/");
     assert_eq!(
@@ -120,27 +127,21 @@ fn parse_errors_report_line_and_reason() {
         ("FROM a b c\n", 1, "either one or three arguments"),
         ("FROM a AS 1x\n", 1, "invalid name"),
         ("FROM a\nCOPY x\n", 2, "at least two arguments"),
-        ("FROM a\nCOPY a b c\n", 2, "end with a /"),
+        ("FROM a\nCOPY a <<b\nb\n", 2, "heredoc as a destination"),
         ("FROM a\nCOPY --form=x a b\n", 2, "unknown flag: --form for COPY (did you mean from?)"),
         ("FROM a\nCOPY --from a b\n", 2, "missing a value on flag: --from"),
         ("FROM a\nCOPY --link=yes a b\n", 2, "expecting boolean"),
         ("FROM a\nCOPY --chown=a --chown=b a b\n", 2, "duplicate flag"),
-        ("FROM a\nRUN --mount=type=bnd,target=/a x\n", 2, "unsupported mount type \"bnd\" (did you mean bind?)"),
-        ("FROM a\nRUN --mount=type=cache x\n", 2, "needs a target"),
-        ("FROM a\nRUN --mount=tgt=/x x\n", 2, "unexpected key \"tgt\""),
-        ("FROM a\nRUN --mount=type=cache,target=/c,size=1g x\n", 2, "--mount=type=cache does not support size"),
-        ("FROM a\nRUN --mount=type=cache,target=/c,source=a x\n", 2, "--mount=type=cache does not support source"),
-        ("FROM a\nRUN --mount=target=/c,uid=1 x\n", 2, "--mount=type=bind does not support uid"),
         ("FROM a\nRUN --network=bridge x\n", 2, "invalid network mode"),
         ("FROM a\nRUN <<EOF\nx\n", 2, "unterminated heredoc"),
         ("FROM a\nSHELL sh -c\n", 2, "JSON form"),
         ("FROM a\nENV A\n", 2, "two arguments"),
-        ("FROM a\nRUN\n", 2, "needs an argument"),
+        ("FROM a\nWORKDIR\n", 2, "needs an argument"),
         ("# escape=x\nFROM a\n", 1, "invalid escape"),
         ("# escape=`\n# escape=`\nFROM a\n", 2, "only one escape"),
         ("# check=skip=all\n# check=error=all\nFROM a\n", 2, "only one check"),
         ("FROM a\nONBUILD ONBUILD RUN x\n", 2, "chaining"),
-        ("FROM a\nONBUILD RUNN x\n", 2, "did you mean RUN"),
+        ("FROM a\nONBUILD\n", 2, "needs an argument"),
     ] {
         let error = Dockerfile::parse(text).unwrap_err();
         assert_eq!(error.span.first, line, "{text:?}: {error}");

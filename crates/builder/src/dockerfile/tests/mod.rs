@@ -67,7 +67,7 @@ fn applies_expose_volume_user_workdir_and_stopsignal() {
     assert_eq!(config.stop_signal.as_deref(), Some("SIGQUIT"));
     assert_eq!(config.on_build, ["RUN make"]);
 
-    let config = changed(&["ENV PORTS=\"1 2/udp\"", "EXPOSE $PORTS 127.0.0.1:8080:3"]);
+    let config = changed(&["ENV PORTS=\"1 2/udp\"", "EXPOSE $PORTS 0 0-1 127.0.0.1:8080:3"]);
     assert_eq!(config.exposed_ports.keys().collect::<Vec<_>>(), ["1/tcp", "2/udp", "3/tcp"]);
 }
 
@@ -88,17 +88,17 @@ fn invalid_changes_report_the_reason() {
         ("", "empty"),
         ("RUN make", "RUN is not a valid change command"),
         ("COPY a b", "COPY is not"),
-        ("CMD", "CMD needs an argument"),
+        ("CMD [1]", "strings only"),
         ("ENV A", "two arguments"),
         ("ENV A=1 B", "must be of the form"),
         ("ENV =1", "blank"),
         ("ENV A=\"x", "not closed"),
-        ("EXPOSE 0", "not a port"),
+        ("EXPOSE 65536", "not a port"),
         ("EXPOSE 9-3", "not a port"),
         ("EXPOSE 80/icmp", "protocol"),
         ("STOPSIGNAL SIGFOO", "not a signal"),
         ("STOPSIGNAL 65", "not a signal"),
-        ("USER a b", "exactly one"),
+        ("USER", "USER needs an argument"),
         ("VOLUME [\"\"]", "empty string"),
         ("ONBUILD ONBUILD RUN x", "chaining"),
         ("HEALTHCHECK --interval=1 CMD x", "duration"),

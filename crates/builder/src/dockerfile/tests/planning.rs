@@ -57,6 +57,23 @@ fn planning_errors_report_the_line() {
         ("FROM a AS x\nCOPY --from=y . .\nFROM x AS y\n", None, "line 3: circular dependency detected on stage: y"),
         ("FROM a AS x\nRUN --mount=from=y,target=/a b\nFROM x AS y\n", None, "circular"),
         ("FROM a AS x\nCOPY --from=x . .\n", None, "circular"),
+        (
+            "FROM a\nRUN --mount=type=bnd,target=/a x\n",
+            None,
+            "line 2: unsupported mount type \"bnd\" (did you mean bind?)",
+        ),
+        ("FROM a\nRUN --mount=tgt=/x x\n", None, "line 2: unexpected key \"tgt\""),
+        (
+            "FROM a\nRUN --mount=type=cache,target=/c,size=1g x\n",
+            None,
+            "line 2: --mount=type=cache does not support size",
+        ),
+        (
+            "FROM a\nRUN --mount=type=cache,target=/c,source=a x\n",
+            None,
+            "line 2: --mount=type=cache does not support source",
+        ),
+        ("FROM a\nRUN --mount=target=/c,uid=1 x\n", None, "line 2: --mount=type=bind does not support uid"),
         ("FROM $x\n", None, "line 1: base name ($x) should not be blank"),
         ("FROM a\nCOPY --from=7 a b\n", None, "line 2: invalid --from=7"),
         ("FROM a\nCOPY --from=$x a b\n", None, "not expanded"),
@@ -97,6 +114,14 @@ fn onbuild_triggers_add_stage_dependencies() {
         assert!(error.contains("circular dependency detected on stage: app"), "{error}");
     }
     assert!(triggered(text, "COPY --from=7 /x /x").unwrap_err().contains("line 4: invalid --from=7"));
+}
+
+#[test]
+fn target_stage_is_a_predefined_argument() {
+    for (target, expected) in [(None, "default"), (Some("one"), "one")] {
+        let graph = plan(FILE, &options(target, &[], &[])).unwrap();
+        assert_eq!(graph.global.value(&RunConfig::default(), "TARGETSTAGE").as_deref(), Some(expected));
+    }
 }
 
 #[test]
