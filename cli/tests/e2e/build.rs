@@ -249,7 +249,7 @@ fn build_errors_report_dockerfile_line() {
     );
     fails("FROM busybox\nRUN --mount=target=/ ls\n", &["Dockerfile:2", "invalid mount target \"/\""]);
     fails("FROM busybox AS a\nCOPY --from=b x y\nFROM a AS b\n", &["circular dependency"]);
-    fails("FROM busybox\nCOPY --chown=nobody-here ok /\n", &["Dockerfile:2", "unable to find user nobody-here"]);
+    fails("FROM busybox\nCOPY --chown=4294967295 ok /\n", &["Dockerfile:2", "must be in range"]);
     fails("FROM busybox\nCOPY ok /etc/passwd/x\n", &["not a directory"]);
     fails("FROM busybox\nRUN --security=insecure x\n", &["security.insecure is not allowed"]);
     fails("FROM busybox\nRUN --network=host x\n", &["Dockerfile:2", "network.host is not allowed"]);

@@ -72,8 +72,7 @@ fn remote_sources_are_cached_and_verified() {
     assert!(built(&["-t", "r", "ctx"]).contains(&format!("[internal] fetch {web}/tool")));
     let output = node.orca(&["run", "--rm", "r"]);
     let result = String::from_utf8_lossy(&output.stdout).into_owned();
-    let files =
-        "tool\n600 0 /opt/tool\n600 1445412480 /two/a.tar.gz\n600 0 /two/loose.txt\ninnerGREETING=one\n/repo/.git\n";
+    let files = "tool\n600 0 /opt/tool\n600 1445412480 /two/a.tar.gz\n600 0 /two/get\ninnerGREETING=one\n/repo/.git\n";
     assert_eq!(result, files);
     // Files with a cache validator or a checksum are not fetched again.
     let progress = built(&["-t", "r", "ctx"]);
@@ -103,7 +102,7 @@ fn remote_sources_are_cached_and_verified() {
         (format!("ADD {git}#main:../x /"), "cannot be fetched"),
         (format!("ADD http://{public}/to/{}/tool /", server.address), "private address"),
         (format!("ADD http://{public}/to/localhost:{}/tool /", server.address.port()), "private address"),
-        ("ADD --keep-git-dir=true Dockerfile /".to_owned(), "apply only to remote sources"),
+        (format!("ADD --checksum={sum} Dockerfile /"), "applies only to remote sources"),
     ] {
         node.file("ctx/Dockerfile", &format!("FROM busybox\n{line}\n"));
         let (succeeded, progress) = build(&["ctx"]);

@@ -103,10 +103,12 @@ fn instructions_and_onbuild_triggers_cannot_escape_the_image() {
         ("COPY link/secret /", "\"/link/secret\": not found"),
         ("COPY ../outside/secret /", "not found"),
         ("COPY --from=evil:1 /out/secret /", "\"/out/secret\": not found"),
-        ("COPY --chown=hostuser planted /", "unable to find user hostuser"),
     ] {
         assert_rejected(&node, &format!("FROM evil:1\n{line}\n"), reason);
     }
+
+    let dockerfile = "FROM evil:1\nCOPY --chown=hostuser planted /\nRUN test $(stat -c %u:%g /planted) = 0:0\n";
+    assert!(build(&node, dockerfile, &[]).unwrap().contains("unable to find user hostuser"));
 
     // A destination path resolves symlinks inside the image. A local output (`-o`) replaces a symlink that an earlier
     // build left in the output directory.

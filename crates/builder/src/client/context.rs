@@ -85,8 +85,9 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<IgnoreR
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
             file => file.map_err(Error::file("open", &path))?,
         };
-        let mut text = String::new();
-        file.take(IGNORE_SIZE_LIMIT).read_to_string(&mut text).map_err(Error::file("read", &path))?;
+        let mut bytes = Vec::new();
+        file.take(IGNORE_SIZE_LIMIT).read_to_end(&mut bytes).map_err(Error::file("read", &path))?;
+        let text = String::from_utf8_lossy(&bytes);
         return IgnoreRules::parse(&text).map_err(|reason| Error::Input(format!("{}: {reason}", path.display())));
     }
     Ok(IgnoreRules::default())
@@ -343,7 +344,9 @@ fn walk(
         };
 
         let kind = metadata.file_type();
-        if !ignored && let Some(file) = build_file(&full_path, bytes, &metadata)? {
+        if (!ignored || kind.is_dir())
+            && let Some(file) = build_file(&full_path, bytes, &metadata)?
+        {
             let taken = limits.consume(file.path.len() + file.target.len());
             taken.map_err(|error| Error::Input(format!("{}: {error}", root.display())))?;
             files.push(file);
@@ -351,7 +354,13 @@ fn walk(
         }
 
         if kind.is_dir() {
+            let count = files.len();
             walk(root, &path, ignore, limits, files, listed)?;
+            // An ignored directory is needed only as the parent of an exception.
+            if ignored && files.len() == count {
+                files.pop();
+                listed.pop();
+            }
         }
     }
     Ok(())

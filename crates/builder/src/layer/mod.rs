@@ -25,4 +25,4 @@ pub use chmod::Chmod;
 pub use context::{Context, ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
 pub use select::{Selection, SourceItem, select, select_path};
-pub use write::{CopyOptions, InlineFile, create_dirs, pack_trees, write};
+pub use write::{CopyOptions, InlineFile, create_dirs, locate_destination, pack_trees, write};

@@ -138,7 +138,13 @@ fn copy_destinations_match_docker() {
 
     let linked = CopyOptions { link: true, ..to("/lib/") };
     let selection = selected(&build_context, &["a"], false, &[]).unwrap();
-    assert_eq!(layer(&build_context, &selection, &image, &linked).unwrap(), ["lib/a 644 0:0 a"]);
+    assert_eq!(layer(&build_context, &selection, &image, &linked).unwrap(), ["usr/lib/a 644 0:0 a"]);
+    assert_eq!(locate_destination(&image, "/lib/new/").unwrap(), [b"usr/lib/new".to_vec(), b"usr/lib".to_vec()]);
+
+    // Each path is in the layer once.
+    assert_eq!(copied(&["a", "a*"], "/app").unwrap(), ["app/a 644 0:0 a"]);
+    assert_eq!(copied(&["a", "d/x"], "/one").unwrap(), ["one 644 0:0 d/x"]);
+    assert!(copied(&["a", "d"], "/one").unwrap_err().to_string().contains("non-directory"));
 }
 
 #[test]
@@ -217,7 +223,7 @@ fn copy_from_image_preserves_hard_links() {
     assert_eq!(copied(&["/"]), ["a", "d/a", "c"]);
 
     // A file that is copied twice must not become a hard link to itself.
-    assert_eq!(copied(&["a", "a", "b"]), ["a", "a", "d/a"]);
+    assert_eq!(copied(&["a", "a", "b"]), ["a", "d/a"]);
 }
 
 #[test]
@@ -287,14 +293,11 @@ fn add_follows_image_symlinks_without_escaping_root() {
         ["usr/lib/a 755 1:2", "new/ 755 1:2", "new/b 755 1:2 -> usr/lib/a", "new/out 755 1:2 -> /../../etc"]
     );
 
-    for (hostile, part) in [
-        (archive(&[("../x", Kind::File(0))]), "\"..\""),
-        (archive(&[("disk", Kind::BlockDevice(8, 0))]), "device"),
-        (archive(&[(".wh.etc", Kind::File(0))]), ".wh."),
-    ] {
-        let error = added(&hostile).unwrap_err().to_string();
-        assert!(error.contains(part), "{error}");
-    }
+    let error = added(&archive(&[("../x", Kind::File(0))])).unwrap_err().to_string();
+    assert!(error.contains("\"..\""), "{error}");
+
+    let hostile = archive(&[("disk", Kind::BlockDevice(8, 0)), (".wh.etc", Kind::File(0)), ("kept", Kind::File(0))]);
+    assert_eq!(added(&hostile).unwrap(), ["kept 755 1:2"]);
 
     // A file that is not an archive is copied unchanged, with the requested owner.
     assert_eq!(added(b"plain").unwrap(), ["t.tar 644 0:0 plain"]);

@@ -1,6 +1,6 @@
 //! Writes the layer for a COPY, ADD or WORKDIR instruction.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, Read, Write};
 
 use image::archive::{Decoder, Entry, Kind, Limits, TarReader, TarWriter, decode_xz_or_bzip2};
@@ -24,7 +24,7 @@ pub struct CopyOptions {
     pub unpack: bool,
     /// UID and GID for extracted files. `None` preserves the owner from the archive.
     pub unpacked_owner: Option<(u32, u32)>,
-    /// Whether to write the layer without reading the base layers (`--link`).
+    /// Whether files may replace directories of the base layers, and vice versa (`--link`).
     pub link: bool,
     /// Timestamp for newly created directories and files, in seconds since the Unix epoch.
     pub now: i64,
@@ -36,15 +36,26 @@ pub struct CopyOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InlineFile {
     pub name: String,
-    pub content: String,
+    pub content: Vec<u8>,
+}
+
+/// The source of a file's content.
+enum Content<'a> {
+    /// A path in the source tree.
+    Path(&'a [u8]),
+    Inline(&'a [u8]),
 }
 
 struct LayerWriter<'a, W> {
     tar: TarWriter<W>,
     lower: &'a dyn FileTree,
     options: &'a CopyOptions,
-    /// Paths already written to this layer.
-    written: BTreeSet<Vec<u8>>,
+    /// Paths already written to this layer, and whether each is a directory.
+    written: BTreeMap<Vec<u8>, bool>,
+    /// Entries that a later source may still replace. Docker cannot load a layer that has a path twice.
+    queued: BTreeMap<Vec<u8>, (FileInfo, Content<'a>)>,
+    /// The directories that archives have listed. Several archives often list the same ones.
+    extracted_dirs: HashSet<Vec<u8>>,
     /// Maps the device and inode of each hard-linked file to its first path in this layer.
     links: HashMap<(u64, u64), Vec<u8>>,
 }
@@ -62,26 +73,41 @@ pub fn write(
     out: impl Write,
 ) -> Result<()> {
     let mut writer = LayerWriter::new(below, options, out);
-    let requested = options.destination.trim_matches('/').as_bytes().to_vec();
-    let destination = if options.link { requested } else { resolve(below, &requested, true)? };
-    let several = selection.items.len() + inline_files.len() > 1;
-    let is_existing_dir = !options.link && below.stat(&destination)?.is_some_and(|info| info.is_dir());
-    let into_dir = several || is_existing_dir || options.destination.ends_with('/');
+    let destination = resolve(below, options.destination.as_bytes(), true)?;
     for item in &selection.items {
-        writer.copy_item(from, item, &destination, into_dir)?;
+        writer.copy_item(from, item, &destination)?;
     }
 
     for text in inline_files {
-        let path = if into_dir { join(&destination, text.name.as_bytes()) } else { destination.clone() };
+        let path = writer.file_path(&destination, text.name.as_bytes())?;
         writer.create_parents(&path)?;
         let kind = Kind::File(text.content.len() as u64);
         let mtime = options.now;
         let info = FileInfo { kind, mode: 0o644, uid: 0, gid: 0, mtime, xattrs: Vec::new(), inode: None };
-        writer.write_entry(&path, &info, &mut text.content.as_bytes())?;
+        writer.queue(path, &info, Content::Inline(&text.content))?;
     }
 
+    writer.write_queued(from)?;
     writer.tar.finish()?;
     Ok(())
+}
+
+/// Returns what a plain copy to `destination` reads from the tree `below`: the path without symlinks, and the longest
+/// part of it that is a directory.
+///
+/// # Errors
+/// See [`resolve`].
+pub fn locate_destination(below: &dyn FileTree, destination: &str) -> Result<[Vec<u8>; 2]> {
+    let path = resolve(below, destination.as_bytes(), true)?;
+    let mut existing = Vec::new();
+    for name in path.split(|&b| b == b'/') {
+        let next = join(&existing, name);
+        if !below.stat(&next)?.is_some_and(|info| info.is_dir()) {
+            break;
+        }
+        existing = next;
+    }
+    Ok([path, existing])
 }
 
 /// Writes a layer that creates the directory `path` and its missing parents. Returns whether any directory was created.
@@ -100,7 +126,7 @@ pub fn create_dirs(below: &dyn FileTree, path: &str, options: &CopyOptions, out:
 /// Writes several trees as one archive, each in a directory with its name. A tree with an empty name is written at the
 /// root.
 pub fn pack_trees(trees: &[(String, MergedRoot)], max_mtime: Option<i64>, out: impl Write) -> Result<()> {
-    let options = CopyOptions { link: true, max_mtime, ..CopyOptions::default() };
+    let options = CopyOptions { max_mtime, ..CopyOptions::default() };
     let nothing = MergedRoot::new(Vec::new());
     let mut writer = LayerWriter::new(&nothing, &options, out);
     for (name, files) in trees {
@@ -128,10 +154,18 @@ pub fn pack_trees(trees: &[(String, MergedRoot)], max_mtime: Option<i64>, out: i
 
 impl<'a, W: Write> LayerWriter<'a, W> {
     fn new(lower: &'a dyn FileTree, options: &'a CopyOptions, out: W) -> LayerWriter<'a, W> {
-        LayerWriter { tar: TarWriter::new(out), lower, options, written: BTreeSet::new(), links: HashMap::new() }
+        LayerWriter {
+            tar: TarWriter::new(out),
+            lower,
+            options,
+            written: BTreeMap::new(),
+            queued: BTreeMap::new(),
+            extracted_dirs: HashSet::new(),
+            links: HashMap::new(),
+        }
     }
 
-    fn copy_item(&mut self, from: &dyn FileTree, item: &SourceItem, destination: &[u8], into_dir: bool) -> Result<()> {
+    fn copy_item(&mut self, from: &dyn FileTree, item: &'a SourceItem, destination: &[u8]) -> Result<()> {
         let keeps_parents = item.parents.is_some();
         let base = join(destination, item.parents.as_deref().unwrap_or_default());
         let Some((_, first, info)) = item.files.first() else { return self.create_parents(&join(&base, b"x")) };
@@ -139,41 +173,75 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             if self.options.unpack && info.is_file() && self.try_extract(from, first, &base)? {
                 return Ok(());
             }
-            let path = if into_dir || keeps_parents { join(&base, &item.name) } else { base };
+            let path = if keeps_parents { join(&base, &item.name) } else { self.file_path(&base, &item.name)? };
             self.create_parents(&path)?;
-            return self.copy(from, first, &path, info);
+            return self.queue(path, info, Content::Path(first));
         }
 
         let base = if keeps_parents { join(&base, &item.name) } else { base };
-        // The directory's contents are copied. The directory itself is only created, without its metadata.
         self.create_parents(&base)?;
-        self.ensure_dir(&base, self.options.chmod.as_ref().map_or(0o755, |chmod| chmod.apply(0o755, true)))?;
+        if base == destination {
+            // The directory's contents are copied. The directory itself is only created, without its metadata.
+            self.ensure_dir(&base, self.options.chmod.as_ref().map_or(0o755, |chmod| chmod.apply(0o755, true)))?;
+            self.check_type_conflict(&base, true)?;
+        } else {
+            self.queue(base.clone(), info, Content::Path(first))?;
+        }
+
         for (below, path, info) in item.files.iter().skip(1) {
-            self.copy(from, path, &join(&base, below), info)?;
+            self.queue(join(&base, below), info, Content::Path(path))?;
         }
         Ok(())
     }
 
-    fn copy(&mut self, from: &dyn FileTree, source: &[u8], path: &[u8], info: &FileInfo) -> Result<()> {
-        // Two sources may contain the same path. The later file wins, but a directory is written only once.
-        if self.written.contains(path) && info.is_dir() {
+    /// Returns the path that the file `name` gets. As in BuildKit, several files replace each other unless the
+    /// destination is a directory or ends with a slash.
+    fn file_path(&self, destination: &[u8], name: &[u8]) -> Result<Vec<u8>> {
+        let is_dir = self.options.destination.ends_with('/')
+            || self.is_dir_in_layer(destination) == Some(true)
+            || self.lower.stat(destination)?.is_some_and(|info| info.is_dir());
+        Ok(if is_dir { join(destination, name) } else { destination.to_vec() })
+    }
+
+    /// Returns whether this layer's entry for `path` is a directory, or `None` if it has none.
+    fn is_dir_in_layer(&self, path: &[u8]) -> Option<bool> {
+        self.queued.get(path).map(|(info, _)| info.is_dir()).or_else(|| self.written.get(path).copied())
+    }
+
+    fn queue(&mut self, path: Vec<u8>, info: &FileInfo, content: Content<'a>) -> Result<()> {
+        self.check_type_conflict(&path, info.is_dir())?;
+        if self.written.get(&path) == Some(&true) {
             return Ok(());
         }
-        self.check_type_conflict(path, info.is_dir())?;
-        match info.kind {
-            Kind::File(_) => self.write_entry(path, info, &mut from.open(source)?),
-            _ => self.write_entry(path, info, &mut std::io::empty()),
+
+        let mode = match &self.options.chmod {
+            Some(chmod) if !matches!(info.kind, Kind::Symlink(_)) => chmod.apply(info.mode, info.is_dir()),
+            _ => info.mode,
+        };
+        self.queued.insert(path, (FileInfo { mode, ..info.clone() }, content));
+        Ok(())
+    }
+
+    fn write_queued(&mut self, from: &dyn FileTree) -> Result<()> {
+        for (path, (info, content)) in std::mem::take(&mut self.queued) {
+            match content {
+                Content::Inline(mut bytes) => self.write_entry(&path, &info, &mut bytes)?,
+                Content::Path(source) if info.is_file() => self.write_entry(&path, &info, &mut from.open(source)?)?,
+                Content::Path(_) => self.write_entry(&path, &info, &mut io::empty())?,
+            }
         }
+        Ok(())
     }
 
     /// Fails if a directory would replace a non-directory, or vice versa.
     fn check_type_conflict(&self, path: &[u8], is_dir: bool) -> Result<()> {
-        if self.options.link {
-            return Ok(());
-        }
-        let reason = match self.lower.stat(path)? {
-            Some(old) if is_dir && !old.is_dir() => "cannot copy to non-directory",
-            Some(old) if !is_dir && old.is_dir() => "cannot replace to directory with file",
+        let was_dir = match self.is_dir_in_layer(path) {
+            None if !self.options.link => self.lower.stat(path)?.map(|old| old.is_dir()),
+            known => known,
+        };
+        let reason = match was_dir {
+            Some(false) if is_dir => "cannot copy to non-directory",
+            Some(true) if !is_dir => "cannot replace to directory with file",
             _ => return Ok(()),
         };
         Err(Error::Rootfs { path: format!("/{}", String::from_utf8_lossy(path)), reason: reason.to_owned() })
@@ -190,24 +258,20 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         owner: Option<(u32, u32)>,
         content: &mut dyn Read,
     ) -> Result<()> {
+        // Archives of root filesystems often have disks in `/dev`, which a container's own `/dev` would hide anyway.
         if info.kind.is_forbidden_device() {
-            return Err(Error::entry(path, "device nodes are not allowed in an image"));
+            return Ok(());
         }
 
         let is_dir = info.is_dir();
         let (uid, gid) = owner.unwrap_or((info.uid, info.gid));
-        let is_link = matches!(info.kind, Kind::Symlink(_));
-        let mode = match &self.options.chmod {
-            Some(chmod) if !is_link => chmod.apply(info.mode, is_dir),
-            _ => info.mode,
-        };
         let mtime = self.options.max_mtime.map_or(info.mtime, |max_mtime| info.mtime.min(max_mtime));
         let mut name = path.to_vec();
         if is_dir {
             name.push(b'/');
         }
 
-        if !self.written.insert(path.to_vec()) {
+        if self.written.insert(path.to_vec(), is_dir).is_some() {
             // This path is being overwritten, so stop using it as the target for later hard links to the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }
@@ -221,7 +285,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             }
         }
 
-        let entry = Entry { path: name, kind, mode, uid, gid, mtime: (mtime, 0), xattrs };
+        let entry = Entry { path: name, kind, mode: info.mode, uid, gid, mtime: (mtime, 0), xattrs };
         self.tar.entry(&entry)?;
         if let Kind::File(size) = entry.kind {
             self.tar.content(path, &mut { content }, size)?;
@@ -239,9 +303,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
 
     /// Creates a directory if it is missing.
     fn ensure_dir(&mut self, dir: &[u8], mode: u32) -> Result<()> {
-        // With `--link` the base layers are not read, so the directory's owner is unknown. The unpacker creates it if
-        // needed.
-        if self.written.contains(dir) || dir.is_empty() || self.options.link {
+        if dir.is_empty() || self.is_dir_in_layer(dir).is_some() {
             return Ok(());
         }
 
@@ -262,7 +324,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         let name = [path, b"/"].concat();
         let kind = Kind::Directory;
         self.tar.entry(&Entry { path: name, kind, mode, uid, gid, mtime: (mtime, 0), xattrs: Vec::new() })?;
-        self.written.insert(path.to_vec());
+        self.written.insert(path.to_vec(), true);
         Ok(())
     }
 
@@ -272,6 +334,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             return Ok(false);
         }
 
+        self.write_queued(from)?;
         self.create_parents(&join(base, b"x"))?;
         let failed = |error| Error::io("read", "the archive", error);
         let decoder = decode_xz_or_bzip2(from.open(source)?).and_then(Decoder::detect).map_err(failed)?;
@@ -279,18 +342,16 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         while let Some(entry) = tar.next_entry()? {
             let parts = image::snapshot::components(&entry.path)?;
             let Some(name) = parts.last() else { continue };
+            // In a layer, such a name would delete a file of the base image.
             if name.starts_with(b".wh.") {
-                return Err(Error::entry(
-                    &entry.path,
-                    "names that start with .wh. are reserved for whiteouts in a layer",
-                ));
+                continue;
             }
 
             let path = self.entry_destination(base, &parts)?;
             self.create_parents(&path)?;
-            // As in Docker, a directory in the archive replaces a symlink.
-            if entry.kind != Kind::Directory {
-                self.check_type_conflict(&path, false)?;
+            let is_repeated = entry.kind == Kind::Directory && !self.extracted_dirs.insert(path.clone());
+            if is_repeated && self.written.get(&path) == Some(&true) {
+                continue;
             }
 
             let mut kind = entry.kind.clone();
@@ -318,9 +379,10 @@ impl<W: Write> LayerWriter<'_, W> {
     /// followed, but symlinks from the archive are not.
     fn entry_destination(&self, base: &[u8], parts: &[&[u8]]) -> Result<Vec<u8>> {
         let (name, dirs) = parts.split_last().map_or((&b""[..], &[][..]), |(name, dirs)| (*name, dirs));
-        let is_in_layer = (1..=dirs.len()).any(|depth| self.written.contains(&join(base, &dirs[..depth].join(&b'/'))));
+        let is_in_layer =
+            (1..=dirs.len()).any(|depth| self.written.contains_key(&join(base, &dirs[..depth].join(&b'/'))));
         let dir = join(base, &dirs.join(&b'/'));
-        let dir = if is_in_layer || self.options.link { dir } else { resolve(self.lower, &dir, true)? };
+        let dir = if is_in_layer { dir } else { resolve(self.lower, &dir, true)? };
         Ok(join(&dir, name))
     }
 }

@@ -4,16 +4,17 @@ use std::sync::Arc;
 
 use agent::offload::blocking;
 use futures::FutureExt;
+use image::store::CacheKey;
 use sys::redact::redact_url;
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::remote::{RemoteSource, is_remote};
 use super::sources::Source;
-use super::stage::{StageCursor, Step, StepLayer, absolute, resolve_owner};
+use super::stage::{StageCursor, Step, StepLayer, absolute};
 use super::state::StageState;
 use crate::dockerfile::{Copy, Expander, Instruction};
-use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, write};
+use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, locate_destination, write};
 
 /// The source of the files in a `COPY` or `ADD` layer.
 #[derive(Clone)]
@@ -40,17 +41,20 @@ struct CopyPart {
 }
 
 impl CopyPart {
-    /// Starts the layer's cache key with everything except the source files.
-    fn key(&self, state: &StageState) -> KeyWriter {
-        let kind = if self.link { "copy --link" } else { "copy" };
-        // With `--link`, the key can omit the underlying layers, but only if the owner is numeric. User and group names
-        // are resolved in those layers.
+    /// Returns whether the layer can be reused on other base layers, as `--link` requests. Names of owners and implied
+    /// directories are looked up in those layers.
+    fn is_independent(&self) -> bool {
         let is_number = |owner: &String| owner.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
-        let is_independent = self.link && self.chown.iter().all(is_number);
-        let mut key = if is_independent { KeyWriter::new(kind) } else { state.key(kind) };
+        self.link && !self.parents && !self.unpack && self.chown.iter().all(is_number)
+    }
+
+    /// Starts the layer's cache key with everything except the source files. `base` stands for the layers below.
+    fn key(&self, base: &CacheKey) -> KeyWriter {
+        let mut key = KeyWriter::new(if self.link { "copy --link" } else { "copy" });
+        key.field(base.to_string());
         key.field(&self.destination).field([u8::from(self.unpack), u8::from(self.parents)]);
         key.list(self.chown.iter()).list(self.chmod.iter()).list(&self.sources).list(&self.exclude);
-        key.list(self.heredocs.iter().flat_map(|text| [&text.name, &text.content]));
+        key.list(self.heredocs.iter().flat_map(|text| [text.name.as_bytes(), text.content.as_slice()]));
         key
     }
 }
@@ -65,7 +69,8 @@ impl Builder {
     ) -> Result<()> {
         let name = self.next_step_name(place, state, &instruction.text);
         for part in self.copy_parts(state, copy).await? {
-            let mut key = part.key(state);
+            let base = self.base_key(state, &part).await?;
+            let mut key = part.key(&base);
             let mut content_key = None;
             match &part.from {
                 // Key on the source layers first, since identical layers are enough for a cache hit. If the layers
@@ -74,7 +79,7 @@ impl Builder {
                     key.field("layers").field(layers.chain().map(|chain| chain.to_string()).unwrap_or_default());
                     let source = source.clone();
                     let taken = part.clone();
-                    let key = part.key(state);
+                    let key = part.key(&base);
                     let described = async move { Ok(self.hash_sources(&source, &taken, key).await?.finish()) };
                     content_key = (!part.sources.is_empty()).then(|| described.boxed());
                 }
@@ -90,6 +95,20 @@ impl Builder {
         Ok(())
     }
 
+    /// Hashes what the part's layer depends on in the layers below it.
+    async fn base_key(&self, state: &StageState, part: &CopyPart) -> Result<CacheKey> {
+        if !part.is_independent() {
+            return Ok(state.key("layers").finish());
+        }
+
+        let root = self.root(state).await?;
+        let path = part.destination.clone();
+        let location = blocking("looking for a destination", move || Ok(locate_destination(&root, &path)?)).await?;
+        let mut key = KeyWriter::new("destination");
+        key.list(location);
+        Ok(key.finish())
+    }
+
     /// Adds the contents of the part's source files to `key`.
     async fn hash_sources(&self, source: &Source, part: &CopyPart, key: KeyWriter) -> Result<KeyWriter> {
         let selection = self.select_sources(source, part.sources.clone(), part.parents, part.exclude.clone()).await?;
@@ -100,7 +119,11 @@ impl Builder {
     /// part; all other sources share one.
     async fn copy_parts(self: &Arc<Builder>, state: &StageState, copy: &Copy) -> Result<Vec<CopyPart>> {
         let expand = |text: &String| self.expand(state, text);
-        let chmod = copy.chmod.as_ref().map(expand).transpose()?;
+        let flag = |value: Option<&String>| -> Result<Option<String>> {
+            Ok(value.map(expand).transpose()?.filter(|text| !text.is_empty()))
+        };
+        let checksum = flag(copy.checksum.as_ref())?;
+        let chmod = flag(copy.chmod.as_ref())?;
         chmod.as_deref().map(Chmod::parse).transpose().map_err(|error| BuildError::invalid(error.to_string()))?;
         let part = CopyPart {
             // Without sources only heredocs are written, so the build context is not requested.
@@ -109,7 +132,7 @@ impl Builder {
             exclude: copy.exclude.iter().map(expand).collect::<Result<_>>()?,
             heredocs: Vec::new(),
             destination: absolute(state, &expand(&copy.destination)?),
-            chown: copy.chown.as_ref().map(expand).transpose()?,
+            chown: flag(copy.chown.as_ref())?,
             chmod,
             link: copy.link,
             parents: copy.parents,
@@ -123,13 +146,13 @@ impl Builder {
         }
 
         let (remote, own): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| copy.is_add && is_remote(source));
-        if remote.is_empty() && (copy.checksum.is_some() || copy.keep_git_dir) {
-            return Err(BuildError::invalid("--checksum and --keep-git-dir apply only to remote sources"));
+        if remote.is_empty() && checksum.is_some() {
+            return Err(BuildError::invalid("--checksum applies only to remote sources"));
         }
 
         let mut parts = Vec::new();
         for source in remote {
-            let from = CopySource::Remote(self.resolve_remote(&source, copy).await?);
+            let from = CopySource::Remote(self.resolve_remote(&source, checksum.as_deref(), copy.keep_git_dir).await?);
             let unpack = copy.unpack.unwrap_or(false);
             parts.push(CopyPart { from, sources: vec![source], unpack, ..part.clone() });
         }
@@ -158,12 +181,15 @@ impl Builder {
         self.fetch(&source, &selection).await?;
         let files = self.files(&source).await?;
         let root = self.root(&state).await?;
+        let unpacked_owner = match &part.chown {
+            Some(text) => Some(self.owner(&state, text).await?),
+            None => None,
+        };
 
         // Files from the client are owned by root. Files from a stage, an image or an archive keep their owners.
         let is_context = matches!(source, Source::Context(..));
         let builder = self.clone();
         let layer = blocking("copying files", move || {
-            let unpacked_owner = part.chown.as_deref().map(|text| resolve_owner(&root, text)).transpose()?;
             let owner = unpacked_owner.or(is_context.then_some((0, 0)));
             // The mode was already validated.
             let chmod = part.chmod.as_deref().and_then(|text| Chmod::parse(text).ok());
@@ -183,7 +209,11 @@ impl Builder {
         let lookup = |name: &str| state.scope.value(&state.config.config, name);
         let expander = Expander::new(&lookup, self.file.directives.escape);
         let text = |own: &crate::dockerfile::Heredoc| {
-            let content = if own.expand { expander.expand_heredoc(&own.content)? } else { own.content.clone() };
+            let content = if own.expand {
+                expander.expand_heredoc(&String::from_utf8_lossy(&own.bytes))?.into_bytes()
+            } else {
+                own.bytes.clone()
+            };
             Ok(InlineFile { name: own.name.clone(), content })
         };
         copy.heredocs.iter().map(text).collect::<std::result::Result<_, String>>().map_err(BuildError::invalid)

@@ -21,6 +21,7 @@ mod export;
 mod job;
 mod lint;
 mod mounts;
+mod owner;
 mod remote;
 mod remote_cache;
 mod run;

@@ -9,7 +9,6 @@ use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::session::Origin;
 use super::sources::Source;
-use crate::dockerfile::Copy;
 use crate::layer::FileTree;
 
 /// A URL or Git repository used as a source of `ADD`.
@@ -44,12 +43,17 @@ impl RemoteSource {
 
 impl Builder {
     /// Determines the current version of a remote source. A file with a `--checksum` needs no request.
-    pub(super) async fn resolve_remote(&self, source: &str, copy: &Copy) -> Result<RemoteSource> {
-        let origin = Origin::remote(source, copy.keep_git_dir);
+    pub(super) async fn resolve_remote(
+        &self,
+        source: &str,
+        checksum: Option<&str>,
+        keep_git_dir: bool,
+    ) -> Result<RemoteSource> {
+        let origin = Origin::remote(source, keep_git_dir && is_repository(source));
         let shown = redact_url(source);
         if is_repository(source) {
             let version = self.client.version(&origin).await?;
-            if let Some(wanted) = &copy.checksum
+            if let Some(wanted) = checksum
                 && !(wanted.len() >= 7 && version.as_ref().is_some_and(|commit| commit.starts_with(wanted)))
             {
                 let commit = version.unwrap_or_default();
@@ -60,13 +64,7 @@ impl Builder {
             return Ok(RemoteSource { origin, checksum: None, version });
         }
 
-        if copy.keep_git_dir {
-            return Err(BuildError::invalid(format!(
-                "--keep-git-dir requires a Git repository, but {shown} is not one"
-            )));
-        }
-
-        let checksum = copy.checksum.as_deref().map(str::parse::<Digest>).transpose()?;
+        let checksum = checksum.map(str::parse::<Digest>).transpose()?;
         if checksum.is_some() {
             return Ok(RemoteSource { origin, checksum, version: None });
         }

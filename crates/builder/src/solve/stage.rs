@@ -205,9 +205,14 @@ impl Builder {
         text: &str,
     ) -> Result<()> {
         let name = self.next_step_name(cursor, state, &instruction.text);
-        let path = self.expand(state, text)?;
-        set_working_dir(&mut state.config.config, &path);
+        let written = self.expand(state, text)?;
+        set_working_dir(&mut state.config.config, &written);
         let path = state.config.config.working_dir.clone();
+        // BuildKit stores an absolute path as it is written.
+        if written.starts_with('/') {
+            state.config.config.working_dir = written;
+        }
+
         let user = state.config.config.user.clone();
         let mut key = state.key("workdir");
         key.field(&path).field(&user);
@@ -216,12 +221,12 @@ impl Builder {
         let snapshot = state.clone();
         self.execute_step(cursor, state, step, |_| async {
             let root = self.root(&snapshot).await?;
+            let owner = Some(self.owner(&snapshot, &user).await?);
             let builder = self.clone();
             let layer = blocking("creating the working directory", move || {
                 if dir_exists(&root, path.trim_matches('/').as_bytes())? {
                     return Ok(None);
                 }
-                let owner = Some(resolve_owner(&root, &user)?);
                 let to = CopyOptions {
                     owner,
                     now: builder.now,
@@ -346,18 +351,6 @@ impl Builder {
         let store = self.store.clone();
         Ok(blocking("caching a build step", move || Ok(store.cache_put(&key, &record)?)).await?)
     }
-}
-
-/// Resolves a `USER` value to a UID and GID in an image's root filesystem.
-pub fn resolve_owner(root: &MergedRoot, user: &str) -> agent::Result<(u32, u32)> {
-    let only_numbers = !user.is_empty() && user.bytes().all(|b| b.is_ascii_digit());
-    if only_numbers {
-        // As in BuildKit, a numeric user without a group is also used as the GID.
-        let user = model::user::UserDatabase::default().resolve(user)?;
-        return Ok((user.uid, user.uid));
-    }
-    let user = agent::mounts::user_database(root)?.resolve(user)?;
-    Ok((user.uid, user.gid))
 }
 
 /// Resolves `path` against the stage's working directory, preserving a trailing slash.

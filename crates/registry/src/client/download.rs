@@ -3,23 +3,24 @@
 use std::fs::File;
 use std::io::{Seek, Write};
 
-use http::header::{CONTENT_DISPOSITION, ETAG, LAST_MODIFIED};
+use http::header::{ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
 use image::Limits;
 use image::content::Spool;
 use oci::Digest;
+use percent_encoding::percent_decode_str;
 use url::Url;
 
 use super::endpoint::{authority, display_url};
 use super::http::{HttpClient, HttpRequest};
 use super::retry::{retry_up_to, with_retries};
-use super::{Error, Registries, RemoteRef, Result};
+use super::{Credentials, Error, Registries, RemoteRef, Result};
 
 /// The metadata of a remote file, from its HTTP response headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WebFile {
-    /// The file name from `Content-Disposition`, or else the last URL segment. It never contains a slash.
+    /// The last name in the URL's path, without a slash. As in BuildKit, `Content-Disposition` is ignored.
     pub name: String,
     /// The strong `ETag`, if the server sent one. It identifies this version of the content.
     pub version: Option<String>,
@@ -80,15 +81,32 @@ async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, m
 }
 
 async fn open(http: &HttpClient, url: &Url) -> Result<Response<Incoming>> {
-    let response = http.get(&HttpRequest::new(Method::GET, url.clone(), false)).await?;
+    let response = http.get(&request(url)).await?;
     match response.status() {
-        StatusCode::OK => Ok(response),
-        // Any success status other than 200 means that the response lacks the complete file.
-        status if status.is_success() => {
+        status @ StatusCode::PARTIAL_CONTENT => {
             Err(Error::Protocol { host: authority(url), reason: format!("unexpected status {status}") })
         }
+        status if status.is_success() => Ok(response),
         _ => Err(http.status_error("GET", url, response).await),
     }
+}
+
+/// Creates a request that has the URL's `user:password@` as Basic credentials.
+fn request(url: &Url) -> HttpRequest {
+    let mut request = HttpRequest::new(Method::GET, url.clone(), false);
+    if !url.username().is_empty() || url.password().is_some() {
+        let password = decode(url.password().unwrap_or_default());
+        request.authorization = Credentials::Password { username: decode(url.username()), password }.basic();
+
+        // These fail only for a URL that cannot have credentials.
+        let _ = request.url.set_password(None);
+        let _ = request.url.set_username("");
+    }
+    request
+}
+
+fn decode(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 impl WebFile {
@@ -96,23 +114,16 @@ impl WebFile {
         let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let modified = text(LAST_MODIFIED).and_then(|text| httpdate::parse_http_date(text).ok());
         let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let header_name = text(CONTENT_DISPOSITION).and_then(file_name);
-        let last =
-            url.path_segments().and_then(Iterator::last).map(str::to_owned).filter(|name| is_safe_file_name(name));
+        let path = decode(url.path());
+        let name = path.trim_end_matches('/').rsplit('/').next().filter(|name| is_safe_file_name(name));
 
         WebFile {
-            name: header_name.or(last).unwrap_or_else(|| "download".to_owned()),
+            name: name.unwrap_or("__unnamed__").to_owned(),
             // A weak ETag does not guarantee identical bytes.
             version: text(ETAG).filter(|tag| !tag.starts_with("W/")).map(str::to_owned),
             modified: modified.and_then(|time| i64::try_from(time.as_secs()).ok()),
         }
     }
-}
-
-/// Returns the file name in `attachment; filename="NAME"` (RFC 6266).
-fn file_name(value: &str) -> Option<String> {
-    let name = value.split(';').find_map(|part| part.trim().strip_prefix("filename="))?;
-    Some(name.trim_matches('"').to_owned()).filter(|name| is_safe_file_name(name))
 }
 
 fn is_safe_file_name(name: &str) -> bool {
@@ -125,14 +136,12 @@ mod tests {
 
     #[test]
     fn file_names_never_contain_paths() {
-        let named = |url: &str, disposition: &str| {
-            let headers = HeaderMap::from_iter([(CONTENT_DISPOSITION, disposition.parse().unwrap())]);
-            WebFile::from_headers(&Url::parse(url).unwrap(), &headers).name
-        };
-        assert_eq!(named("https://h/a/b.tar.gz?x=/y", ""), "b.tar.gz");
-        assert_eq!(named("https://h/get?id=1", "attachment; filename=\"tool.deb\""), "tool.deb");
-        assert_eq!(named("https://h/x", "attachment; filename=../../etc/passwd"), "x");
-        assert_eq!((named("https://h/", ""), named("https://h/..", "")), ("download".into(), "download".into()));
+        let named = |url: &str| WebFile::from_headers(&Url::parse(url).unwrap(), &HeaderMap::new()).name;
+        assert_eq!(named("https://h/a/b%20c.tar.gz?x=/y"), "b c.tar.gz");
+        assert_eq!(named("https://h/..%2F..%2Fetc%2Fpasswd"), "passwd");
+        for url in ["https://h/", "https://h/..", "https://h/a%2F..", "https://h/a%00"] {
+            assert_eq!(named(url), "__unnamed__", "{url}");
+        }
     }
 
     #[test]
