@@ -1,7 +1,7 @@
 //! Tests for builds with remote inputs: Git repositories, HTTP URLs and SSH agent keys.
 
 use std::process::Command;
-use std::sync::{Barrier, Mutex};
+use std::sync::{Arc, Barrier, Mutex};
 
 use oci::Digest;
 
@@ -139,6 +139,40 @@ fn base_images_are_pulled_concurrently() {
 
     let read = |name: &str| std::fs::read_to_string(node.files().join("out").join(name)).unwrap();
     assert_eq!((read("file0").as_str(), read("file1").as_str()), ("b", "a"));
+}
+
+#[test]
+fn cached_base_image_is_used_only_while_its_registry_is_broken() {
+    let node = Node::start();
+    let mut content = RegistryContent::default();
+    let image = content.image(&oci::manifest::Platform::host().to_string(), &["a".as_bytes()], Compression::Gzip);
+    content.tag("a", &image);
+
+    let status = Arc::new(Mutex::new(200));
+    let current = status.clone();
+    let server = Server::start(&node, move |request| match *current.lock().unwrap() {
+        200 => content.respond(request),
+        other => Response::new(other, ""),
+    });
+    node.file("ctx/Dockerfile", &format!("FROM {}/x:a\n", server.address));
+    let build = ["build", "--progress", "plain", "-o", "out", "ctx"];
+    node.ok(&build);
+    assert!(!node.ok(&["images", "-a"]).contains("/x"));
+    node.ok(&["image", "prune", "-af"]);
+
+    *status.lock().unwrap() = 403;
+    assert!(node.fails(1, &build).contains("denied"));
+
+    // Unlike 503, this status is not retried.
+    *status.lock().unwrap() = 418;
+    let output = node.orca(&build);
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{progress}");
+    assert!(progress.contains("may be outdated"), "{progress}");
+    assert!(node.fails(1, &["build", "--pull", "ctx"]).contains("418"));
+
+    node.ok(&["builder", "prune", "-af"]);
+    assert!(node.fails(1, &build).contains("418"));
 }
 
 #[test]

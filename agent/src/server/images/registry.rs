@@ -64,6 +64,15 @@ pub async fn pull(
     }))
 }
 
+/// Starts a pull into the build cache. There is no event, because the node's images do not change.
+pub fn pull_to_cache(service: &ImagesService, request: PullRequest, key: Digest) -> ResponseStream<wire::Progress> {
+    let registries = service.registries().with_build_cache_key(key);
+    let node = service.node().clone();
+    let work =
+        |reporter: Reporter| async move { registries.pull(&node.images, &node.unpacker, request, &reporter).await };
+    stream_progress(|| (), work)
+}
+
 pub async fn push(
     service: &ImagesService,
     mut request: wire::PushRequest,

@@ -59,6 +59,11 @@ impl ImagesService {
         registry::pull(self, request).await
     }
 
+    /// Like [`ImagesService::pull_base`], but records the image in the build cache as `key` instead of tagging it.
+    pub fn pull_to_cache(&self, request: ::registry::PullRequest, key: oci::Digest) -> ResponseStream<wire::Progress> {
+        registry::pull_to_cache(self, request, key)
+    }
+
     /// Starts to push the result of the client's build, which has checked the name. The images must be IDs.
     pub fn push_built(&self, request: wire::PushRequest) -> Result<ResponseStream<wire::Progress>, Status> {
         registry::start_push(self, request)

@@ -17,12 +17,12 @@ use model::ContainerSpec;
 use oci::Reference;
 use oci::manifest::Platform;
 use parking_lot::Mutex;
-use registry::RemoteRef;
+use registry::PullRequest;
 use sys::redact::redact_url;
 use tokio::sync::OnceCell;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 use wire::build_output::Output;
 use wire::progress::Event;
 
@@ -32,7 +32,7 @@ use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
 use super::state::StageState;
 use crate::dockerfile::{Dockerfile, LintConfig};
-use crate::layer::Context;
+use crate::layer::{Context, KeyWriter};
 
 /// A value computed once, by the first task that needs it.
 pub type SharedCell<T> = Arc<OnceCell<T>>;
@@ -234,7 +234,7 @@ impl BuildJob {
         }
     }
 
-    async fn find_local(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
+    pub(super) async fn find_local(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
         let store = self.store.clone();
         let name = name.to_owned();
         let platform = platform.clone();
@@ -248,35 +248,66 @@ impl BuildJob {
         Ok(found.await?)
     }
 
-    /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
-    /// image for the node's platform. So is a deployer's image, because others use the same tag.
+    /// Pulls an image. As in Docker, only the classic builder tags it. It does not for another platform or for a
+    /// deployer, because others use the same tag.
     async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
-        let credentials = self.client.credentials(name).await?;
-        let mut reference = name.to_owned();
-        if *platform != Platform::host() || self.confinement.is_some() {
-            let named = name.parse::<Reference>()?;
-            if is_cluster_image(&named) {
-                return self.cluster_image(named.with_default_tag(), platform).await;
-            }
-            let location = RemoteRef {
-                reference: named.clone(),
-                credentials: credentials.clone().map(agent::server::credentials),
-            };
-            let registries = self.service.registries();
-            let digest = if *platform == Platform::host() {
-                registries.resolve(&named, location.credentials.as_ref()).await.map(|found| found.digest)
-            } else {
-                registries.remote_image(&location, platform).await.map(|found| found.manifest.descriptor.digest)
-            };
-            reference = named.at_digest(digest.map_err(Error::from)?).to_string();
+        let reference = name.parse::<Reference>()?.with_default_tag();
+        let image = if self.start.classic && *platform == Platform::host() && self.confinement.is_none() {
+            let credentials = self.client.credentials(name).await?;
+            let request = wire::PullRequest { reference: name.to_owned(), credentials, ..wire::PullRequest::default() };
+            self.forward_progress(step, self.service.pull_base(request).await?).await?;
+            self.find_local(name, platform).await?
+        } else if is_cluster_image(&reference) {
+            Some(self.cluster_image(reference, platform).await?)
+        } else {
+            self.pull_to_cache(step, name, reference, platform).await?
+        };
+        image.ok_or_else(|| BuildError::invalid(format!("{name} was removed right after its pull: build again")))
+    }
+
+    /// Updates the build cache's copy of an image, and returns it. Each stack has its own record, so a deployer gets
+    /// only an image that the registry once gave to its stack.
+    async fn pull_to_cache(
+        &self,
+        step: u32,
+        name: &str,
+        reference: Reference,
+        platform: &Platform,
+    ) -> Result<Option<Image>> {
+        let mut key = KeyWriter::new("base image");
+        key.field(reference.to_string()).field(platform.to_string());
+        let key = self.own_key(key.finish());
+        let known = if self.start.pull { None } else { self.cached_base(key).await? };
+        if known.is_some() && reference.digest().is_some() {
+            return Ok(known);
         }
 
-        let wanted = Some(platform.to_string());
-        let request =
-            wire::PullRequest { reference: reference.clone(), platform: wanted, all_tags: false, credentials };
-        self.forward_progress(step, self.service.pull_base(request).await?).await?;
-        let missing = || BuildError::invalid(format!("{name}: not found for {platform}"));
-        self.find_local(&reference, platform).await?.ok_or_else(missing)
+        let request = PullRequest {
+            reference,
+            all_tags: false,
+            platform: platform.clone(),
+            credentials: self.client.credentials(name).await?.map(agent::server::credentials),
+            now: self.now,
+        };
+        match self.forward_progress(step, self.service.pull_to_cache(request, key)).await {
+            Ok(_) => self.cached_base(key).await,
+            // This is the code of an outage or a rate limit. A refusal and a missing tag have other codes.
+            Err(error) if error.code == Code::Internal && known.is_some() => {
+                let text =
+                    format!("[Warning] using {name} from an earlier build, which may be outdated: {}", error.message);
+                self.client.send(Output::Warning(text)).await?;
+                Ok(known)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn cached_base(&self, key: CacheKey) -> Result<Option<Image>> {
+        let store = self.store.clone();
+        let found = blocking("reading the build cache", move || Ok(store.cached_base(&key))).await?;
+        let Some((image, lease)) = found else { return Ok(None) };
+        self.hold_lease(lease);
+        Ok(Some(image))
     }
 
     /// Resolves a cluster registry image without tagging it. If the platform is not stored locally, fetches all

@@ -114,7 +114,8 @@ impl Store {
         let record = self.find(&image.id.to_string()).ok();
         let sizes = record.map(|(_, record)| record.layer_sizes).unwrap_or_default();
         // Layers that were pulled only for a build are recorded in the build cache, keyed by digest.
-        let cached_size = |digest: &Digest| Some(self.cache_get(digest)?.0.layer?.size);
+        let cached_size =
+            |digest: &Digest| Some(self.base_layer(digest).or_else(|| self.cache_get(digest)?.0.layer)?.size);
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids).enumerate();
 
         layers

@@ -47,12 +47,15 @@ pub struct CacheRecord {
     /// same result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same: Option<CacheKey>,
+    /// In the record of a base image, its manifest, followed by the other documents that a pull would request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) documents: Vec<Digest>,
 }
 
 impl CacheRecord {
     /// Creates a record for a build step.
     pub fn new(description: String, layer: Option<BuiltLayer>, chain: Option<Digest>, created: i64) -> CacheRecord {
-        CacheRecord { version: VERSION, description, layer, chain, created, same: None }
+        CacheRecord { version: VERSION, description, layer, chain, created, same: None, documents: Vec::new() }
     }
 
     /// Returns an alias record that points to the record with the key `same`.
@@ -72,7 +75,7 @@ impl CacheRecord {
     }
 
     fn digests(&self) -> impl Iterator<Item = Digest> {
-        self.layer.iter().map(|layer| layer.descriptor.digest).chain(self.chain)
+        self.layer.iter().map(|layer| layer.descriptor.digest).chain(self.chain).chain(self.documents.iter().copied())
     }
 }
 
@@ -140,7 +143,7 @@ impl Store {
     }
 
     /// Reads a record and updates its time of last use.
-    fn touch_record(&self, key: &CacheKey) -> Option<CacheRecord> {
+    pub(super) fn touch_record(&self, key: &CacheKey) -> Option<CacheRecord> {
         let path = self.cache_path(key);
         let record = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
         // The time of last use only affects pruning, so errors are ignored.

@@ -4,6 +4,7 @@
 //! Content is published before the catalog references it, so a crash at any step leaves only garbage, which
 //! [`Store::collect_garbage`] removes. `staging/` is emptied when the store is opened.
 
+mod base;
 mod build;
 mod cache;
 mod cluster_tags;

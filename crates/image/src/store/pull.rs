@@ -113,8 +113,12 @@ impl Store {
         Ok(Some(LayerInfo { diff_id, size }))
     }
 
-    /// Looks up the diff ID and size of the layer `blob` in the stored images, without reading the blob.
+    /// Looks up the diff ID and size of the layer `blob` in the stored and cached images, without reading the blob.
     fn recorded_layer(&self, blob: &Descriptor) -> Option<LayerInfo> {
+        if let Some(layer) = self.base_layer(&blob.digest) {
+            return Some(LayerInfo { diff_id: layer.diff_id, size: layer.size });
+        }
+
         let records: Vec<(Digest, ImageRecord)> =
             self.catalog.lock().images().map(|(id, record)| (*id, record.clone())).collect();
         records.into_iter().find_map(|(id, record)| {

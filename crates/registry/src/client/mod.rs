@@ -150,6 +150,9 @@ pub struct Registries {
     #[cfg(target_os = "linux")]
     transfers: Arc<transfer::Transfers>,
     uploads: Arc<Mutex<HashMap<Requester, Arc<Semaphore>>>>,
+    /// If set, a pull records its image in the build cache under this key, instead of tagging it.
+    #[cfg(target_os = "linux")]
+    build_cache_key: Option<Digest>,
 }
 
 /// An image reference with the credentials for its registry.
@@ -186,6 +189,8 @@ impl Registries {
             #[cfg(target_os = "linux")]
             transfers: Arc::new(transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
             uploads: Arc::default(),
+            #[cfg(target_os = "linux")]
+            build_cache_key: None,
         }
     }
 
@@ -219,6 +224,13 @@ impl Registries {
         let mut registries = self.clone();
         registries.egress.requester = requester;
         registries
+    }
+
+    /// Makes a pull record its image in the build cache as `key`, and leave the node's images and tags unchanged.
+    #[cfg(target_os = "linux")]
+    #[must_use]
+    pub fn with_build_cache_key(self, key: Digest) -> Registries {
+        Registries { build_cache_key: Some(key), ..self }
     }
 
     /// Returns the requester's upload slots. With shared slots, a deployer's slow registry could stall every push.

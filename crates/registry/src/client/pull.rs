@@ -248,6 +248,7 @@ impl Pull<'_> {
         let store = Arc::clone(self.store);
         let name = name.clone();
         let now = self.request.now;
+        let build_cache_key = self.registries.build_cache_key;
 
         // Others look up the same index, so a deployer must not choose which of its images they find.
         let is_admin = self.registries.egress.requester == Requester::Operator;
@@ -258,8 +259,11 @@ impl Pull<'_> {
             store.put_document(&document.bytes)?;
             store.put_document(&config_bytes)?;
             let manifest = &document.descriptor;
-            let changed =
-                store.add_pulled(PulledImage { image: &image, manifest, sizes, name: &name, digest: recorded }, now)?;
+            let pulled = PulledImage { image: &image, manifest, sizes, name: &name, digest };
+            let changed = match build_cache_key {
+                Some(key) => store.cache_base(&key, &pulled, now).map(|()| false)?,
+                None => store.add_pulled(PulledImage { digest: recorded, ..pulled }, now)?,
+            };
             Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
         })
         .await

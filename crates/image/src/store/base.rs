@@ -1,0 +1,60 @@
+//! Base images that only builds have pulled. They are in the build cache, and not in the catalog.
+//!
+//! An image has one record for its documents, and one for each layer, so that a shared layer counts once.
+
+use oci::manifest::{ImageConfig, Manifest};
+use oci::{Digest, chain_ids};
+
+use super::{BuiltLayer, CacheKey, CacheRecord, Image, Lease, PulledImage, Store};
+use crate::error::Result;
+
+/// Returns the key of a layer's record. It is not the digest itself, because the image's author chooses that.
+fn layer_key(blob: &Digest) -> CacheKey {
+    Digest::sha256(format!("layer of a base image {blob}").as_bytes())
+}
+
+impl Store {
+    /// Records a pulled image in the build cache as `key`. `now` is in seconds since the Unix epoch.
+    pub fn cache_base(&self, key: &CacheKey, pulled: &PulledImage<'_>, now: i64) -> Result<()> {
+        let _shared = self.gc_lock.read();
+        let id = pulled.image.id;
+        let description = format!("pulled from {}", pulled.name);
+
+        // A pull neither downloads nor verifies the layers of an image that the catalog has under another manifest.
+        let stored = self.catalog.lock().get(&id).map(|record| record.manifest.clone());
+        let manifest = stored.as_ref().unwrap_or(pulled.manifest);
+        let blobs = self.read_manifest(&id, manifest)?.layers;
+        let diff_ids = &pulled.image.config.rootfs.diff_ids;
+
+        for ((descriptor, size), (diff_id, chain)) in
+            blobs.into_iter().zip(&pulled.sizes).zip(diff_ids.iter().zip(chain_ids(diff_ids)))
+        {
+            let key = layer_key(&descriptor.digest);
+            let layer = BuiltLayer { descriptor, diff_id: *diff_id, size: *size };
+            self.cache_put(&key, &CacheRecord::new(description.clone(), Some(layer), Some(chain), now))?;
+        }
+
+        let mut record = CacheRecord::new(description, None, None, now);
+        record.documents = vec![manifest.digest, id, pulled.manifest.digest, pulled.digest];
+        self.cache_put(key, &record)
+    }
+
+    /// Returns the base image that was last recorded as `key`, unless a part of it has been pruned. The lease protects
+    /// its layers from garbage collection.
+    pub fn cached_base(&self, key: &CacheKey) -> Option<(Image, Lease)> {
+        let (record, _documents) = self.cache_get(key)?;
+        let manifest = Manifest::parse("a manifest", &self.document(record.documents.first()?)?).ok()?;
+        let id = manifest.config.digest;
+        let config = ImageConfig::parse("a config", &self.document(&id)?).ok()?;
+
+        let blobs: Vec<Digest> = manifest.layers.iter().map(|layer| layer.digest).collect();
+        let lease = self.lease(blobs.iter().copied().chain(chain_ids(&config.rootfs.diff_ids)));
+        let is_complete = blobs.iter().all(|blob| self.base_layer(blob).is_some() && self.has_blob(blob));
+        is_complete.then_some((Image { id, manifest, config }, lease))
+    }
+
+    /// Looks up a layer of a base image, and marks it as used.
+    pub(super) fn base_layer(&self, blob: &Digest) -> Option<BuiltLayer> {
+        self.touch_record(&layer_key(blob))?.layer
+    }
+}
