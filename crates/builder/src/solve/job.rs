@@ -69,6 +69,8 @@ pub struct BuildJob {
     held_images: Mutex<Vec<TempImage>>,
     /// The steps available in the `--cache-from` caches, loaded on first use.
     pub(super) imported_cache: OnceCell<ImportedCache>,
+    /// The steps of the local images that `--cache-from` names, loaded on first use.
+    pub(super) image_cache: OnceCell<ImportedCache>,
 }
 
 impl BuildJob {
@@ -114,6 +116,7 @@ impl BuildJob {
             leases: Mutex::default(),
             held_images: Mutex::default(),
             imported_cache: OnceCell::new(),
+            image_cache: OnceCell::new(),
         })
     }
 

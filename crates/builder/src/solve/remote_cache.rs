@@ -6,6 +6,7 @@ use std::sync::Arc;
 use agent::offload::blocking;
 use api::image as wire;
 use image::store::{BuiltLayer, CacheKey, CacheRecord, Image, Lease};
+use oci::Reference;
 use oci::manifest::{ImageConfig, Manifest, Platform};
 use wire::build_output::Output;
 
@@ -19,14 +20,21 @@ use crate::layer::inline_cache;
 pub type ImportedCache = BTreeMap<CacheKey, (u32, CacheRecord)>;
 
 impl BuildJob {
-    /// Looks up a step in the local cache, then in the remote caches. The result is protected from garbage collection
-    /// while the lease is held.
+    /// Looks up a step in the local cache, then in local images, then in the remote caches. The result is protected
+    /// from garbage collection while the lease is held.
     pub(super) async fn lookup_cache(&self, key: &CacheKey) -> Result<Option<(CacheRecord, Lease)>> {
         let store = self.store.clone();
         let own = *key;
         let cached = blocking("reading the build cache", move || Ok(store.cache_get(&own))).await?;
         if cached.is_some() || self.start.cache_from.is_empty() {
             return Ok(cached);
+        }
+
+        if let Some((_, record)) = self.image_cache.get_or_init(|| self.read_local_images()).await.get(key) {
+            let store = self.store.clone();
+            let record = record.clone();
+            let copy = move || Ok(store.cache_put(&own, &record).map(|()| store.cache_get(&own))?);
+            return Ok(blocking("caching a build step", copy).await?);
         }
 
         let imported = self.imported_cache.get_or_init(|| self.import_caches()).await;
@@ -42,6 +50,27 @@ impl BuildJob {
         Ok(blocking("reading the build cache", move || Ok(store.cache_get(&own))).await?)
     }
 
+    /// Lists the steps of the `--cache-from` images that the node has.
+    async fn read_local_images(&self) -> ImportedCache {
+        let mut steps = ImportedCache::new();
+        for (number, name) in (0..).zip(&self.start.cache_from) {
+            for platform in &self.platforms {
+                let Some(image) = self.local_cache_image(name, platform).await else { continue };
+                for (key, record) in self.cache_records(&image.config, self.store.layers_of(&image)) {
+                    steps.entry(key).or_insert((number, record));
+                }
+                self.hold_image(image);
+            }
+        }
+        steps
+    }
+
+    /// Returns the local image `name`, if the client may use it.
+    async fn local_cache_image(&self, name: &str, platform: &Platform) -> Option<Image> {
+        self.service.access().check_read(&name.parse::<Reference>().ok()?).ok()?;
+        self.find_local(name, platform).await.ok()?
+    }
+
     /// Lists the steps in all remote caches for each platform. An unreadable cache causes only a warning, since the
     /// build does not depend on it.
     async fn import_caches(&self) -> ImportedCache {
@@ -49,7 +78,9 @@ impl BuildJob {
         for (number, name) in (0..).zip(&self.start.cache_from) {
             for platform in &self.platforms {
                 let found = self.import_cache(number, platform).await;
-                if let Err(failure) = &found {
+                if let Err(failure) = &found
+                    && self.local_cache_image(name, platform).await.is_none()
+                {
                     let suffix = if self.platforms.len() > 1 { format!(" for {platform}") } else { String::new() };
                     let text = format!("[Warning] the cache {name} is not used{suffix}: {}", failure.message);
                     let _ = self.client.send(Output::Warning(text)).await;
@@ -100,11 +131,15 @@ impl BuildJob {
 
     async fn import_cache(&self, number: u32, platform: &Platform) -> Result<Vec<(CacheKey, CacheRecord)>> {
         let (config, layers) = self.fetch_image_metadata(number, platform).await?;
+        Ok(self.cache_records(&config, layers))
+    }
+
+    fn cache_records(&self, config: &ImageConfig, layers: Vec<BuiltLayer>) -> Vec<(CacheKey, CacheRecord)> {
         let found = inline_cache::cached_steps(&config.history, layers).into_iter().map(|(key, entry, layer)| {
             let created = entry.created.as_deref().and_then(model::rfc3339::parse_utc).unwrap_or(self.now);
             (key, CacheRecord::new(entry.created_by.clone().unwrap_or_default(), layer, None, created))
         });
-        Ok(found.collect())
+        found.collect()
     }
 
     /// Stores the steps of all platforms as a cache image and sends its ID to the client.
