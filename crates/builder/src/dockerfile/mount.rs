@@ -231,6 +231,9 @@ impl MountOptions {
         };
 
         match unsupported {
+            Some("source") if self.kind == "cache" => {
+                Err("--mount=type=cache does not support source: remove it, and use id to select a cache".to_owned())
+            }
             Some(key) => Err(format!("--mount=type={} does not support {key}", self.kind)),
             None => Ok(Mount { kind, target: self.target }),
         }
