@@ -214,7 +214,7 @@ fn network_inputs(of: &Assignments) -> impl PartialEq {
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
 fn emit_network_events(events: &Events, before: &Assignments, now: &Assignments) {
     let emit = |action: &str, network: &model::NetworkAssignment| {
-        let attributes = [("name", network.name.clone()), ("type", "bridge".into())];
+        let attributes = [("name", network.name.clone()), ("type", network.driver.clone())];
         events.record(EventType::Network, action, network.id.to_string(), &attributes);
     };
     let only = |these: &Assignments, others: &Assignments, action: &str| {

@@ -151,6 +151,12 @@ pub enum Error {
     Network { name: String, reason: String },
     #[error("network {name} has active endpoints: {}; disconnect or stop them first", .containers.join(", "))]
     NetworkInUse { name: String, containers: Vec<String> },
+    #[error(
+        "network {network} needs configuration network {config}, which does not exist on this node; create it there with `orca network create --config-only`"
+    )]
+    NoConfigNetwork { network: String, config: String },
+    #[error("configuration network {config:?} is in use by network {network}; remove that network first")]
+    ConfigNetworkInUse { config: String, network: String },
     #[error("{0} is a pre-defined network and cannot be removed")]
     PredefinedNetwork(String),
     #[error("container {container} is already connected to network {network}")]
@@ -255,6 +261,7 @@ impl Error {
             | Self::NoSuchSnapshot { .. }
             | Self::NoSuchNetwork(_)
             | Self::NetworkNotOnNode(_)
+            | Self::NoConfigNetwork { .. }
             | Self::NoSuchFile { .. } => ErrorCategory::NotFound,
             Self::Files { invalid: true, .. } => ErrorCategory::Invalid,
             Self::Image(image::Error::NoSuchImage(_)) => ErrorCategory::NotFound,
@@ -276,6 +283,7 @@ impl Error {
             | Self::ShimClient(shim_client::ShimClientError::NotRunning { .. })
             | Self::NetworkExists(_)
             | Self::NetworkInUse { .. }
+            | Self::ConfigNetworkInUse { .. }
             | Self::AlreadyConnected { .. }
             | Self::NotConnected { .. }
             | Self::VolumeMounted { .. }

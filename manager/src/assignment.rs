@@ -132,6 +132,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
         reserved: network.spec.ipam.reserved().collect(),
         remote_prefixes: BTreeMap::new(),
         claims: network.claims.iter().filter(concerns_node).cloned().collect(),
+        config_from: network.spec.config_from.clone(),
     })
 }
 
@@ -314,8 +315,10 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     };
     let attachments = task.status.container.as_ref().filter(ran).into_iter().flat_map(|it| &it.attachments);
     // Include only cluster networks: every node will reject traffic to these addresses, and managers cannot verify
-    // addresses on node-local networks.
-    let attachments = attachments.filter(move |attachment| state.networks.contains_key(&attachment.network));
+    // addresses that a node takes from its local or config-only networks.
+    let attachments = attachments.filter(move |attachment| {
+        state.networks.get(&attachment.network).is_some_and(|network| network.spec.config_from.is_none())
+    });
     attachments.flat_map(|attachment| attachment.addresses.iter().copied())
 }
 

@@ -94,7 +94,8 @@ impl ContainerManager {
     pub async fn prune_networks(&self, wanted: impl Fn(&LocalNetwork) -> bool) -> Result<Vec<String>> {
         let mut removed = Vec::new();
         for view in self.shared.executor.networks().list() {
-            if view.is_predefined() || view.assigned || !wanted(&view.network) {
+            // As in Docker, a config-only network stays, because a task may need it at any time.
+            if view.is_predefined() || view.assigned || view.network.is_config_only() || !wanted(&view.network) {
                 continue;
             }
             if self.remove_network_if_unused(&view).is_ok() {
@@ -112,7 +113,21 @@ impl ContainerManager {
     /// connect in between.
     fn remove_network_if_unused(&self, view: &NetworkView) -> Result<()> {
         let state = self.shared.state.lock();
-        check_unused(&state, view, |machine| machine.is_active() || machine.is_held())?;
+        let is_user = |machine: &StateMachine| machine.is_active() || machine.is_held();
+        check_unused(&state, view, is_user)?;
+
+        if view.network.is_config_only() {
+            let config = view.network.name.clone();
+            // A swarm network needs its settings only while it has containers here, so a node can correct them.
+            let needs_it = |other: &NetworkView| {
+                other.network.config_from.as_ref() == Some(&config)
+                    && (!other.assigned || check_unused(&state, other, is_user).is_err())
+            };
+            if let Some(other) = self.shared.executor.networks().list().into_iter().find(needs_it) {
+                return Err(Error::ConfigNetworkInUse { config, network: other.network.name });
+            }
+        }
+
         self.delete_network(view);
         Ok(())
     }

@@ -167,6 +167,7 @@ fn network_and_secret() -> Assignments {
         reserved: Vec::new(),
         remote_prefixes: BTreeMap::from([(model::NodeId::from_random(2), vec!["10.1.0.128/26".parse().unwrap()])]),
         claims: Vec::new(),
+        config_from: None,
     };
 
     let end = model::WireGuardEndpoint {
@@ -357,6 +358,7 @@ fn local_network() -> LocalNetwork {
         internal: true,
         attachable: true,
         ipam_options: BTreeMap::new(),
+        config_from: None,
         pools: vec![model::AddressRange {
             subnet: "10.7.0.0/24".parse().unwrap(),
             range: Some("10.7.0.128/25".parse().unwrap()),

@@ -50,6 +50,8 @@ impl Error {
             | Self::AmbiguousNetwork { .. }
             | Self::NetworkExists(_)
             | Self::NetworkInUse { .. }
+            | Self::NoConfigNetwork { .. }
+            | Self::ConfigNetworkInUse { .. }
             | Self::PredefinedNetwork(_)
             | Self::AlreadyConnected { .. }
             | Self::NotConnected { .. }

@@ -119,7 +119,7 @@ fn choose_pools(
 ) -> Result<Vec<AddressRange>> {
     let assigned = contents.networks.networks.values().filter(|network| network.name != BRIDGE);
     let assigned = assigned.flat_map(|network| used_by(&network.name, network.subnets.iter().copied()));
-    let local = contents.local_networks.values();
+    let local = contents.local_networks.values().filter(|network| !network.is_config_only());
     let local = local.flat_map(|network| used_by(&network.name, network.pools.iter().map(|pool| pool.subnet)));
     // If the kernel cannot be queried, any overlap is reported when the network is set up.
     let host = net::netlink::host_subnets(&NodeKey::from_node_id(node)).unwrap_or_default();
@@ -151,5 +151,6 @@ pub(super) fn minimal_network(id: NetworkId, name: &str, pools: Vec<AddressRange
         attachable: false,
         pools,
         ipam_options: BTreeMap::new(),
+        config_from: None,
     }
 }

@@ -11,6 +11,7 @@ use model::{
 use net::plan::Family;
 
 use super::claims::remote_claims;
+use super::config_only::configure;
 use super::ip_allocator;
 use super::plan::{Sandbox, SandboxAttachment};
 use super::resolved::ResolvedNetwork;
@@ -113,7 +114,8 @@ impl NetworkController {
         let specs = record.network.attachments();
         let is_static =
             |at: IpAddr| specs.iter().any(|spec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(at)));
-        let is_valid = |on: &Attachment| match assigned.networks.get(&on.network) {
+        let is_valid = |on: &Attachment| match assigned.networks.get(&on.network).filter(|it| it.config_from.is_none())
+        {
             Some(network) => on.addresses.iter().all(|&at| {
                 is_static(at) && network.subnets.iter().any(|subnet| subnet.contains(at))
                     || network.blocks.iter().any(|block| block.contains(at))
@@ -160,7 +162,11 @@ impl NetworkController {
 
         let node = self.node();
         let assigned = self.assignments();
-        let is_local = !assigned.networks.contains_key(&network.id);
+        // The node alone manages the addresses that come from its config-only network.
+        let is_local = match assigned.networks.get(&network.id) {
+            Some(assignment) => configure(assignment, &self.state.lock().configs)?.is_some(),
+            None => true,
+        };
         let (mut used, avoided) = if is_local { held.on_local(network) } else { held.on_swarm(network) };
         used.extend(network.reserved.iter().copied());
 

@@ -81,7 +81,7 @@ impl State {
         }
 
         self.closed_ports.extend(wanted.intersection(&served).copied());
-        self.permitted = permitted(&self.assigned, &self.closed_ports);
+        self.refresh_permitted();
         true
     }
 

@@ -48,13 +48,30 @@ const MAX_REPORTED_SUBNETS: usize = 64;
 /// precedence.
 pub fn overlapping_local(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
     let own = std::iter::once(inputs.bridge.clone()).chain(inputs.local.values().map(ResolvedNetwork::from));
-    let own: Vec<(IpSubnet, String)> = own.flat_map(|network| labeled_subnets(&network)).collect();
-    let reason = |network: &NetworkAssignment| {
+    let mut own: Vec<(IpSubnet, String)> = own.flat_map(|network| labeled_subnets(&network)).collect();
+    let reason = |network: &NetworkAssignment, own: &[(IpSubnet, String)]| {
         let overlap = |subnet: &IpSubnet| Some((*subnet, own.iter().find(|(other, _)| other.overlaps(subnet))?));
         let (subnet, (other, holder)) = network.subnets.iter().find_map(overlap)?;
         Some((network.id, overlap_message(&network.name, subnet, *other, holder)))
     };
-    inputs.assigned_networks().filter_map(reason).collect()
+
+    // Subnets from config-only networks can overlap any other. A network in use keeps its subnet.
+    let (mut configured, leased): (Vec<_>, Vec<_>) =
+        inputs.assigned_networks().partition(|it| it.config_from.is_some());
+    let is_used = |id: NetworkId| inputs.sandboxes.values().flat_map(|it| &it.attachments).any(|on| on.network == id);
+    configured.sort_by_key(|network| (!is_used(network.id), inputs.excluded.contains_key(&network.id)));
+
+    let mut excluded = BTreeMap::from_iter(leased.iter().filter_map(|network| reason(network, &own)));
+    if !configured.is_empty() {
+        own.extend(leased.into_iter().flat_map(|network| labeled_subnets(&network.into())));
+    }
+    for network in configured {
+        match reason(network, &own) {
+            Some(overlap) => excluded.extend([overlap]),
+            None => own.extend(labeled_subnets(&network.into())),
+        }
+    }
+    excluded
 }
 
 /// Returns the containers attached to an excluded network, each with the reason for the exclusion.
@@ -173,7 +190,7 @@ impl NetworkController {
         let own: Vec<ResolvedNetwork> = {
             let state = self.state.lock();
             // The managers must be free to create the network that a fallback replaces.
-            let local = state.local.values().filter(|network| !network.is_fallback());
+            let local = state.local.values().filter(|network| !network.is_fallback()).chain(state.configs.values());
             std::iter::once(self.bridge.clone()).chain(local.map(ResolvedNetwork::from)).collect()
         };
 

@@ -8,6 +8,7 @@ use model::{AddressRange, AttachmentSpec, DriverOptions, LocalNetwork, NetworkDr
 use tokio::sync::watch;
 
 use super::address_space::{address_space, check_bridge_name, host_address_in, minimal_network, used_by};
+use super::config_only::complete_request;
 use super::plan::{Sandbox, SandboxAttachment};
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::record::ContainerRecord;
@@ -62,7 +63,7 @@ impl NetworkController {
     pub fn list(&self) -> Vec<NetworkView> {
         let (own, assigned) = {
             let state = self.state.lock();
-            (state.local.clone(), state.assigned.clone())
+            (state.own_networks(), state.permitted.clone())
         };
         let predefined = PREDEFINED.map(|(name, driver)| {
             let network = match name {
@@ -79,9 +80,23 @@ impl NetworkController {
             let mut view = minimal_network(network.id, &network.name, self.address_pools(network.id));
             (view.internal, view.attachable) = (network.internal, network.attachable);
             view.options.clone_from(&network.options);
+            view.config_from.clone_from(&network.config_from);
             NetworkView { network: view, driver: driver(&network.driver), assigned: true }
         });
         predefined.into_iter().chain(own).chain(assigned).collect()
+    }
+
+    /// Returns the addresses of the nodes that take part in an overlay network, by node ID.
+    pub fn peers(&self, id: NetworkId) -> BTreeMap<String, String> {
+        let state = self.state.lock();
+        let Some(network) = state.assigned.networks.get(&id).filter(|network| network.driver == "overlay") else {
+            return BTreeMap::new();
+        };
+
+        let others =
+            network.remote_prefixes.keys().filter_map(|node| Some((*node, state.assigned.peers.get(node)?.address)));
+        let own = state.advertise_addr.map(|address| (state.node, address));
+        others.chain(own).map(|(node, address)| (node.to_string(), address.to_string())).collect()
     }
 
     fn address_pools(&self, id: NetworkId) -> Vec<AddressRange> {
@@ -192,20 +207,32 @@ impl NetworkController {
     }
 
     /// Validates a request and chooses its subnets, given the `existing` networks.
-    fn define(&self, request: CreateNetwork, existing: &[LocalNetwork]) -> Result<(LocalNetwork, Vec<String>)> {
-        let CreateNetwork { name, driver, mut options, labels, internal, attachable, families, ipam, cluster_subnets } =
-            request;
+    fn define(&self, mut request: CreateNetwork, existing: &[LocalNetwork]) -> Result<(LocalNetwork, Vec<String>)> {
+        complete_request(&mut request, &self.state.lock().configs)?;
+        let CreateNetwork {
+            name,
+            driver,
+            mut options,
+            labels,
+            internal,
+            attachable,
+            families,
+            ipam,
+            cluster_subnets,
+            config_only,
+            config_from,
+            ingress: _,
+        } = request;
         // Docker also accepts spaces in the name of a local network.
         model::check_object_name("network", &name)
             .or_else(|error| model::check_object_name("network", &name.replace(' ', "_")).map_err(|_| error))?;
 
         let invalid = |reason: String| Error::Network { name: name.clone(), reason };
-        check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
+        let driver = stored_driver(&driver, config_only).map_err(|reason| invalid(reason.into()))?;
         if families.ipv6 && !net::netlink::has_ipv6() {
             return Err(invalid(net::Error::NoIpv6.to_string()));
         }
 
-        let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
         for (key, value) in self.config.default_options.iter().filter(|_| driver.is_empty()) {
             options.entry(key.clone()).or_insert_with(|| value.clone());
         }
@@ -217,15 +244,28 @@ impl NetworkController {
             return Err(Error::NetworkExists(name));
         }
 
-        let own = existing.iter().flat_map(|it| used_by(&it.name, it.pools.iter().map(|pool| pool.subnet)));
-        let taken = own.chain(cluster_subnets).collect();
+        // A config-only network occupies no addresses, so its subnets may overlap any other.
+        let own = existing.iter().filter(|network| !network.is_config_only());
+        let own = own.flat_map(|it| used_by(&it.name, it.pools.iter().map(|pool| pool.subnet)));
+        let taken = own.chain(cluster_subnets).filter(|_| !config_only || ipam.subnets.is_empty()).collect();
         let ipam_options = ipam.options.clone();
         let (pools, warnings) = self.choose_pools(&link, families, ipam, taken).map_err(invalid)?;
         self.check_link(&link, existing).map_err(invalid)?;
 
         let created_at = clock::wall();
-        let network =
-            LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools, ipam_options };
+        let network = LocalNetwork {
+            id,
+            name,
+            created_at,
+            labels,
+            driver,
+            options,
+            internal,
+            attachable,
+            pools,
+            ipam_options,
+            config_from,
+        };
         Ok((network, warnings))
     }
 
@@ -243,14 +283,15 @@ impl NetworkController {
         }
 
         let host = net::netlink::host_subnets(&self.key).map_err(|error| error.to_string())?;
-        let space = address_space(&self.config, self.local_id, taken, &host);
+        let mut space = address_space(&self.config, self.local_id, taken, &host);
+        space.avoided.extend(self.state.lock().configs.values().flat_map(|it| &it.pools).map(|pool| pool.subnet));
         let mut pools = ipam::pools(families, &request, &space).map_err(|error| error.to_string())?;
         for pool in pools.iter_mut().filter(|pool| request.subnets.contains(&pool.subnet)) {
             pool.has_implied_gateway = !request.gateways.contains(&pool.gateway);
         }
 
-        // A macvlan or ipvlan network is part of the host's network, so that overlap is expected.
-        if link.parent().is_some() {
+        // Only a bridge adds a route to the host. Other networks are expected to overlap the host's.
+        if !matches!(link, NetworkDriver::Bridge { .. }) {
             return Ok((pools, Vec::new()));
         }
 
@@ -291,7 +332,12 @@ impl NetworkController {
     }
 
     fn update_local<T>(&self, change: impl FnOnce(&mut BTreeMap<NetworkId, LocalNetwork>) -> T) {
-        change(Arc::make_mut(&mut self.state.lock().local));
+        {
+            let mut state = self.state.lock();
+            let mut all = state.own_networks();
+            change(&mut all);
+            state.set_own_networks(all);
+        }
         self.request_apply();
         self.local_changes.send_replace(());
     }
@@ -343,12 +389,19 @@ impl NetworkController {
 
 /// Returns the driver name as Docker reports it.
 fn driver(name: &str) -> &'static str {
-    PARENT_DRIVERS.into_iter().chain(["overlay"]).find(|known| *known == name).unwrap_or("bridge")
+    PARENT_DRIVERS
+        .into_iter()
+        .chain(["overlay", LocalNetwork::CONFIG_DRIVER])
+        .find(|known| *known == name)
+        .unwrap_or("bridge")
 }
 
-fn check_driver(driver: &str) -> Result<(), &'static str> {
+/// Returns the [`LocalNetwork::driver`] for a requested driver.
+fn stored_driver(driver: &str, config_only: bool) -> Result<String, &'static str> {
     Err(match driver {
-        "" | "bridge" | "default" | "macvlan" | "ipvlan" => return Ok(()),
+        _ if config_only => return Ok(LocalNetwork::CONFIG_DRIVER.into()),
+        "" | "bridge" | "default" => return Ok(String::new()),
+        "macvlan" | "ipvlan" => return Ok(driver.into()),
         "host" => "only one network can use the host driver, and it already exists: use --network host",
         "none" | "null" => "only one network can use the null driver, and it already exists: use --network none",
         "overlay" => "the overlay driver is only for swarm networks, which the managers create",

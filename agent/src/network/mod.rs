@@ -10,6 +10,7 @@ mod attachments;
 mod blocked;
 pub mod claims;
 mod closed_ports;
+mod config_only;
 mod conflicts;
 mod doctor;
 mod drift;
@@ -207,7 +208,7 @@ impl NetworkController {
         let is = |id: NetworkId, other: &str| other == name || id.to_string() == name;
         let local = || state.local.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from);
         let assigned = || {
-            state.assigned.networks.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from)
+            state.permitted.networks.values().find(|network| is(network.id, &network.name)).map(ResolvedNetwork::from)
         };
         if standalone { local().or_else(assigned) } else { assigned().or_else(local) }
     }
@@ -219,7 +220,7 @@ impl NetworkController {
         }
         let state = self.state.lock();
         let local = state.local.get(&id).map(ResolvedNetwork::from);
-        local.or_else(|| state.assigned.networks.get(&id).map(ResolvedNetwork::from))
+        local.or_else(|| state.permitted.networks.get(&id).map(ResolvedNetwork::from))
     }
 
     /// Returns the plan for the network with this ID.
@@ -233,10 +234,7 @@ impl NetworkController {
         let local = [AttachmentSpec { network: BRIDGE.into(), ..AttachmentSpec::default() }];
         let specs = if specs.is_empty() { &local[..] } else { specs };
         let find = |spec: &AttachmentSpec| {
-            let missing = || match standalone && self.assignments().data_path_port.is_some() {
-                true => Error::NetworkNotOnNode(spec.network.clone()),
-                false => Error::NoSuchNetwork(spec.network.clone()),
-            };
+            let missing = || self.not_found(&spec.network, standalone);
             let network = self.get_by_name(&spec.network, standalone || spec.local).ok_or_else(missing)?;
             if standalone && !network.attachable {
                 return Err(Error::NotAttachable(spec.network.clone()));
@@ -244,6 +242,19 @@ impl NetworkController {
             Ok((spec.clone(), network))
         };
         specs.iter().map(find).collect()
+    }
+
+    /// Explains why a container finds no network of this name.
+    fn not_found(&self, name: &str, standalone: bool) -> Error {
+        let state = self.state.lock();
+        if state.configs.values().any(|config| config.name == name) {
+            let reason = "containers cannot join a configuration network; create one from it with --config-from";
+            Error::Network { name: name.into(), reason: reason.into() }
+        } else if standalone && state.assigned.data_path_port.is_some() {
+            Error::NetworkNotOnNode(name.into())
+        } else {
+            Error::NoSuchNetwork(name.into())
+        }
     }
 
     /// Returns a copy of `mode` in which network IDs, ID prefixes and the implicit default network are replaced by

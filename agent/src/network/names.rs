@@ -26,9 +26,7 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
     for endpoint in inputs.assigned.endpoints.values() {
         for on in &endpoint.networks {
             let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
-            // Each node has its own bridge, so the tasks of other nodes are unreachable on a bridge network.
-            let is_bridge = inputs.assigned.networks.get(&on.network).is_some_and(|network| network.driver == "bridge");
-            let only_node = is_bridge.then_some(inputs.node);
+            let only_node = only_node(inputs, on);
             match endpoint.mode {
                 EndpointMode::Container => {}
                 EndpointMode::Vip | EndpointMode::Dnsrr => {
@@ -47,9 +45,16 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
         }
     }
 
-    add_task_hostnames(&mut tables, inputs.assigned);
+    add_task_hostnames(&mut tables, inputs);
     add_containers(&mut tables, inputs);
     tables
+}
+
+/// Returns this node if only its own tasks have names on the network. The bridges of other nodes are unreachable, and
+/// the managers cannot verify addresses that come from a worker's config-only network.
+fn only_node(inputs: &Inputs<'_>, on: &EndpointNetwork) -> Option<NodeId> {
+    let network = inputs.assigned.networks.get(&on.network)?;
+    (network.driver == "bridge" || network.config_from.is_some()).then_some(inputs.node)
 }
 
 /// Returns DNS tables with an empty zone for each network. As in Docker, the default bridge has no names.
@@ -181,7 +186,8 @@ fn add_service(
 
 /// Adds the hostnames of swarm tasks. They resolve before a task is healthy, so that the members of a clustered service
 /// can find each other. A worker can choose a templated hostname, so it must not shadow a service.
-fn add_task_hostnames(tables: &mut Tables, assigned: &model::Assignments) {
+fn add_task_hostnames(tables: &mut Tables, inputs: &Inputs<'_>) {
+    let assigned = inputs.assigned;
     let is_free = std::cell::LazyCell::new(|| unreserved_names(assigned));
     let services = assigned.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
     for (endpoint, on) in services.flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on))) {
@@ -189,7 +195,9 @@ fn add_task_hostnames(tables: &mut Tables, assigned: &model::Assignments) {
         let stack = endpoint.confined_to();
         let zone = zone.section(stack);
 
-        for backend in endpoint.backends.iter().filter(|backend| !backend.is_canary) {
+        let only_node = only_node(inputs, on);
+        let backends = endpoint.backends.iter().filter(|backend| only_node.is_none_or(|node| backend.node == node));
+        for backend in backends.filter(|backend| !backend.is_canary) {
             let Some(hostname) = backend.hostname.as_deref().filter(|name| is_free(name, stack)) else { continue };
             addresses_on(backend, on.network).for_each(|address| zone.add(hostname, address));
         }

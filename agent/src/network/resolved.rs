@@ -48,19 +48,23 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
             reserved,
             remote_prefixes: _,
             claims: _,
+            config_from: _,
         } = network.clone();
-
-        let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
-        let gateway = |subnet: &IpSubnet| {
-            let given = given.iter().copied().find(|gateway| subnet.contains(*gateway));
-            given.or_else(|| ip_allocator::gateway(*subnet, &blocks, &reserved))
-        };
-        let gateways: Vec<_> = subnets.iter().filter_map(gateway).collect();
-        reserved.extend(gateways.iter().copied());
 
         // The options were validated at creation, but a newer release may have written some that this one rejects.
         let link = DriverOptions::parse(&driver, &options);
         let link = link.or_else(|_| DriverOptions::parse(&driver, &BTreeMap::new())).unwrap_or_default();
+
+        let mut reserved: BTreeSet<IpAddr> = reserved.into_iter().collect();
+        let gateway = |subnet: &IpSubnet| {
+            let given = given.iter().copied().find(|gateway| subnet.contains(*gateway));
+            // All nodes on a LAN have the same router.
+            let router = subnet.nth(1).filter(|_| link.link.parent().is_some());
+            given.or(router).or_else(|| ip_allocator::gateway(*subnet, &blocks, &reserved))
+        };
+        let gateways: Vec<_> = subnets.iter().filter_map(gateway).collect();
+        reserved.extend(gateways.iter().copied());
+
         Self { id, name, subnets, blocks, gateways, routers: Vec::new(), reserved, fixed, internal, attachable, link }
     }
 }

@@ -9,6 +9,7 @@ use model::{Assignments, ContainerId, LocalNetwork, NetworkId, NodeId};
 
 use super::NetnsOwner;
 use super::closed_ports::{Ports, permitted};
+use super::config_only::{Configs, configure_all};
 use super::plan::Sandboxes;
 use super::recent_backends::RecentBackends;
 
@@ -30,10 +31,11 @@ pub(super) struct State {
     pub assigned: Arc<Assignments>,
     /// The ports that confined services may publish only with a grant.
     pub closed_ports: Ports,
-    /// `assigned` without the ports that are closed to their services.
+    /// `assigned` without the ports that are closed to their services, and with the settings of `configs`.
     pub permitted: Arc<Assignments>,
     pub recent_backends: RecentBackends,
-    /// Local-scope networks.
+    pub configs: Configs,
+    /// Local-scope networks, except for the config-only ones.
     pub local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
     /// Warnings about networks that overlap host subnets which appeared after the network was created.
     pub overlaps: Vec<String>,
@@ -60,21 +62,42 @@ impl State {
         let mut recent_backends = RecentBackends::default();
         recent_backends.update(&assigned, node, Instant::now());
 
-        Self {
+        let mut state = Self {
             phase: Phase::Restoring,
             node,
-            permitted: permitted(&assigned, &closed_ports),
+            permitted: assigned.clone(),
             assigned,
             closed_ports,
             recent_backends,
-            local: Arc::new(local),
+            configs: Configs::new(),
+            local: Arc::default(),
             overlaps: Vec::new(),
             sandboxes: Sandboxes::new(),
             shared_netns: BTreeMap::new(),
             advertise_addr: None,
             path_mtu: 0,
             daemon_ports: BTreeSet::new(),
-        }
+        };
+        state.set_own_networks(local);
+        state
+    }
+
+    /// Returns the local-scope networks, including the config-only ones.
+    pub fn own_networks(&self) -> BTreeMap<NetworkId, LocalNetwork> {
+        self.local.iter().chain(&self.configs).map(|(id, network)| (*id, network.clone())).collect()
+    }
+
+    /// Replaces the [`own_networks`](Self::own_networks).
+    pub fn set_own_networks(&mut self, all: BTreeMap<NetworkId, LocalNetwork>) {
+        let (configs, local): (Configs, _) = all.into_iter().partition(|(_, network)| network.is_config_only());
+        self.configs = configs;
+        self.local = Arc::new(local);
+        self.refresh_permitted();
+    }
+
+    /// Computes `permitted` again after one of its inputs has changed.
+    pub fn refresh_permitted(&mut self) {
+        self.permitted = configure_all(permitted(&self.assigned, &self.closed_ports), &self.configs);
     }
 
     /// Replaces the assignments, which are those of `node`.
@@ -82,7 +105,7 @@ impl State {
         self.recent_backends.update(&assigned, node, Instant::now());
         self.node = node;
         self.assigned = assigned;
-        self.permitted = permitted(&self.assigned, &self.closed_ports);
+        self.refresh_permitted();
     }
 
     /// Allows the plan to be applied, unless the network has already been torn down.
@@ -101,6 +124,6 @@ impl State {
         }
         assigned.peer_endpoints.clear();
         self.assigned = Arc::new(assigned);
-        self.permitted = permitted(&self.assigned, &self.closed_ports);
+        self.refresh_permitted();
     }
 }

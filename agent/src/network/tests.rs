@@ -31,6 +31,7 @@ fn network(n: u8, internal: bool) -> NetworkAssignment {
         reserved: Vec::new(),
         remote_prefixes: BTreeMap::new(),
         claims: Vec::new(),
+        config_from: None,
     }
 }
 
@@ -526,6 +527,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         attachable: false,
         pools: vec![pool],
         ipam_options: BTreeMap::new(),
+        config_from: None,
     };
 
     let own = BTreeMap::from([(front.id, front)]);
@@ -657,5 +659,21 @@ fn deployers_container_is_confined_only_on_the_default_bridge() {
 
         let confined: Vec<_> = planned.attachments.iter().map(|on| on.is_confined).collect();
         assert_eq!(confined, [stack.is_some(), false]);
+    }
+}
+
+#[test]
+fn network_in_use_keeps_a_subnet_that_two_networks_take_from_one_config() {
+    for (used, idle) in [(1, 2), (2, 1)] {
+        with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(used, 70)]), |inputs| {
+            let mut assigned = inputs.assigned.clone();
+            for each in assigned.networks.values_mut() {
+                each.config_from = Some("site".into());
+                each.subnets = network(used, false).subnets;
+            }
+
+            let excluded = overlapping_local(&Inputs { assigned: &assigned, ..*inputs });
+            assert_eq!(Vec::from_iter(excluded.into_keys()), [network(idle, false).id]);
+        });
     }
 }

@@ -25,7 +25,13 @@ impl NodeService {
         let endpoints = endpoints.iter().map(|container| endpoint(container, &view)).collect();
         let stack = view.assigned.then(String::new);
         let NetworkView { network, driver, .. } = view;
-        wire::Network { network: Some(network.into()), driver: driver.into(), stack, endpoints, services: Vec::new() }
+        wire::Network {
+            network: Some(network.into()),
+            driver: driver.into(),
+            stack,
+            endpoints,
+            ..wire::Network::default()
+        }
     }
 }
 
@@ -80,7 +86,8 @@ impl Networks for NodeService {
 
         let is_on = |endpoint: &&ServiceEndpoint| endpoint.networks.iter().any(|on| on.network == view.network.id);
         let services = visible.services().filter(is_on).cloned().map(Into::into).collect();
-        Ok(Response::new(wire::Network { services, ..service.view(view) }))
+        let peers = if visible.is_all() { self.node().networks.peers(view.network.id) } else { Default::default() };
+        Ok(Response::new(wire::Network { services, peers, ..service.view(view) }))
     }
 
     async fn remove_network(&self, request: Request<wire::RemoveRequest>) -> RpcResult<wire::RemoveResponse> {

@@ -630,3 +630,41 @@ fn bridge_network_of_a_stack_is_separate_on_each_node() {
     }
     cluster.wait_for("the doctor finds no problem", || manager.orca(&["network", "doctor"]).status.success());
 }
+
+#[test]
+fn tasks_join_the_lan_with_the_settings_of_their_node() {
+    let mut cluster = start(2);
+    cluster.outside("10.77.0.200/24", "fd77::200/64");
+    let run = |host: &Host, line: &str| host.ok(&Vec::from_iter(line.split(' ')));
+    let configure = |number: usize| {
+        let addresses = format!("--subnet 10.77.0.0/24 --gateway 10.77.0.200 --ip-range 10.77.0.10{number}/32");
+        run(cluster.host(number), &format!("network create --config-only -o parent=eth0 {addresses} site"));
+    };
+    let wait_for_task = |cluster: &Cluster, number: usize| {
+        cluster.wait_for("a machine on the LAN reaches the task", || {
+            let connect = format!("exec 3<>/dev/tcp/10.77.0.10{number}/80");
+            cluster.outside_command("timeout").args(["2", "bash", "-c", &connect]).output().unwrap().status.success()
+        });
+    };
+
+    let manager = cluster.host(1);
+    configure(1);
+    run(manager, "network create -d macvlan --scope swarm --config-from site lan");
+    run(manager, "network create -d overlay back");
+    let flags = "--mode global --network back --network lan --restart-delay 1s --stop-grace-period 0s";
+    run(manager, &format!("service create -d --name web {flags} busybox httpd -f"));
+    wait_for_task(&cluster, 1);
+
+    cluster.wait_for("the worker rejects its task", || {
+        run(manager, "service ps --no-trunc web").contains("needs configuration network site")
+    });
+    configure(2);
+    wait_for_task(&cluster, 2);
+
+    let error = cluster.host(2).fails(&["network", "rm", "site"]);
+    assert!(error.contains("in use by network lan"), "{error}");
+
+    cluster.cut_power(2);
+    cluster.boot(2);
+    wait_for_task(&cluster, 2);
+}

@@ -105,6 +105,8 @@ fn network(
         driver,
         options,
         ipam,
+        config_from: None,
+        ingress: false,
     }
 }
 

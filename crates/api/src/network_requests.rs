@@ -16,11 +16,36 @@ fn parse_all<T: std::str::FromStr<Err: std::fmt::Display>>(texts: &[String], wha
 }
 
 impl wire::CreateRequest {
+    /// Returns whether the managers must create the network.
+    pub fn is_for_swarm(&self) -> bool {
+        !self.config_only && (self.driver == "overlay" || self.scope == "swarm")
+    }
+
+    /// Rejects settings that contradict each other.
+    fn check(&self) -> Result<(), Status> {
+        let is_overlay = self.driver == "overlay" && !self.config_only;
+        let reason = if !["", "local", "swarm"].contains(&self.scope.as_str()) {
+            "the scope must be local or swarm"
+        } else if is_overlay && self.scope == "local" {
+            "an overlay network cannot have the scope local"
+        } else if self.ingress && (!is_overlay || self.attachable) {
+            "an ingress network must use the overlay driver and cannot be attachable"
+        } else if self.config_only && self.config_from.is_some() {
+            "a configuration network cannot depend on another configuration network"
+        } else if self.config_only && (self.internal || self.attachable || self.scope == "swarm") {
+            "set --internal, --attachable and --scope on the network that uses this configuration network"
+        } else {
+            return Ok(());
+        };
+        Err(Status::invalid_argument(format!("cannot create network {}: {reason}", self.name)))
+    }
+
     /// Parses the addresses in the request.
     ///
     /// # Errors
-    /// Returns `InvalidArgument` if a subnet, range or address is malformed.
+    /// Returns `InvalidArgument` if a subnet, range or address is malformed, or if settings conflict.
     pub fn parse(self) -> Result<CreateNetwork, Status> {
+        self.check()?;
         let Self {
             name,
             driver,
@@ -36,6 +61,10 @@ impl wire::CreateRequest {
             auxiliary,
             cluster_subnets,
             ipam_options,
+            config_only,
+            config_from,
+            scope: _,
+            ingress,
         } = self;
 
         let (texts, owners): (Vec<String>, Vec<String>) = cluster_subnets.into_iter().unzip();
@@ -55,7 +84,20 @@ impl wire::CreateRequest {
         };
 
         let families = Families { ipv4: ipv4.unwrap_or(true), ipv6 };
-        Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam, cluster_subnets })
+        Ok(CreateNetwork {
+            name,
+            driver,
+            options,
+            labels,
+            internal,
+            attachable,
+            families,
+            ipam,
+            cluster_subnets,
+            config_only,
+            config_from,
+            ingress,
+        })
     }
 }
 
@@ -64,7 +106,19 @@ impl From<NetworkSpec> for wire::CreateRequest {
         fn texts<T: ToString>(all: &[T]) -> Vec<String> {
             all.iter().map(ToString::to_string).collect()
         }
-        let NetworkSpec { name, labels, stack: _, internal, attachable, subnets, driver, options, ipam } = spec;
+        let NetworkSpec {
+            name,
+            labels,
+            stack: _,
+            internal,
+            attachable,
+            subnets,
+            driver,
+            options,
+            ipam,
+            config_from,
+            ingress,
+        } = spec;
         Self {
             name,
             driver,
@@ -80,6 +134,10 @@ impl From<NetworkSpec> for wire::CreateRequest {
             auxiliary: ipam.auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect(),
             cluster_subnets: BTreeMap::new(),
             ipam_options: ipam.options,
+            config_only: false,
+            config_from,
+            scope: String::new(),
+            ingress,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the events of services, nodes, secrets and configs from the managers' audit log.
+//! Reads the events of services, nodes, networks, secrets and configs from the managers' audit log.
 
 use std::time::Duration;
 
@@ -85,16 +85,21 @@ pub async fn follow_managers(
 }
 
 /// Converts an audit log entry to an event. Returns `None` if the event does not match the filters or its type is not
-/// swarm-scoped. Network events are skipped because the nodes report them.
+/// swarm-scoped.
 fn audit_event(entry: AuditEvent, filters: &Filters) -> Option<Event> {
-    let kind = EventType::from_name(&entry.kind).filter(|kind| kind.scope() == "swarm")?;
+    let kind = EventType::from_name(&entry.kind)?;
+    // Users never see the managers' `bridge` network, because each node has a local one.
+    if kind == EventType::Network && entry.name == "bridge" {
+        return None;
+    }
+
     let mut attributes = entry.attributes;
     attributes.insert("name".into(), entry.name);
     if !entry.actor.is_empty() {
         attributes.insert("by".into(), entry.actor);
     }
     let event = NodeEvent { at: Timestamp(entry.at), kind, action: entry.action, id: entry.id, attributes };
-    let is_match = filters.matches(&event);
+    let is_match = kind.scope(&event.attributes) == "swarm" && filters.matches(&event);
     let NodeEvent { at, kind, action, id, attributes } = event;
     let attributes = attributes.into_iter().collect();
     is_match.then(|| Event { at: at.0, r#type: kind.as_str().into(), action, id, attributes })

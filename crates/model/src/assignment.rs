@@ -76,6 +76,9 @@ pub struct NetworkAssignment {
     /// This node's address claims, and the active claims of other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<AddressClaim>,
+    /// The node's config-only network that supplies the addresses and options. The managers then send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_from: Option<String>,
 }
 
 /// The DNS and load-balancing data of a service: its names, its addresses and its backend tasks.

@@ -29,6 +29,12 @@ pub struct NetworkSpec {
     /// Driver options.
     pub options: BTreeMap<String, String>,
     pub ipam: Ipam,
+    /// The name of the config-only network from which each node takes the subnets and options (ADR 102).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_from: Option<String>,
+    /// Whether the network was created with `--ingress`. The routing mesh does not use it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ingress: bool,
 }
 
 /// The IP address management (IPAM) settings of a network.
@@ -66,19 +72,18 @@ impl NetworkSpec {
     /// Returns whether the containers share one link (Linux bridge, macvlan or ipvlan). Such networks have no VIPs,
     /// because Orca does not route their traffic.
     pub fn is_shared_link(&self) -> bool {
-        crate::DriverOptions::parse(&self.driver, &self.options)
-            .is_ok_and(|options| options.link != crate::NetworkDriver::Routed)
+        self.driver == "bridge" || self.bypasses_host()
     }
 
     /// Returns whether container traffic bypasses the host (macvlan, ipvlan), in which case ports cannot be published.
     pub fn bypasses_host(&self) -> bool {
-        crate::DriverOptions::parse(&self.driver, &self.options).is_ok_and(|options| options.link.parent().is_some())
+        matches!(self.driver.as_str(), "macvlan" | "ipvlan")
     }
 
-    /// Returns whether `subnets` includes a subnet for each enabled address family.
+    /// Returns whether `subnets` includes a subnet for each address family that the managers must allocate.
     pub fn has_required_subnets(&self, subnets: &[IpSubnet]) -> bool {
         let has = |v4: bool| subnets.iter().any(|subnet| subnet.is_ipv4() == v4);
-        (self.ipam.no_ipv4 || has(true)) && (!self.ipam.ipv6 || has(false))
+        self.config_from.is_some() || (self.ipam.no_ipv4 || has(true)) && (!self.ipam.ipv6 || has(false))
     }
 }
 
@@ -156,7 +161,7 @@ pub struct LocalNetwork {
     pub name: String,
     pub created_at: Timestamp,
     pub labels: BTreeMap<String, String>,
-    /// The network driver: `macvlan`, `ipvlan`, or empty for `bridge`.
+    /// The network driver: `macvlan`, `ipvlan`, [`Self::CONFIG_DRIVER`], or empty for `bridge`.
     pub driver: String,
     /// Driver options, as the user specified them.
     pub options: BTreeMap<String, String>,
@@ -170,11 +175,22 @@ pub struct LocalNetwork {
     /// IPAM driver options (`--ipam-opt`). They are only shown by `inspect`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ipam_options: BTreeMap<String, String>,
+    /// The name of the config-only network that supplied the subnets and options.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_from: Option<String>,
 }
 
 impl LocalNetwork {
     /// Marks a network that replaces a lost overlay network until the swarm has one of its name again (ADR 85).
     pub const FALLBACK_LABEL: &str = "io.orca.network.fallback";
+
+    /// The driver of a config-only network, as in Docker.
+    pub const CONFIG_DRIVER: &str = "null";
+
+    /// Returns whether the network only holds settings for other networks.
+    pub fn is_config_only(&self) -> bool {
+        self.driver == Self::CONFIG_DRIVER
+    }
 
     /// Returns whether the network has [`FALLBACK_LABEL`](Self::FALLBACK_LABEL).
     pub fn is_fallback(&self) -> bool {

@@ -214,6 +214,20 @@ impl DriverOptions {
         Ok(self)
     }
 
+    /// Checks that the options can apply to a swarm network.
+    ///
+    /// # Errors
+    /// Fails if a bridge has a default host address. Ignoring it would publish a service on all addresses.
+    pub fn check_swarm(self) -> Result<(), DriverOptionError> {
+        match self.host_binding.filter(|_| self.link != NetworkDriver::Routed) {
+            None => Ok(()),
+            Some(address) => {
+                let reason = "a swarm network has no default host address; set the address on each port";
+                Err(DriverOptionError { key: HOST_BINDING.into(), value: address.to_string(), reason })
+            }
+        }
+    }
+
     /// Returns the options of a node's default network, as Docker lists them.
     pub fn of_default_bridge(
         name: Option<String>,

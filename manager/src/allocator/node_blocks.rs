@@ -83,7 +83,9 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
             }
         }
 
-        if blocks.len() > before {
+        // A network that the nodes configure has leases without blocks.
+        let joins = network.spec.config_from.is_some() && !network.leases.contains_key(&node);
+        if blocks.len() > before || joins {
             commands.push(Command::SetLease {
                 network: network.id,
                 node,

@@ -22,7 +22,7 @@ pub async fn create(api: &ControlApi, request: CreateNetworkRequest) -> Result<C
         request.spec.ok_or_else(|| Status::invalid_argument("cannot create the network: the request has no spec"))?;
     let spec = Box::new(NetworkSpec::try_from(spec)?);
     let name = spec.name.clone();
-    let needs_subnet = !spec.ipam.no_ipv4 && !spec.subnets.iter().any(IpSubnet::is_ipv4);
+    let needs_subnet = spec.config_from.is_none() && !spec.ipam.no_ipv4 && !spec.subnets.iter().any(IpSubnet::is_ipv4);
 
     if let Some(pools) = exhausted_pools(&api.store.snapshot()).filter(|_| needs_subnet) {
         let reason = format!("network {name}: no subnet is left in {pools}; choose one with --subnet");

@@ -12,8 +12,19 @@ const OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
 
 /// Checks a network that a deployer creates or changes. Its subnets also need a grant.
 pub fn check_network(spec: &NetworkSpec) -> Verdict {
-    let NetworkSpec { subnets, options, ipam, name: _, driver: _, labels: _, stack: _, internal: _, attachable: _ } =
-        spec;
+    let NetworkSpec {
+        subnets,
+        options,
+        ipam,
+        config_from,
+        ingress,
+        name: _,
+        driver: _,
+        labels: _,
+        stack: _,
+        internal: _,
+        attachable: _,
+    } = spec;
     let Ipam { gateways, ranges, auxiliary, no_ipv4: _, ipv6: _, options: _ } = ipam;
     check_driver(spec)?;
     if let Some(option) = options.keys().find(|option| !OPTIONS.contains(&option.as_str())) {
@@ -23,7 +34,11 @@ pub fn check_network(spec: &NetworkSpec) -> Verdict {
     let mut addresses = gateways.iter().chain(auxiliary.values());
     let are_inside = addresses.all(|address| subnets.iter().any(|subnet| subnet.contains(*address)))
         && ranges.iter().all(|range| subnets.iter().any(|subnet| subnet.covers(range)));
-    forbid([(!are_inside, "ipam", "addresses outside the network's subnets")])
+    forbid([
+        (!are_inside, "ipam", "addresses outside the network's subnets"),
+        (config_from.is_some(), "networks", "a node's config-only network"),
+        (*ingress, "networks", "an ingress network"),
+    ])
 }
 
 /// Rejects the drivers that attach containers to an interface of the host.
@@ -49,7 +64,7 @@ pub fn check_mode(mode: &NetworkMode) -> Verdict {
 fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
     #[rustfmt::skip]
     let AttachmentSpec {
-        // The state machine keeps static addresses inside the network's subnets.
+        // The state machine keeps static addresses out of other networks' subnets.
         ipv4_address: _, ipv6_address: _, aliases: _, links: _, mac_address: _, gateway_priority: _,
         network, interface_name, sysctls, link_local, local,
     } = attachment;

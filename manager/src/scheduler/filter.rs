@@ -16,8 +16,10 @@ fn networks(task: &Task) -> impl Iterator<Item = &str> {
 /// Returns the first of the task's networks whose subnets have not been allocated yet.
 pub fn unallocated_network<'a>(state: &State, task: &'a Task) -> Option<&'a str> {
     let unknown = |name: &&str| {
-        let lacks =
-            |network: &Network| network.subnets.is_empty() || !network.spec.has_required_subnets(&network.subnets);
+        let lacks = |network: &Network| {
+            network.subnets.is_empty() && network.spec.config_from.is_none()
+                || !network.spec.has_required_subnets(&network.subnets)
+        };
         state.network_named(name).is_none_or(lacks)
     };
     networks(task).find(unknown)

@@ -101,7 +101,8 @@ pub enum Command {
     SetLease {
         network: NetworkId,
         node: NodeId,
-        /// The node's complete list of blocks on this network.
+        /// The node's complete list of blocks on this network. An empty list releases the lease, unless the network has
+        /// `config_from` and the node may hold one.
         blocks: Vec<IpSubnet>,
         /// The expected version of the network.
         expected_version: u64,

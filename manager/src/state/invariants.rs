@@ -25,6 +25,8 @@ pub enum Violation {
     NotOnPinnedNode { task: TaskId },
     #[error("lease {lease} is outside of network {network}")]
     LeaseOutsideNetwork { lease: IpSubnet, network: String },
+    #[error("network {network} has subnets from both the managers and the nodes")]
+    SubnetsWithConfig { network: String },
     #[error("{kind} {first} and {second} overlap")]
     Overlap { kind: &'static str, first: IpSubnet, second: IpSubnet },
     #[error("services {first} and {second} share {address}")]
@@ -110,6 +112,10 @@ fn live_tasks_per_slot(state: &State) -> Result<(), Violation> {
 fn subnets_and_leases(state: &State) -> Result<(), Violation> {
     check_disjoint("subnets", state.networks.values().flat_map(|network| &network.subnets))?;
     for network in state.networks.values() {
+        if network.spec.config_from.is_some() && !network.subnets.is_empty() {
+            return Err(Violation::SubnetsWithConfig { network: network.spec.name.clone() });
+        }
+
         let holds =
             |subnet: &IpSubnet, block: &IpSubnet| subnet.contains(block.network()) && subnet.prefix() <= block.prefix();
         let blocks = || network.leases.values().flatten();

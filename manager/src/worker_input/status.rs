@@ -56,7 +56,11 @@ fn own_attachments(state: &State, task: &Task, reported: &[Attachment]) -> Vec<A
             Some(network) => {
                 let mut specs = task.spec.network.attachments().iter();
                 let spec = specs.find(|spec| !spec.local && spec.network == network.spec.name);
-                kept.extend(spec.map(|spec| retain(attachment, |at| owns(state, task, (network, spec), at))));
+                let is_valid = |spec: &AttachmentSpec, at: IpAddr| match network.spec.config_from {
+                    Some(_) => may_be_local(state, at),
+                    None => owns(state, task, (network, spec), at),
+                };
+                kept.extend(spec.map(|spec| retain(attachment, |at| is_valid(spec, at))));
             }
             None if local_left > 0 => {
                 local_left -= 1;

@@ -105,6 +105,30 @@ fn local_network_addresses_cannot_shadow_cluster_addresses() {
 }
 
 #[test]
+fn addresses_from_config_only_networks_cannot_shadow_cluster_addresses() {
+    let mut world = cluster(vec![on(NET)]);
+    let spec =
+        NetworkSpec { stack: None, driver: "macvlan".into(), config_from: Some("site".into()), ..network("lan", &[]) };
+    world.apply([Command::CreateNetwork { spec: Box::new(spec), ids: crate::state::IdSource::new(500) }]);
+    world.up(stack([ServiceSpec { network: NetworkMode::Networks(vec![on("lan")]), ..service("dns") }])).unwrap();
+    world.reconcile();
+
+    let task = world.task("dns");
+    let sender = Sender { node: task.node.unwrap(), role: WORKER };
+    let lan = world.state.network_named("lan").unwrap();
+    assert_eq!(Vec::from_iter(lan.leases.clone()), [(sender.node, Vec::new())], "only the task's node has the network");
+    assert_eq!(assignments(&world.state, sender.node).networks[&lan.id].config_from.as_deref(), Some("site"));
+
+    let is_kept = |address: IpAddr| {
+        let sent = running(1, vec![Attachment { network: lan.id, addresses: vec![address] }]);
+        validate_status(&world.state, sender, task.id, sent.clone()) == Some(sent)
+    };
+    assert!(is_kept([192, 0, 2, 77].into()));
+    assert!(!is_kept([192, 0, 2, 2].into()), "the address of a node");
+    assert!(!is_kept(world.state.network_named(NET).unwrap().subnets[0].nth(9).unwrap()));
+}
+
+#[test]
 fn reports_about_other_nodes_tasks_and_containers_are_ignored() {
     let mut world = cluster(vec![on(NET)]);
     let own = task_on(&world, 1).id;

@@ -30,7 +30,7 @@ pub struct Args {
     /// Restrict external access to the network
     #[arg(long)]
     internal: bool,
-    /// Allow standalone containers to attach to an overlay network (other networks always allow this)
+    /// Allow standalone containers to attach to a swarm network (local networks always allow this)
     #[arg(long)]
     attachable: bool,
     /// Enable IPv6 address assignment
@@ -48,6 +48,18 @@ pub struct Args {
     /// Set IPAM driver specific options (no effect)
     #[arg(long, value_name = "KEY=VALUE")]
     ipam_opt: Vec<String>,
+    /// Only store the subnets and options, for networks that name this one in --config-from
+    #[arg(long)]
+    config_only: bool,
+    /// Take the subnets and options from the config-only network of this name on each node
+    #[arg(long, value_name = "NETWORK")]
+    config_from: Option<String>,
+    /// Scope of the network: local, or swarm so that services can use it (default: swarm only for overlay)
+    #[arg(long)]
+    scope: Option<String>,
+    /// Mark an overlay network as the ingress network (no effect: the routing mesh needs none)
+    #[arg(long)]
+    ingress: bool,
     /// Name of the network
     network: String,
 }
@@ -79,6 +91,10 @@ pub async fn create(host: &DaemonTarget, mut args: Args) -> Result<()> {
         auxiliary: flags::labels(&args.aux_address),
         cluster_subnets: Default::default(),
         ipam_options: flags::labels(&args.ipam_opt),
+        config_only: args.config_only,
+        config_from: args.config_from.filter(|name| !name.is_empty()),
+        scope: args.scope.unwrap_or_default(),
+        ingress: args.ingress,
     };
 
     let CreateResponse { id, warnings } = networks::create(&mut client, request).await?;

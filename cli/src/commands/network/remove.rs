@@ -39,6 +39,10 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<bool> {
     match networks::find(client, network, super::warn).await {
         Err(status) if force && status.code() == Code::NotFound => return Ok(false),
+        Err(status) if status.code() == Code::NotFound && networks::DOCKER_SWARM_NETWORKS.contains(&network) => {
+            eprintln!("WARNING: there is no network {network} to remove: {}", networks::NO_SWARM_NETWORKS);
+            return Ok(false);
+        }
         found => networks::remove(client, &found?).await?,
     }
     Ok(true)

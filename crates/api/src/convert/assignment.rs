@@ -23,6 +23,7 @@ messages! {
         reserved: List<Text>,
         remote_prefixes: Map<Text, Subnets>,
         claims: List<Message>,
+        config_from,
     }
 
     ServiceEndpoint as "endpoint" {

@@ -15,6 +15,8 @@ messages! {
         driver,
         options,
         ipam: OmitDefault,
+        config_from,
+        ingress,
     }
 
     Ipam as "ipam" { no_ipv4, ipv6, ranges: List<Text>, gateways: List<Text>, auxiliary: Map<Same, Text>, options }
@@ -32,6 +34,7 @@ messages! {
         attachable,
         pools: List<Message>,
         ipam_options,
+        config_from,
     }
 
     AddressRange as "pool" {

@@ -278,6 +278,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         reserved: Vec::new(),
         remote_prefixes: Default::default(),
         claims: Vec::new(),
+        config_from: None,
     };
 
     let backend = Backend {

@@ -20,6 +20,15 @@ pub use endpoints::{connect, disconnect};
 pub use filter::{NetworkFilter, PREDEFINED};
 pub use overlay::{OVERLAY, Warn, add_services, check_not_local, create_overlay, remove_overlay};
 
+const GATEWAY_BRIDGE: &str = "docker_gwbridge";
+
+/// The networks that Docker creates for a swarm. Setup scripts remove them to change their subnets, which must succeed
+/// although Orca creates neither.
+pub const DOCKER_SWARM_NETWORKS: [&str; 2] = ["ingress", GATEWAY_BRIDGE];
+
+/// Explains why Orca lacks the [`DOCKER_SWARM_NETWORKS`].
+pub const NO_SWARM_NETWORKS: &str = "Orca needs no network for the routing mesh or for outbound traffic";
+
 /// Returns all networks. On a manager, this includes cluster networks that are not present on this node.
 pub async fn list(client: &mut Connection, warn: Warn) -> Result<Vec<Network>, Status> {
     let mut networks = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
@@ -81,12 +90,13 @@ fn add_manager_fields(network: &mut Network, cluster_networks: &[Network]) {
         (local.created_at, local.labels) = (from_manager.created_at, from_manager.labels.clone());
     }
     network.stack.clone_from(&from_manager.stack);
+    network.ingress = from_manager.ingress;
 }
 
-/// Creates a cluster network if the driver is `overlay`, and otherwise a local network.
+/// Creates a cluster network if the driver is `overlay` or the scope is `swarm`, and otherwise a local network.
 pub async fn create(client: &mut Connection, mut request: CreateRequest) -> Result<CreateResponse, Status> {
     let mut warnings = ignored_settings(&request);
-    if request.driver == OVERLAY {
+    if request.is_for_swarm() {
         return Ok(CreateResponse { id: overlay::create(client, request).await?, warnings });
     }
     request.cluster_subnets = overlay::subnets(client).await;
@@ -102,8 +112,18 @@ pub async fn create_local(client: &Connection, request: CreateRequest) -> Result
 
 /// Returns a warning for each setting that is accepted, as in Docker, but has no effect.
 fn ignored_settings(request: &CreateRequest) -> Vec<String> {
+    if request.config_from.is_some() {
+        let has_own = request.clone().parse().is_ok_and(|request| request.has_own_settings());
+        return Vec::from_iter(has_own.then(|| "subnets and options have no effect with --config-from".to_owned()));
+    }
+    if request.ingress || request.name == GATEWAY_BRIDGE {
+        return vec![format!("network {} has no effect on services: {NO_SWARM_NETWORKS}", request.name)];
+    }
+
     let keys = DriverOptions::parse(&request.driver, &request.options).map(|options| options.ignored);
-    let options = keys.into_iter().flatten().map(|key| format!("option {key} has no effect"));
+    // The driver that will read the options of a config-only network is unknown.
+    let options =
+        keys.into_iter().flatten().filter(|_| !request.config_only).map(|key| format!("option {key} has no effect"));
     let ipam = request.ipam_options.iter().map(|(key, value)| format!("IPAM option {key}={value} has no effect"));
     let ipv6 = request.subnets.iter().filter(|subnet| subnet.contains(':') && !request.ipv6);
     options.chain(ipam).chain(ipv6.map(|subnet| format!("subnet {subnet} has no effect without --ipv6"))).collect()
@@ -129,8 +149,10 @@ pub async fn remove_local(client: &Connection, network: String, force: bool) -> 
 pub async fn prune(client: &mut Connection, mut request: PruneRequest, warn: Warn) -> Result<Vec<String>, Status> {
     request.keep = used_by_projects(client).await?;
     let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
-    let standalone =
-        overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
+    let standalone = overlay::list_or_warn(client, warn)
+        .await
+        .into_iter()
+        .filter(|network| network.stack.as_deref() == Some("") && !network.ingress);
 
     // A project on any node may need its overlay network for the next run of a job, so only `down` removes it.
     let matches_filter = |network: &LocalNetwork| {

@@ -89,8 +89,15 @@ fn to_node_network(network: model::Network) -> Network {
         pools,
         driver: spec.driver,
         ipam_options: spec.ipam.options,
+        config_from: spec.config_from,
     };
-    Network { network: Some(network), driver, stack: Some(spec.stack.unwrap_or_default()), ..Network::default() }
+    Network {
+        network: Some(network),
+        driver,
+        stack: Some(spec.stack.unwrap_or_default()),
+        ingress: spec.ingress,
+        ..Network::default()
+    }
 }
 
 /// Fills in `network.services` from the managers, if it is a cluster network and this node reported no services for it.

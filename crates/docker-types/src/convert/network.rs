@@ -5,7 +5,8 @@ use api::types::{AddressRange, Backend, LocalNetwork, PortSpec, ServiceEndpoint}
 use model::Timestamp;
 
 use crate::types::{
-    self, BackendInfo, ConfigReference, EndpointResource, Ipam, IpamConfig, NetworkTaskInfo, OrderedMap, ServiceInfo,
+    self, BackendInfo, ConfigReference, EndpointResource, Ipam, IpamConfig, NetworkPeer, NetworkTaskInfo, OrderedMap,
+    ServiceInfo,
 };
 
 /// Builds the output of `network inspect`, except for the services, which [`network_services`] provides. Returns `None`
@@ -28,20 +29,20 @@ pub fn network(network: &Network) -> Option<types::Network> {
         },
         internal: local.internal,
         attachable: local.attachable,
-        ingress: false,
-        config_from: ConfigReference::default(),
-        config_only: false,
+        ingress: network.ingress,
+        config_from: ConfigReference { network: local.config_from.clone().unwrap_or_default() },
+        config_only: local.driver == model::LocalNetwork::CONFIG_DRIVER,
         containers: containers.collect(),
         options: local.options.clone(),
         labels: local.labels.clone(),
+        peers: network.peers.iter().map(|(node, ip)| NetworkPeer { name: node.clone(), ip: ip.clone() }).collect(),
         services: None,
     })
 }
 
 /// Describes the services on a network, by name.
 pub fn network_services(network: &Network) -> OrderedMap<ServiceInfo> {
-    let id = network.network.as_ref().map(|network| network.id.as_str()).unwrap_or_default();
-    network.services.iter().map(|service| (service.name.clone(), service_info(service, id))).collect()
+    network.services.iter().map(|service| (service.name.clone(), service_info(service, network))).collect()
 }
 
 /// Returns whether the network has an IPv6 subnet (if `v6`) or an IPv4 subnet. As in Docker, `host` and `none` count as
@@ -56,7 +57,8 @@ pub fn network_scope(network: &Network) -> &'static str {
     if network.stack.is_some() { "swarm" } else { "local" }
 }
 
-fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
+fn service_info(endpoint: &ServiceEndpoint, network: &Network) -> ServiceInfo {
+    let network_id = network.network.as_ref().map(|network| network.id.as_str()).unwrap_or_default();
     let on_network = endpoint.networks.iter().find(|on| on.network == network_id);
     let port = |port: &PortSpec| format!("Target: {}, Publish: {}", port.target, port.published.unwrap_or_default());
     let task = |backend: &Backend| {
@@ -65,7 +67,11 @@ fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
             name: backend.name.clone(),
             endpoint_id: backend.task.clone(),
             endpoint_ip: attachment.map(|attachment| attachment.addresses.join(",")).unwrap_or_default(),
-            info: BackendInfo { node: backend.node.clone(), serves: backend.is_serving.to_string() },
+            info: BackendInfo {
+                host_ip: network.peers.get(&backend.node).cloned(),
+                node: backend.node.clone(),
+                serves: backend.is_serving.to_string(),
+            },
         }
     };
 

@@ -9,8 +9,8 @@ use super::projection::TaskProjection;
 use super::service::{cidr, port};
 use super::task_spec::{placement, task_spec};
 use crate::types::{
-    AttachedNetwork, AttachedNetworkSpec, ContainerStatus, NetworkAttachment, ObjectVersion, PortStatus, Task,
-    TaskStatus,
+    AttachedIpam, AttachedNetwork, AttachedNetworkSpec, AttachedSubnet, ConfigReference, ContainerStatus, Driver,
+    NetworkAttachment, ObjectVersion, PortStatus, Task, TaskStatus,
 };
 
 /// Converts a task to Docker's task object. The resulting spec has no placement rules, because only the service stores
@@ -65,9 +65,34 @@ pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network],
 }
 
 fn attached_network(id: model::NetworkId, networks: &[Network]) -> AttachedNetwork {
-    let known = networks.iter().find(|known| known.id == id).map(|known| &known.spec);
-    let spec = known.map(|spec| AttachedNetworkSpec { name: spec.name.clone(), labels: spec.labels.clone() });
-    AttachedNetwork { id: id.to_string(), spec: spec.unwrap_or_default() }
+    let Some(Network { spec, subnets, .. }) = networks.iter().find(|known| known.id == id) else {
+        return AttachedNetwork { id: id.to_string(), ..AttachedNetwork::default() };
+    };
+
+    let driver = Driver { name: spec.driver.clone(), options: spec.options.clone() };
+    let config = |subnet: &model::IpSubnet| AttachedSubnet {
+        subnet: subnet.to_string(),
+        range: spec.ipam.ranges.iter().find(|range| subnet.covers(range)).map(ToString::to_string),
+        gateway: spec.ipam.gateways.iter().find(|gateway| subnet.contains(**gateway)).map(ToString::to_string),
+    };
+
+    AttachedNetwork {
+        id: id.to_string(),
+        spec: AttachedNetworkSpec {
+            name: spec.name.clone(),
+            labels: spec.labels.clone(),
+            driver_configuration: driver.clone(),
+            internal: spec.internal,
+            attachable: spec.attachable,
+            config_from: spec.config_from.clone().map(|network| ConfigReference { network }),
+            scope: "swarm".into(),
+        },
+        driver_state: driver,
+        ipam_options: AttachedIpam {
+            driver: Driver { name: "default".into(), options: spec.ipam.options.clone() },
+            configs: subnets.iter().map(config).collect(),
+        },
+    }
 }
 
 fn status(status: &model::TaskStatus) -> TaskStatus {

@@ -30,9 +30,21 @@ pub struct Network {
     pub containers: OrderedMap<EndpointResource>,
     pub options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
+    /// The nodes that take part in an overlay network.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peers: Vec<NetworkPeer>,
     /// Services by name. Set only in verbose output.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Option<OrderedMap<ServiceInfo>>,
+}
+
+/// A node on an overlay network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkPeer {
+    pub name: String,
+    #[serde(rename = "IP")]
+    pub ip: String,
 }
 
 /// The address management settings of a network.
@@ -107,10 +119,12 @@ pub struct NetworkTaskInfo {
     pub info: BackendInfo,
 }
 
-/// The node of a task and whether the task receives traffic. An Orca extension.
+/// The node of a task and whether the task receives traffic. Docker has only `Host IP`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackendInfo {
+    #[serde(rename = "Host IP", skip_serializing_if = "is_default")]
+    pub host_ip: Option<String>,
     pub node: String,
     /// `true` or `false`. Docker's clients decode this object as a map of strings.
     pub serves: String,

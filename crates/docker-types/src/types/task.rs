@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{EndpointPortConfig, Meta, ObjectVersion, TaskSpec, is_default};
+use super::{ConfigReference, Driver, EndpointPortConfig, Meta, ObjectVersion, TaskSpec, is_default};
 
 /// One instance of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -74,14 +74,42 @@ pub struct AttachedNetwork {
     #[serde(rename = "ID")]
     pub id: String,
     pub spec: AttachedNetworkSpec,
+    pub driver_state: Driver,
+    #[serde(rename = "IPAMOptions")]
+    pub ipam_options: AttachedIpam,
 }
 
-/// The name and labels of an [`AttachedNetwork`].
+/// The address management settings of an [`AttachedNetwork`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AttachedIpam {
+    pub driver: Driver,
+    pub configs: Vec<AttachedSubnet>,
+}
+
+/// One subnet of an [`AttachedNetwork`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AttachedSubnet {
+    pub subnet: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub range: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub gateway: Option<String>,
+}
+
+/// The settings of an [`AttachedNetwork`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AttachedNetworkSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
+    pub driver_configuration: Driver,
+    pub internal: bool,
+    pub attachable: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub config_from: Option<ConfigReference>,
+    pub scope: String,
 }
 
 /// The ports that a task publishes in host mode.

@@ -65,7 +65,7 @@ fn matches_filter(key: &str, value: &str, event: &NodeEvent) -> bool {
 
     match key {
         "type" => event.kind.as_str() == value,
-        "scope" => value == event.kind.scope(),
+        "scope" => value == event.kind.scope(&event.attributes),
         "event" => event.action == value || event.action.split(':').next() == Some(value),
         "container" => names(EventType::Container),
         "volume" => names(EventType::Volume),

@@ -55,9 +55,11 @@ impl EventType {
         all.into_iter().find(|kind| kind.as_str() == name)
     }
 
-    /// Returns Docker's scope for this event type: `local` or `swarm`.
-    pub fn scope(self) -> &'static str {
+    /// Returns Docker's scope, `local` or `swarm`, for an event of this type with these attributes.
+    pub fn scope(self, attributes: &BTreeMap<String, String>) -> &'static str {
         match self {
+            // Managers and nodes both report networks. A node that names a network also gives its driver as `type`.
+            Self::Network if attributes.contains_key("name") && !attributes.contains_key("type") => "swarm",
             Self::Container | Self::Image | Self::Volume | Self::Network | Self::Daemon => "local",
             Self::Service | Self::Node | Self::Secret | Self::Config => "swarm",
         }

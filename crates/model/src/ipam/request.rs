@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{AddressSpace, Families, IpamRequest, UsedSubnet, check_leasable, pools};
-use crate::{DriverOptions, Ipam, NetworkDriver, NetworkSpec};
+use crate::{DriverOptions, IpSubnet, Ipam, LocalNetwork, NetworkSpec};
 
 /// A request to create a network.
 #[derive(Debug, Clone, Default)]
@@ -25,6 +25,12 @@ pub struct CreateNetwork {
     pub ipam: IpamRequest,
     /// The subnets of the cluster's networks. A node knows only the networks that it takes part in.
     pub cluster_subnets: Vec<UsedSubnet>,
+    /// Whether the network only holds settings for other networks.
+    pub config_only: bool,
+    /// The name of the config-only network that supplies the subnets and options.
+    pub config_from: Option<String>,
+    /// The value of `--ingress`.
+    pub ingress: bool,
 }
 
 /// The error returned when an option of a new swarm network is invalid or cannot work across nodes.
@@ -38,25 +44,69 @@ pub struct InvalidNetwork {
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 impl CreateNetwork {
+    /// Returns whether the request has settings that a config-only network would supply.
+    pub fn has_own_settings(&self) -> bool {
+        !self.options.is_empty() || !self.ipam.subnets.is_empty() || self.families != Families::V4
+    }
+
+    /// Copies the subnets, options and labels of a config-only network. The request's own labels take precedence.
+    pub fn inherit(&mut self, config: &LocalNetwork) {
+        let pools = || config.pools.iter();
+        self.ipam = IpamRequest {
+            subnets: pools().map(|pool| pool.subnet).collect(),
+            ranges: pools().filter_map(|pool| pool.range).collect(),
+            gateways: pools().map(|pool| pool.gateway).collect(),
+            auxiliary: pools().flat_map(|pool| pool.auxiliary.clone()).collect(),
+            options: config.ipam_options.clone(),
+        };
+        self.families = Families {
+            ipv4: self.ipam.subnets.iter().any(IpSubnet::is_ipv4),
+            ipv6: !self.ipam.subnets.iter().all(IpSubnet::is_ipv4),
+        };
+
+        self.options.clone_from(&config.options);
+        self.labels = config.labels.clone().into_iter().chain(std::mem::take(&mut self.labels)).collect();
+    }
+
     /// Converts the request into the spec to send to the managers.
     ///
     /// # Errors
     /// Returns [`InvalidNetwork`] if an option is invalid or cannot work across nodes.
     pub fn into_swarm_spec(self) -> Result<NetworkSpec, InvalidNetwork> {
-        let Self { name, driver, options, labels, internal, attachable, families, ipam: wanted, cluster_subnets: _ } =
-            self;
-        let invalid = |source: Cause| InvalidNetwork { name: name.clone(), source };
-        let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.into()))?.link;
-        if link != NetworkDriver::Routed {
-            return Err(invalid(format!("a {driver} network is local to one node: use the overlay driver").into()));
+        let Self {
+            name,
+            driver,
+            options,
+            labels,
+            internal,
+            attachable,
+            families,
+            ipam: wanted,
+            cluster_subnets: _,
+            config_only: _,
+            config_from,
+            ingress,
+        } = self;
+        let spec =
+            NetworkSpec { name, labels, internal, attachable, driver, config_from, ingress, ..NetworkSpec::default() };
+        let invalid = |source: Cause| InvalidNetwork { name: spec.name.clone(), source };
+
+        if spec.driver != "overlay" && !spec.is_shared_link() {
+            return Err(invalid("a swarm network needs the driver overlay, bridge, macvlan or ipvlan".into()));
         }
+        if spec.config_from.is_some() {
+            return Ok(spec);
+        }
+
+        let parsed = DriverOptions::parse(&spec.driver, &options).and_then(|parsed| parsed.check_internal(internal));
+        parsed.and_then(DriverOptions::check_swarm).map_err(|error| invalid(error.into()))?;
 
         validate_ipam(families, &wanted).map_err(invalid)?;
         let IpamRequest { subnets, ranges, gateways, auxiliary, options: ipam_options } = wanted;
         let no_ipv4 = !families.ipv4;
         let ipv6 = families.ipv6;
         let ipam = Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options: ipam_options };
-        Ok(NetworkSpec { name, labels, stack: None, internal, attachable, subnets, driver, options, ipam })
+        Ok(NetworkSpec { subnets, options, ipam, ..spec })
     }
 }
 
@@ -133,7 +183,7 @@ mod tests {
             (spec(Families::V4, &["10.7.0.0/24", "fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(Families::V4, &["10.7.0.0/31"], |_| ()), "too small for a swarm network"),
             (spec(Families::NONE, &[], |_| ()), "neither IPv4 nor IPv6"),
-            (spec(Families::V4, &[], |request| request.driver = "bridge".into()), "local to one node"),
+            (spec(Families::V4, &[], |request| request.driver = "host".into()), "needs the driver"),
             (spec(Families::V4, &[], option("com.docker.network.driver.mtu", "big")), "mtu=big"),
         ];
 

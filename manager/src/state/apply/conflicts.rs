@@ -114,7 +114,13 @@ impl Draft<'_> {
                 return Err(ApplyError::NotFound { kind: "network", name: attachment.network.clone() });
             };
             for address in attachment.ipv4_address.iter().chain(&attachment.ipv6_address) {
-                if !network.spec.subnets.iter().any(|subnet| subnet.contains(*address)) {
+                let has = |subnets: &[model::IpSubnet]| subnets.iter().any(|subnet| subnet.contains(*address));
+                let is_valid = match network.spec.config_from {
+                    // Only the node knows the subnet.
+                    Some(_) => !self.state.networks.values().any(|other| has(&other.subnets)),
+                    None => has(&network.spec.subnets),
+                };
+                if !is_valid {
                     let service = spec.name.clone();
                     let network = attachment.network.clone();
                     return Err(ApplyError::AddressOutsideSubnet { service, address: *address, network });

@@ -204,7 +204,7 @@ pub enum ApplyError {
     },
     /// A service publishes ports, but its containers' traffic bypasses the host (macvlan or ipvlan).
     #[error(
-        "service {service}: its ports cannot be published: on network {network}, containers get addresses in the parent interface's network and are reached directly at those addresses"
+        "service {service}: its ports cannot be published: on network {network}, containers get addresses in the parent interface's network and are reached directly at those addresses; omit the ports, or also attach it to an overlay network"
     )]
     PortsBypassHost {
         service: String,

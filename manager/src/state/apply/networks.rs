@@ -14,6 +14,15 @@ pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
 pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), ApplyError> {
     model::check_object_name("network", &spec.name)?;
     let invalid = |reason| ApplyError::Invalid { kind: "network", name: spec.name.clone(), reason };
+    if let Some(config) = &spec.config_from {
+        model::check_object_name("network", config)?;
+        if !spec.is_shared_link() || !spec.subnets.is_empty() || !spec.options.is_empty() {
+            let reason = "--config-from is only for bridge, macvlan and ipvlan networks without subnets or options";
+            return Err(invalid(format!("{reason}; use --subnet and --opt instead")));
+        }
+        return Ok(());
+    }
+
     DriverOptions::parse(&spec.driver, &spec.options).map_err(|error| invalid(error.to_string()))?;
     let routable = spec.subnets.iter().copied().try_for_each(model::ipam::check_routable);
     routable.map_err(|error| invalid(error.to_string()))
@@ -34,8 +43,12 @@ impl Draft<'_> {
             return Err(ApplyError::AlreadyExists { kind: "network", name: name() });
         }
 
-        // Any node may attach to the network later, so check all of them.
-        self.check_node_overlap(spec, |_| true)?;
+        if let Some(other) = self.state.networks.values().find(|other| spec.ingress && other.spec.ingress) {
+            return Err(ApplyError::AlreadyExists { kind: "ingress network", name: other.spec.name.clone() });
+        }
+
+        // Any node may attach to the network later, so check all of them. Macvlan and ipvlan may overlap.
+        self.check_node_overlap(spec, |_| !spec.bypasses_host())?;
         self.apply_network(spec, Recreate::Changed, &mut ChangedObjects::default(), &mut ids)
     }
 

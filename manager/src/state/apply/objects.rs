@@ -158,15 +158,16 @@ impl Draft<'_> {
         let network = self.state.networks.get(&id).ok_or_else(not_found)?;
         check_version("network", id, network.meta, expected_version, self.version)?;
         self.check_blocks(network, node, blocks)?;
+        let is_needed = blocks.is_empty() && self.state.may_hold_lease(network, node);
         // A retry may have put a task on the node since the allocator decided, which leaves the network unchanged.
-        if blocks.is_empty() && self.state.may_hold_lease(network, node) {
+        if is_needed && network.spec.config_from.is_none() {
             let current_version = self.state.version;
             return Err(ApplyError::Stale { kind: "network", id: id.to_string(), expected_version, current_version });
         }
 
         // Take the network instead of copying it, because one entry can set hundreds of its leases.
         let mut network = self.state.networks.remove(&id).ok_or_else(not_found)?;
-        if blocks.is_empty() {
+        if blocks.is_empty() && !is_needed {
             network.leases.remove(&node);
             // A granted claim is a route to the node, so it must be removed with the node's address blocks.
             network.claims.retain(|claim| claim.node != node);

@@ -181,7 +181,9 @@ impl Draft<'_> {
             return Ok(());
         }
 
-        let of = |spec: &NetworkSpec| (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link());
+        let of = |spec: &NetworkSpec| {
+            (spec.subnets.clone(), spec.ipam.clone(), spec.is_shared_link(), spec.config_from.clone())
+        };
         let moved = of(&network.spec) != of(&spec);
         if moved || network.spec.internal != spec.internal || network.spec.options != spec.options {
             changed.networks.insert(spec.name.clone());

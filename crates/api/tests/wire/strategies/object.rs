@@ -327,14 +327,14 @@ prop_compose! {
         internal in any::<bool>(),
         attachable in any::<bool>(),
         fixed in few(any::<std::net::IpAddr>()),
-        (driver, options) in (text(), labels()),
+        (driver, options, config_from) in (text(), labels(), maybe(text())),
         gateways in few(any::<std::net::IpAddr>()),
         reserved in few(any::<std::net::IpAddr>()),
         (remote_prefixes, claims) in (btree_map(id(NodeId::from_random), few(subnet()), 0..3), few(claim())),
     ) -> NetworkAssignment {
         NetworkAssignment {
             id, name, subnets, blocks, internal, attachable, fixed, driver, options, gateways, reserved, remote_prefixes,
-            claims,
+            claims, config_from,
         }
     }
 }

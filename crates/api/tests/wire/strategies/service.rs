@@ -18,8 +18,9 @@ prop_compose! {
         subnets in few(subnet()),
         (driver, options) in (text(), self::labels()),
         ipam in ipam(),
+        (config_from, ingress) in (maybe(text()), any::<bool>()),
     ) -> NetworkSpec {
-        NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam }
+        NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam, config_from, ingress }
     }
 }
 

@@ -13,11 +13,13 @@ pub async fn create(
     Json(body): Json<NetworkCreateRequest>,
 ) -> Result<(StatusCode, Json<NetworkCreateResponse>)> {
     check_drivers(&body)?;
-    check_supported(&body)?;
-    if body.driver == OVERLAY {
+    check_name(&body)?;
+
+    let request = request(body);
+    if request.is_for_swarm() {
         require_manager(&mut engine).await?;
     }
-    let CreateResponse { id, warnings } = networks::create(&mut engine, request(body)).await?;
+    let CreateResponse { id, warnings } = networks::create(&mut engine, request).await?;
     Ok((StatusCode::CREATED, Json(NetworkCreateResponse { id, warning: warnings.join("; ") })))
 }
 
@@ -27,6 +29,7 @@ fn check_drivers(body: &NetworkCreateRequest) -> Result<()> {
     };
     match (body.driver.as_str(), body.ipam.driver.as_str()) {
         ("" | "bridge" | "macvlan" | "ipvlan" | OVERLAY, "" | "default") => Ok(()),
+        ("null", "" | "default") if body.config_only => Ok(()),
         (driver @ ("host" | "null"), _) => {
             Err(ApiError::forbidden(format!("only one instance of {driver:?} network is allowed")))
         }
@@ -35,22 +38,12 @@ fn check_drivers(body: &NetworkCreateRequest) -> Result<()> {
     }
 }
 
-fn check_supported(body: &NetworkCreateRequest) -> Result<()> {
+fn check_name(body: &NetworkCreateRequest) -> Result<()> {
     let name = body.name.as_str();
     if PREDEFINED.contains(&name) || name == "default" {
         return Err(ApiError::forbidden(format!("operation is not permitted on predefined {name} network")));
     }
-
-    let reason = if body.ingress {
-        "Ingress is not supported: the routing mesh needs no ingress network"
-    } else if body.config_only || !body.config_from.network.is_empty() {
-        "ConfigOnly and ConfigFrom are not supported: set the options on the network itself"
-    } else if !["", if body.driver == OVERLAY { "swarm" } else { "local" }].contains(&body.scope.as_str()) {
-        "Scope must be swarm for the overlay driver, and local for all other drivers"
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::bad_request(format!("cannot create network {name}: {reason}")))
+    Ok(())
 }
 
 fn request(body: NetworkCreateRequest) -> CreateRequest {
@@ -64,6 +57,10 @@ fn request(body: NetworkCreateRequest) -> CreateRequest {
         ipv6: body.enable_ipv6,
         ipv4: body.enable_ipv4,
         ipam_options: body.ipam.options,
+        config_only: body.config_only,
+        config_from: Some(body.config_from.network).filter(|name| !name.is_empty()),
+        scope: body.scope,
+        ingress: body.ingress,
         ..CreateRequest::default()
     };
 

@@ -82,7 +82,12 @@ async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<J
 }
 
 async fn remove(mut engine: Engine, Name(name): Name) -> Result<StatusCode> {
-    let network = find(&mut engine, &name).await?;
+    let is_optional = networks::DOCKER_SWARM_NETWORKS.contains(&name.as_str());
+    let network = match find(&mut engine, &name).await {
+        Err(error) if is_optional && error.status == StatusCode::NOT_FOUND => return Ok(StatusCode::NO_CONTENT),
+        found => found?,
+    };
+
     let name = networks::name(&network);
     if PREDEFINED.contains(&name) {
         return Err(ApiError::forbidden(format!("{name} is a pre-defined network and cannot be removed")));

@@ -101,7 +101,7 @@ impl Reader {
             && let Some(event) = Box::pin(past.next()).await
         {
             let Some(EncodedEvent { event, line }) = EncodedEvent::new(event) else { continue };
-            if event.kind.scope() == "swarm" {
+            if event.kind.scope(&event.attributes) == "swarm" {
                 self.last_swarm_event = event.at;
             }
             if self.filters.matches(&event) {
@@ -126,7 +126,7 @@ impl Reader {
 
     /// Returns whether a live event follows the history.
     fn is_new(&self, event: &NodeEvent) -> bool {
-        match event.kind.scope() {
+        match event.kind.scope(&event.attributes) {
             // These times come from the leader's clock, and precede the commit of the change.
             "swarm" => event.at > self.last_swarm_event,
             // The clock may have been set back.
