@@ -41,12 +41,14 @@ macro_rules! areas {
 areas![
     addressing,
     bridge,
+    builds,
     compose_commands,
     compose_file,
     compose_up,
     containers,
     dns,
     logging,
+    registries,
     runtime,
     swarm,
     volumes
