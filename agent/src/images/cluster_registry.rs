@@ -88,7 +88,7 @@ impl ImageSources {
         writer: Writer,
         reporter: &Reporter,
     ) -> Result<()> {
-        let PushRequest { reference, all_tags: _, platform, images, credentials: _ } = request;
+        let PushRequest { reference, all_tags: _, platform, images, credentials: _, options: _ } = request;
         let name = reference.with_default_tag();
         if !self.is_cluster_manager() {
             return Err(invalid_reference(

@@ -1,6 +1,7 @@
 //! Defines the top-level commands and dispatches them.
 
 mod build;
+mod buildx;
 mod cluster_volumes;
 pub mod completion;
 mod compose;
@@ -147,7 +148,7 @@ enum Command {
     Builder(build::BuilderCommand),
     /// Build images and manage the build cache
     #[command(subcommand)]
-    Buildx(build::BuildxCommand),
+    Buildx(buildx::BuildxCommand),
     /// List images
     Images(image::ListArgs),
     /// Import the contents from a tarball to create a filesystem image
@@ -325,6 +326,10 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
         return Err(compat::BAD_FLAG);
     }
 
+    for warning in compat::ignored_flag_warnings(&matches) {
+        crate::output::options::warn(&warning);
+    }
+
     let daemon_flags = daemon::given_flags(&matches);
     let global = GlobalArgs::from_arg_matches_mut(&mut matches);
     let parsed = global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?)));
@@ -462,7 +467,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Container(subcommand) => container::run_container(host, subcommand).await,
         Command::Build(args) => build::build(host, *args).await,
         Command::Builder(subcommand) => build::builder(host, subcommand).await,
-        Command::Buildx(subcommand) => build::buildx(host, subcommand).await,
+        Command::Buildx(subcommand) => buildx::buildx(host, subcommand).await,
         Command::Images(args) => image::list(host, args).await,
         Command::Import(args) => image::import(host, args).await,
         Command::Load(args) => image::load(host, args).await,

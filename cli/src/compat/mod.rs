@@ -19,7 +19,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use crate::opts::ValueError;
 use crate::output::safe::SafeText;
 
-pub use noop_flags::with_noop_flags;
+pub use noop_flags::{ignored_flag_warnings, with_noop_flags};
 
 /// Docker's exit code for an invalid flag, and for any failure before a container could run.
 pub const BAD_FLAG: u8 = 125;
@@ -277,6 +277,7 @@ fn unsupported_message(command: &str, flag: &str, typed: &str) -> Option<String>
         tables::SupportStatus::Planned => "is not supported yet".to_owned(),
         tables::SupportStatus::Unsupported => "is not supported".to_owned(),
         tables::SupportStatus::Only(value) => format!("only accepts {value}"),
+        tables::SupportStatus::Ignored => return None,
     };
     let words = ["orca", command, typed].into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     let long = if typed == flag { String::new() } else { format!(" ({flag})") };

@@ -23,6 +23,8 @@ pub enum SupportStatus {
     Unsupported,
     /// The flag is accepted only with this value, which matches Orca's fixed behaviour.
     Only(&'static str),
+    /// The flag is accepted with any value, and causes a warning if it asks for something.
+    Ignored,
 }
 
 /// A line of `refused.tsv`, which explains why some commands or flags are unsupported.
@@ -61,6 +63,7 @@ pub fn rules() -> impl Iterator<Item = Rule> {
         let state = match fields.next()? {
             "planned" => SupportStatus::Planned,
             "refused" => SupportStatus::Unsupported,
+            "ignored" => SupportStatus::Ignored,
             other => SupportStatus::Only(other.strip_prefix("only ")?),
         };
         Some(Rule { commands, flags, state, reason: fields.next()?, line: index + 1 })
@@ -73,11 +76,12 @@ pub fn rule(command: &str, flag: &str) -> Option<Rule> {
     rules().find(|rule| rule.matches(command, flag))
 }
 
-/// Returns the no-op flags, each with the only value that it accepts.
-pub fn noop_flags() -> impl Iterator<Item = (Entry, &'static str)> {
-    let rules: Vec<(Rule, &'static str)> = rules()
+/// Returns the no-op flags, each with the only value that it accepts. `None` accepts every value.
+pub fn noop_flags() -> impl Iterator<Item = (Entry, Option<&'static str>)> {
+    let rules: Vec<(Rule, Option<&'static str>)> = rules()
         .filter_map(|rule| match rule.state {
-            SupportStatus::Only(value) => Some((rule, value)),
+            SupportStatus::Only(value) => Some((rule, Some(value))),
+            SupportStatus::Ignored => Some((rule, None)),
             _ => None,
         })
         .collect();
@@ -119,7 +123,8 @@ mod tests {
         assert_eq!(rule("swarm init", "--autolock").unwrap().state, SupportStatus::Planned);
         assert!(rule("run", "--cpu-count").unwrap().reason.contains("Windows"));
         assert!(
-            noop_flags().any(|(entry, value)| (entry.command, entry.flag, value) == ("run", "--isolation", "default"))
+            noop_flags()
+                .any(|(entry, value)| (entry.command, entry.flag, value) == ("run", "--isolation", Some("default")))
         );
         assert_eq!(rule("", "--no-such").unwrap().state, SupportStatus::Planned);
         assert!(rule("images", "--tree").unwrap().reason.contains("--digests"));

@@ -185,6 +185,21 @@ fn noop_flags_accept_only_their_fixed_value() {
 }
 
 #[test]
+fn ignored_flags_cause_one_warning_per_reason() {
+    let root = tree();
+    let warnings = |line: &str| {
+        let args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
+        super::ignored_flag_warnings(&parse_args(root.clone(), &args).unwrap())
+    };
+
+    assert_eq!(
+        warnings("buildx b --attest type=sbom --attest type=provenance --sbom true ."),
+        ["ignoring --attest, --sbom: Orca does not generate attestations"]
+    );
+    assert!(warnings("build --rm --sbom=false --attest type=provenance,disabled=true --builder default .").is_empty());
+}
+
+#[test]
 fn bool_flags_accept_go_syntax_and_last_occurrence_wins() {
     let flag =
         |name: &'static str| Arg::new(name).long(name).short(name.chars().next()).action(clap::ArgAction::SetTrue);
@@ -244,7 +259,7 @@ fn no_rule_is_stale() {
     );
 }
 
-const INTRO: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n";
+const INTRO: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **ignored**: accepted with a warning that gives the reason shown.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n";
 
 fn document(root: &Command) -> String {
     let mut text = INTRO.to_owned();
@@ -287,6 +302,7 @@ fn state(root: &Command, entry: &Entry) -> (u8, String) {
     let rule = rule(root, entry);
     match rule.state {
         SupportStatus::Only(value) => (1, format!("only `{value}`: {}", rule.reason)),
+        SupportStatus::Ignored => (1, format!("ignored: {}", rule.reason)),
         _ if accepts(root, entry) => (0, "done".into()),
         SupportStatus::Planned => (2, format!("planned: {}", rule.reason)),
         SupportStatus::Unsupported => (3, format!("refused: {}", rule.reason)),

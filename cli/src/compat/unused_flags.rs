@@ -8,8 +8,8 @@ use std::path::Path;
 
 use regex::Regex;
 
-/// Flags that clap handles itself: `--help`, `--version`, and `--load`, which only conflicts with other outputs.
-const HANDLED_BY_CLAP: [&str; 3] = ["BuildArgs.load", "CreateArgs.help", "GlobalArgs.version"];
+/// Flags that clap handles itself: `--help` and `--version`.
+const HANDLED_BY_CLAP: [&str; 2] = ["CreateArgs.help", "GlobalArgs.version"];
 
 /// A top-level item in a source file: a struct, enum, function or `impl`.
 struct Item<'a> {

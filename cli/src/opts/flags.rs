@@ -11,6 +11,11 @@ use model::PortSpec;
 use super::ValueError;
 use crate::error::Error;
 
+/// Parses a size in bytes, or `-1` for unlimited swap.
+pub fn memory_swap(text: &str) -> Result<i64, ValueError> {
+    if text == "-1" { Ok(-1) } else { Ok(i64::try_from(bytes(text)?).unwrap_or(i64::MAX)) }
+}
+
 /// Parses all `--publish` values of a command and enforces the limit on the number of ports.
 pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     let mut all = Vec::new();

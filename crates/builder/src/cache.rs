@@ -33,7 +33,11 @@ pub async fn prune_build_cache(
     let rules = Filter::parse_all(&request.filters)?;
     let store = node.images.clone();
     let pruned = blocking("pruning the build cache", move || {
-        let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
+        let max_used = (request.max_used > 0).then_some(request.max_used);
+        let fitting = (request.min_free > 0).then(|| store.cache_size_leaving(request.min_free)).transpose()?;
+        let keep = max_used.into_iter().chain(fitting).min().max(request.keep);
+
+        let kept = keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
         Ok(store.prune_cache(|own| !kept.contains(&own.key) && rules.iter().all(|rule| rule.matches(&entry(own))))?)
     });
     Ok(wire::ListBuildCacheResponse { entries: pruned.await?.iter().map(entry).collect() })
@@ -45,6 +49,7 @@ pub enum Filter {
     Id(String),
     Description(String),
     Kind(String),
+    OtherKind(String),
 }
 
 impl Filter {
@@ -58,6 +63,7 @@ impl Filter {
             ("id", value) => Ok(Filter::Id(value.to_owned())),
             ("description", value) => Ok(Filter::Description(value.to_owned())),
             ("type", value) => Ok(Filter::Kind(value.to_owned())),
+            ("type!", value) => Ok(Filter::OtherKind(value.to_owned())),
             (key, _) => Err(format!("invalid filter {key:?}: use until, id, description or type")),
         };
         filters.iter().map(parse).collect::<Result<_, String>>().map_err(Status::invalid_argument)
@@ -70,6 +76,7 @@ impl Filter {
             Filter::Id(id) => entry.id.starts_with(id.as_str()),
             Filter::Description(text) => entry.description.contains(text.as_str()),
             Filter::Kind(kind) => docker_types::convert::build_cache_kind(entry) == kind,
+            Filter::OtherKind(kind) => docker_types::convert::build_cache_kind(entry) != kind,
         }
     }
 }

@@ -22,5 +22,6 @@ pub mod layer;
 mod service;
 mod solve;
 
+pub use cache::Filter as CacheFilter;
 pub use service::BuilderService;
 pub use solve::split_failure;

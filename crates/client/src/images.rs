@@ -132,13 +132,12 @@ pub async fn prune(client: &Connection, all: bool, filters: Vec<String>) -> Resu
     Ok(client.images.clone().prune(PruneRequest { all, filters }).await?.into_inner())
 }
 
-/// Removes and returns the build cache entries that match `filters`, except the `keep` most recently used bytes.
+/// Removes and returns the build cache entries that `request` selects.
 pub async fn prune_build_cache(
     client: &Connection,
-    filters: Vec<String>,
-    keep: Option<u64>,
+    request: PruneBuildCacheRequest,
 ) -> Result<Vec<BuildCacheEntry>, Status> {
-    Ok(client.builder.clone().prune_build_cache(PruneBuildCacheRequest { filters, keep }).await?.into_inner().entries)
+    Ok(client.builder.clone().prune_build_cache(request).await?.into_inner().entries)
 }
 
 /// Starts a pull. Dropping the stream cancels it.

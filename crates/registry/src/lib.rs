@@ -15,7 +15,7 @@ pub mod server;
 
 pub use body::Body;
 #[cfg(target_os = "linux")]
-pub use client::{CopyEndpoint, Peer, PullRequest, PushRequest, WebFile};
+pub use client::{CopyEndpoint, Peer, PullRequest, PushOptions, PushRequest, WebFile};
 pub use client::{
     Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM,
     NodeNetwork, Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Result,

@@ -61,6 +61,17 @@ pub struct GitRef {
     /// A directory or file within the repository.
     subpath: PathBuf,
     access: Access,
+    authorization: Option<Authorization>,
+}
+
+/// The value of an `Authorization` header.
+#[derive(Clone, PartialEq, Eq)]
+struct Authorization(String);
+
+impl std::fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Authorization")
+    }
 }
 
 impl GitRef {
@@ -119,7 +130,7 @@ impl GitRef {
         if !subpath.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(invalid("the directory", &directory));
         }
-        Ok(Self { remote, scheme, reference, subpath, access: Access::USER })
+        Ok(Self { remote, scheme, reference, subpath, access: Access::USER, authorization: None })
     }
 
     /// Limits the credentials that are used for this repository and its submodules.
@@ -132,6 +143,38 @@ impl GitRef {
                 .fetch_error("a Dockerfile may use your SSH keys only in `orca build` with --ssh: add --ssh default"));
         }
         Ok(Self { access, ..self })
+    }
+
+    /// Returns `HOST[:PORT]` if the repository is fetched over HTTP or HTTPS.
+    pub fn http_host(&self) -> Option<&str> {
+        let authority = self.remote.split('/').nth(2).filter(|_| self.scheme.starts_with("http"))?;
+        authority.rsplit('@').next()
+    }
+
+    /// Sends `value` as the `Authorization` header of the requests for this repository.
+    ///
+    /// # Errors
+    /// Fails if `value` is not valid in a header.
+    pub fn with_authorization(self, value: String) -> Result<Self> {
+        if value.contains(char::is_control) {
+            return Err(self.fetch_error("the Authorization header must be one line without control characters"));
+        }
+        Ok(Self { authorization: Some(Authorization(value)), ..self })
+    }
+
+    /// Passes the header in the environment, because every user can read a command line.
+    fn authorize(&self, command: &mut Command) {
+        const GITHUB: &str = "https://github.com/";
+        let Some(Authorization(value)) = &self.authorization else { return };
+
+        // As in BuildKit, a token for GitHub also applies to submodules on GitHub.
+        let scope = if self.remote.starts_with(GITHUB) { GITHUB } else { self.remote.as_str() };
+        // The empty value discards the headers in the user's configuration.
+        for (variable, header) in
+            [("ORCA_GIT_EMPTY", String::new()), ("ORCA_GIT_HEADER", format!("Authorization: {value}"))]
+        {
+            command.arg(format!("--config-env=http.{scope}.extraHeader={variable}")).env(variable, header);
+        }
     }
 
     /// Returns the repository's base name, which is the default project name.
@@ -253,6 +296,7 @@ impl GitRef {
             withhold_http_credentials(&mut command);
         }
 
+        self.authorize(&mut command);
         command.args(args).current_dir(directory);
         for name in ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_ALLOW_PROTOCOL"] {
             command.env_remove(name);
@@ -317,9 +361,7 @@ impl GitRef {
         let lines = error.lines().map(printable).filter(|line| !line.trim().is_empty());
         let mut error = lines.collect::<Vec<_>>().join("; ");
         if !self.access.http && error.contains("terminal prompts disabled") {
-            error.push_str(
-                "; a Dockerfile may use your git credentials only in `orca build` with --secret id=GIT_AUTH_TOKEN",
-            );
+            error.push_str("; pass a token that can read the repository with --secret id=GIT_AUTH_TOKEN");
         }
         Ok(GitOutput { code: status.code(), output: text(output), error })
     }
@@ -415,6 +457,19 @@ mod tests {
         );
         assert_eq!((find_commit(&lines, "x/main"), find_commit(&lines, "v1")), (Some(longer), Some(peeled)));
         assert_eq!((find_commit(&lines, "in"), find_commit("x\tHEAD\n", "HEAD")), (None, None));
+    }
+
+    #[test]
+    fn authorization_is_only_in_the_environment() {
+        let repository = GitRef::parse("https://other@host:8/a.git").unwrap().unwrap();
+        assert_eq!(repository.http_host(), Some("host:8"));
+        assert!(repository.clone().with_authorization("a\r\nHost: b".into()).is_err());
+
+        let repository = repository.with_authorization("Bearer hunter2".into()).unwrap();
+        let mut command = Command::new("git");
+        repository.authorize(&mut command);
+        assert!(format!("{:?}", command.get_envs()).contains("hunter2"));
+        assert!(!format!("{:?} {repository:?}", command.get_args()).contains("hunter2"));
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub type Lookup<'a> = &'a dyn Fn(&str, &str) -> Result<String, String>;
 pub use budget::Budget;
 pub use evaluate::MissingField;
 pub use functions::FunctionMode;
-pub use value::Value;
+pub use value::{StructValue, Value};
 
 use std::collections::BTreeMap;
 

@@ -7,7 +7,9 @@ use image::store::TagInfo;
 use oci::manifest::Platform;
 use oci::reference::DEFAULT_DOMAIN;
 use oci::{Digest, Reference};
-use registry::{Credentials, Event, LayerState, PullRequest, PushRequest, Reporter, Resolved, TransferResult};
+use registry::{
+    Credentials, Event, LayerState, PullRequest, PushOptions, PushRequest, Reporter, Resolved, TransferResult,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -92,13 +94,14 @@ pub async fn push(
         let store = service.node().images.clone();
         *image = blocking("looking up an image", move || Ok(store.get(&source)?.id.to_string())).await?;
     }
-    start_push(service, request)
+    start_push(service, request, PushOptions::default())
 }
 
 /// Starts a push without checking the client's access to its name and images.
 pub fn start_push(
     service: &ImagesService,
     request: wire::PushRequest,
+    options: PushOptions,
 ) -> Result<ResponseStream<wire::Progress>, Status> {
     let wire::PushRequest { reference, all_tags, credentials, platform: wanted, images } = request;
     let reference = reference.parse::<Reference>().map_err(Error::from)?;
@@ -110,7 +113,7 @@ pub fn start_push(
     let credentials = credentials.map(self::credentials);
     let on_success = event_callback(service, "push", &reference, all_tags);
     let images = images.iter().map(|id| id.parse::<Digest>()).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
-    let request = PushRequest { reference, all_tags, platform, images, credentials };
+    let request = PushRequest { reference, all_tags, platform, images, credentials, options };
     let service = service.clone();
 
     if is_cluster_image(&request.reference) {

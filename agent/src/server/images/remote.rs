@@ -67,7 +67,7 @@ pub fn parse_url(text: &str) -> Result<Url, Status> {
 pub async fn download(registries: &Registries, url: &Url, directory: &Path) -> Result<File> {
     let file = File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory);
     let mut file = file.map_err(Error::io("create a temporary file in", directory))?;
-    registries.download(url, &file).await?;
+    registries.download(url, None, &file).await?;
     file.rewind().map_err(Error::io("read a temporary file in", directory))?;
     Ok(file)
 }

@@ -65,8 +65,12 @@ impl ImagesService {
     }
 
     /// Starts to push the result of the client's build, which has checked the name. The images must be IDs.
-    pub fn push_built(&self, request: wire::PushRequest) -> Result<ResponseStream<wire::Progress>, Status> {
-        registry::start_push(self, request)
+    pub fn push_built(
+        &self,
+        request: wire::PushRequest,
+        options: ::registry::PushOptions,
+    ) -> Result<ResponseStream<wire::Progress>, Status> {
+        registry::start_push(self, request, options)
     }
 
     pub(super) fn visible(&self) -> VisibleImages {

@@ -2,24 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use api::image::{BuildDone, BuildStart};
-use builder::client::{BuildSources, DOCKERFILE, Dockerfile, keeps_git_dir};
+use builder::client::{BuildSources, DOCKERFILE, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 use oci::Reference;
 
 use super::input::{NamedContexts, parse_remote, read_dockerfile, resolve_sources};
-use super::output::Output;
+use super::output::Export;
 use super::progress::{BuildProgress, ProgressMode, report_check};
-use super::remote_cache::{CacheLocation, CacheTo};
+use super::remote_cache::parse_caches;
 use super::session::{BuildJob, execute};
 use super::ssh_agent::SshAgent;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::flags;
 use crate::output::format;
+use crate::output::options::warn;
 
 /// The maximum size of a build secret, in bytes.
 const SECRET_LIMIT: u64 = 500 << 10;
@@ -27,9 +28,9 @@ const SECRET_LIMIT: u64 = 500 << 10;
 /// Arguments of `orca build`.
 #[derive(Debug, Args)]
 pub struct BuildArgs {
-    /// Name of the Dockerfile, or - for standard input (default: PATH/Dockerfile)
+    /// Name or URL of the Dockerfile, or - for standard input (default: PATH/Dockerfile)
     #[arg(short, long, value_name = "FILE")]
-    file: Option<PathBuf>,
+    file: Option<String>,
     /// Name and optionally a tag for the image
     #[arg(short, long, value_name = "NAME[:TAG]")]
     tag: Vec<String>,
@@ -39,6 +40,10 @@ pub struct BuildArgs {
     /// Set metadata for the image
     #[arg(long, value_name = "KEY[=VALUE]")]
     label: Vec<String>,
+    /// Add an annotation to a pushed or exported image; LEVEL is manifest (default), index, manifest-descriptor or
+    /// index-descriptor
+    #[arg(long, value_name = "[LEVEL:]KEY=VALUE")]
+    annotation: Vec<String>,
     /// Set the target build stage (default: the last stage)
     #[arg(long, value_name = "STAGE")]
     target: Option<String>,
@@ -59,23 +64,23 @@ pub struct BuildArgs {
     progress: ProgressMode,
     /// Write the image ID to a file
     #[arg(long, value_name = "FILE")]
-    iidfile: Option<PathBuf>,
+    iidfile: Option<String>,
     /// Write build result metadata to a file as JSON
     #[arg(long, value_name = "FILE")]
-    metadata_file: Option<PathBuf>,
+    metadata_file: Option<String>,
     /// Set the target platforms, such as linux/amd64,linux/arm64; with several, the node stores only the image for its
     /// own platform
     #[arg(long, env = "DOCKER_DEFAULT_PLATFORM", value_delimiter = ',')]
     platform: Vec<String>,
     /// Output destination: type=local|tar|oci|docker|image|registry|cacheonly,dest=PATH, a directory, or - for a tar
     /// archive on standard output
-    #[arg(short, long, value_name = "OUTPUT", value_parser = Output::parse)]
-    output: Option<Output>,
+    #[arg(short, long, value_name = "OUTPUT")]
+    output: Vec<String>,
     /// Load the result into the node's image store (default)
-    #[arg(long, conflicts_with = "output")]
+    #[arg(long)]
     load: bool,
     /// Also push the image, with all its platforms, to the registry of each tag
-    #[arg(long, conflicts_with = "output")]
+    #[arg(long)]
     push: bool,
     /// File or environment variable to expose to RUN --mount=type=secret: id=ID[,src=FILE|,env=NAME]
     #[arg(long, value_name = "SECRET")]
@@ -88,23 +93,27 @@ pub struct BuildArgs {
     #[arg(long, value_name = "ID[=SOCKET|KEY]")]
     ssh: Vec<String>,
     /// External cache source: NAME, type=registry,ref=NAME or type=local,src=DIRECTORY
-    #[arg(long, value_name = "CACHE", value_parser = CacheLocation::parse)]
-    cache_from: Vec<CacheLocation>,
+    #[arg(long, value_name = "CACHE")]
+    cache_from: Vec<String>,
     /// Cache export destination: NAME, type=registry,ref=NAME or type=local,dest=DIRECTORY; mode=max exports all
     /// stages; type=inline is always enabled
-    #[arg(long, value_name = "CACHE", value_parser = CacheTo::parse)]
-    cache_to: Vec<CacheTo>,
+    #[arg(long, value_name = "CACHE")]
+    cache_to: Vec<String>,
     /// Allow an extra privileged entitlement: device, network.host or security.insecure
-    #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', value_parser = ["device", "network.host", "security.insecure"])]
+    #[arg(long, value_name = "ENTITLEMENT", value_delimiter = ',', hide_possible_values = true)]
+    #[arg(value_parser = ["device", "network.host", "security.insecure", ""])]
     allow: Vec<String>,
     /// Check the Dockerfile for problems without building
     #[arg(long)]
     check: bool,
+    /// Build the Dockerfile, or only check it
+    #[arg(long, value_name = "METHOD", value_parser = ["build", "check"])]
+    call: Option<String>,
     /// Set the networking mode for RUN instructions: default, none or host
-    #[arg(long, value_name = "NETWORK", value_parser = ["default", "none", "host"])]
+    #[arg(long, value_name = "NETWORK", hide_possible_values = true, value_parser = ["default", "none", "host", ""])]
     network: Option<String>,
     /// Add a custom host-to-IP mapping for RUN instructions
-    #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
+    #[arg(long, value_name = "HOST:ADDRESS", value_delimiter = ',', value_parser = flags::extra_host)]
     add_host: Vec<HostEntry>,
     /// Size of /dev/shm for RUN instructions
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
@@ -118,9 +127,9 @@ pub struct BuildArgs {
     /// Memory limit for RUN instructions
     #[arg(short, long, value_name = "BYTES", value_parser = flags::bytes)]
     memory: Option<u64>,
-    /// Limit on memory plus swap
-    #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
-    memory_swap: Option<u64>,
+    /// Limit on memory plus swap, or -1 for unlimited swap
+    #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap)]
+    memory_swap: Option<i64>,
     /// CPU shares (relative weight) for RUN instructions
     #[arg(short, long, value_name = "WEIGHT")]
     cpu_shares: Option<u64>,
@@ -145,108 +154,128 @@ pub struct BuildArgs {
 /// Builds an image from a Dockerfile.
 pub async fn build(host: &DaemonTarget, args: BuildArgs) -> Result<()> {
     let mode = if args.quiet { ProgressMode::Quiet } else { args.progress };
-    let output = args.output();
-    let given = parse_build_args(&args.build_arg)?;
-    let BuildSources { dockerfile, context, no_context_reason } = args.sources(keeps_git_dir(&given))?;
-    let agents = args.ssh.iter().map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
-    let mut start = args.start(&dockerfile, no_context_reason, &output, given, &agents)?;
-    let NamedContexts { sources, files: mut contexts, layouts } = args.contexts()?;
-    start.contexts = sources;
-    contexts.extend(context.map(|context| (String::new(), context)));
+    if let Some(path) =
+        non_empty(&args.iidfile).filter(|path| std::fs::symlink_metadata(path).is_ok_and(|file| file.is_file()))
+    {
+        // A failed build must not leave the ID of an earlier one. If this fails, writing the file reports why.
+        let _ = std::fs::remove_file(path);
+    }
 
+    let job = args.job(mode)?;
+    let is_stdout_used = job.exports.iter().any(|export| export.output.is_stdout());
     let mut client = Client::connect_or_start(host).await?;
-    let mut show = BuildProgress::new(mode, None);
-    let cache_from = args.cache_from.clone();
-    let cache_to = args.cache_to.clone();
-    let job = BuildJob { start, contexts, layouts, agents, cache_from, cache_to, output, quiet: mode.is_quiet() };
-    let done = execute(&mut client, job, &mut show).await?;
-    args.report_result(&done, mode)
+    let done = execute(&mut client, job, &mut BuildProgress::new(mode, None)).await?;
+    args.report_result(&done, mode, is_stdout_used)
+}
+
+/// Returns the value of a flag. As in buildx, the empty value of an unset shell variable counts as none.
+fn non_empty(value: &Option<String>) -> Option<&str> {
+    value.as_deref().filter(|value| !value.is_empty())
+}
+
+/// Like [`non_empty`], for a flag that can be repeated.
+fn all_non_empty(values: &[String]) -> impl Iterator<Item = &str> {
+    values.iter().map(String::as_str).filter(|value| !value.is_empty())
 }
 
 impl BuildArgs {
-    fn output(&self) -> Output {
-        if self.push { Output::Pushed(None) } else { self.output.clone().unwrap_or_default() }
+    fn job(&self, mode: ProgressMode) -> Result<BuildJob> {
+        let exports = self.exports()?;
+        let (cache_from, cache_to) = parse_caches(&self.cache_from, &self.cache_to)?;
+        let agents = all_non_empty(&self.ssh).map(SshAgent::parse).collect::<Result<Vec<_>>>()?;
+        let request = self.request(&agents)?;
+
+        let fetcher = Fetcher::for_user(warn).with_secrets(request.secrets.clone());
+        let BuildSources { dockerfile, context, no_context_reason } =
+            self.sources(keeps_git_dir(&request.args), &fetcher)?;
+        let named = all_non_empty(&self.build_context).map(parse_context).collect::<Result<Vec<_>>>()?;
+        let NamedContexts { sources, files: mut contexts, layouts } =
+            NamedContexts::read(named, cache_from.len(), &fetcher)?;
+        contexts.extend(context.map(|context| (String::new(), context)));
+
+        let start = BuildStart {
+            dockerfile: dockerfile.text,
+            name: dockerfile.name,
+            contexts: sources,
+            context_error: no_context_reason,
+            ..request
+        };
+        Ok(BuildJob { start, contexts, layouts, agents, cache_from, cache_to, exports, quiet: mode.is_quiet() })
     }
 
-    fn sources(&self, keep_git_dir: bool) -> Result<BuildSources> {
-        let named = self.file.as_ref().map(|file| file.to_string_lossy().into_owned());
-        let name = named.as_deref().filter(|name| *name != "-").unwrap_or(DOCKERFILE);
+    fn exports(&self) -> Result<Vec<Export>> {
+        let exports = Export::from_flags(&self.output, self.push, self.load)?;
+        for Export { options, .. } in &exports {
+            if options.push && options.names.is_empty() && self.tag.is_empty() {
+                return Err(Error::Usage("a tag is needed to push the image: set one with --tag".into()));
+            }
+            if let Some(warning) = &options.warning {
+                warn(warning);
+            }
+        }
+        Ok(exports)
+    }
+
+    fn is_check(&self) -> bool {
+        self.check || self.call.as_deref() == Some("check")
+    }
+
+    fn sources(&self, keep_git_dir: bool, fetcher: &Fetcher) -> Result<BuildSources> {
+        let named = non_empty(&self.file);
+        let name = named.filter(|name| *name != "-").unwrap_or(DOCKERFILE);
         if self.path == "-" {
-            let fetcher = builder::client::Fetcher::for_user(crate::output::options::warn);
-            return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, &fetcher)?);
+            return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, fetcher)?);
         }
 
-        let text = match &self.file {
-            Some(_) if named.as_deref() == Some("-") => {
-                Some(Dockerfile { name: name.to_owned(), text: read_stdin()?, path: None })
+        let text = match named {
+            Some("-") => Some(Dockerfile { name: name.to_owned(), text: read_stdin()?, path: None }),
+            Some(url) if url.starts_with("http://") || url.starts_with("https://") => {
+                Some(resolve_sources(url, DOCKERFILE, None, false, fetcher)?.dockerfile)
             }
             // With a local context, the Dockerfile may be outside the context directory.
-            Some(file) if parse_remote(&self.path)?.is_none() => Some(read_dockerfile(file)?),
+            Some(file) if parse_remote(&self.path)?.is_none() => Some(read_dockerfile(Path::new(file))?),
             _ => None,
         };
-        resolve_sources(&self.path, name, text, keep_git_dir)
+        resolve_sources(&self.path, name, text, keep_git_dir, fetcher)
     }
 
-    fn start(
-        &self,
-        dockerfile: &Dockerfile,
-        problem: Option<String>,
-        output: &Output,
-        args: BTreeMap<String, String>,
-        agents: &[SshAgent],
-    ) -> Result<BuildStart> {
-        let mut tags = self.tag.clone();
-        if let Output::Named(names) | Output::Pushed(Some(names)) = output {
-            tags.extend(names.split(',').map(str::to_owned));
-        }
-
-        for tag in &tags {
+    /// Returns the settings of the build, without its inputs and outputs.
+    fn request(&self, agents: &[SshAgent]) -> Result<BuildStart> {
+        for tag in &self.tag {
             let parsed = tag.parse::<Reference>();
             parsed.map_err(|error| Error::Flag { flag: "--tag", value: tag.clone(), reason: error.to_string() })?;
         }
 
-        if tags.is_empty() && output.is_pushed() {
-            return Err(Error::Usage("a tag is needed to push the image: set one with --tag".into()));
-        }
-
+        let args = parse_build_args(&self.build_arg)?;
         let source_date_epoch = source_date_epoch(&args)?;
         Ok(BuildStart {
-            dockerfile: dockerfile.text.clone(),
-            name: dockerfile.name.clone(),
             target: self.target.clone().unwrap_or_default(),
             args,
-            tags,
+            tags: self.tag.clone(),
+            annotations: self.annotation.clone(),
             labels: flags::labels(&self.label),
             no_cache: self.no_cache,
             no_cache_filter: self.no_cache_filter.clone(),
-            platform: Some(self.platform.join(",")),
-            contexts: BTreeMap::new(),
-            secrets: self.secret.iter().map(|text| read_secret(text)).collect::<Result<_>>()?,
-            network: self.network.clone(),
+            platform: Some(all_non_empty(&self.platform).collect::<Vec<_>>().join(",")),
+            secrets: all_non_empty(&self.secret).map(read_secret).collect::<Result<_>>()?,
+            network: non_empty(&self.network).map(str::to_owned),
             container: Some(self.run_container_spec().into()),
             source_date_epoch,
-            export: 0,
             insecure: self.allow.iter().any(|what| what == "security.insecure"),
             host_network: self.allow.iter().any(|what| what == "network.host"),
             devices: self.allow.iter().any(|what| what == "device"),
-            check: self.check,
-            context_error: problem,
+            check: self.is_check(),
             pull: self.pull,
             ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
             ..BuildStart::default()
         })
     }
 
-    fn contexts(&self) -> Result<NamedContexts> {
-        let sources: Vec<_> = self.build_context.iter().map(|text| parse_context(text)).collect::<Result<_>>()?;
-        NamedContexts::read(sources, self.cache_from.len())
-    }
-
     /// Returns the container settings shared by all `RUN` instructions.
     fn run_container_spec(&self) -> ContainerSpec {
         let limits = Limits {
             memory: self.memory,
-            memory_swap: self.memory_swap.and_then(|bytes| i64::try_from(bytes).ok()),
+            memory_swap: self.memory_swap,
             cpu_shares: self.cpu_shares,
             cpu_period: self.cpu_period,
             cpu_quota: self.cpu_quota,
@@ -265,32 +294,24 @@ impl BuildArgs {
         }
     }
 
-    fn report_result(&self, done: &BuildDone, mode: ProgressMode) -> Result<()> {
-        let write = |path: &PathBuf, text: String| {
-            std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.clone(), source })
+    fn report_result(&self, done: &BuildDone, mode: ProgressMode, is_stdout_used: bool) -> Result<()> {
+        let write = |path: &str, text: String| {
+            std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.into(), source })
         };
-        if self.check {
+        if let Some(path) = non_empty(&self.metadata_file) {
+            write(path, format!("{:#}\n", metadata(done)))?;
+        }
+        if self.is_check() {
             return report_check("", done, mode);
         }
 
         let Some(id) = &done.id else { return Ok(()) };
-        if let Some(path) = &self.iidfile {
+        if let Some(path) = non_empty(&self.iidfile) {
             write(path, id.clone())?;
         }
 
-        if let Some(path) = &self.metadata_file {
-            let mut metadata = serde_json::json!({
-                "containerimage.config.digest": id,
-                "containerimage.digest": done.digest,
-            });
-            if !done.names.is_empty() {
-                metadata["image.name"] = done.names.join(",").into();
-            }
-            write(path, format!("{metadata:#}\n"))?;
-        }
-
         if mode == ProgressMode::Quiet {
-            return if self.output().is_stdout() { Ok(()) } else { format::write(&format!("{id}\n")) };
+            return if is_stdout_used { Ok(()) } else { format::write(&format!("{id}\n")) };
         }
         if mode == ProgressMode::Json {
             return Ok(());
@@ -301,6 +322,16 @@ impl BuildArgs {
         names.iter().for_each(|name| eprintln!("naming to {name} done"));
         Ok(())
     }
+}
+
+/// Returns the content of `--metadata-file`.
+fn metadata(done: &BuildDone) -> serde_json::Value {
+    let fields = [
+        ("containerimage.config.digest", done.id.clone()),
+        ("containerimage.digest", done.digest.clone()),
+        ("image.name", (!done.names.is_empty()).then(|| done.names.join(","))),
+    ];
+    fields.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
 /// Parses a `--build-context` value, `NAME=SOURCE`.
@@ -361,7 +392,10 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
 
     let from_env = |name: &str| std::env::var_os(name).map(std::os::unix::ffi::OsStringExt::into_vec);
     let data = match (source, variable) {
-        (_, Some(name)) => from_env(&name).ok_or_else(|| invalid(format!("{name} is not set")))?,
+        (_, Some(name)) => from_env(&name).unwrap_or_else(|| {
+            warn(&format!("secret {id} is empty, because {name} is not set"));
+            Vec::new()
+        }),
         (None, None) if from_env(&id).is_some() => from_env(&id).unwrap_or_default(),
         (source, None) => {
             let path = PathBuf::from(source.unwrap_or_else(|| id.clone()));
@@ -400,7 +434,7 @@ mod tests {
     fn env_secret_is_never_read_from_a_file() {
         assert_eq!(read_secret("type=env,id=x,src=PATH").unwrap().1, std::env::var("PATH").unwrap().into_bytes());
         for text in ["type=env,id=x,src=/etc/passwd", "type=env,id=/etc/passwd"] {
-            assert!(read_secret(text).unwrap_err().to_string().contains("is not set"), "{text}");
+            assert!(read_secret(text).unwrap().1.is_empty(), "{text}");
         }
     }
 }

@@ -31,12 +31,13 @@ pub fn resolve_sources(
     name: &str,
     text: Option<Dockerfile>,
     keep_git_dir: bool,
+    fetcher: &Fetcher,
 ) -> Result<BuildSources> {
     let Some(remote) = parse_remote(context)? else {
         let dockerfile = text.map_or_else(|| read_dockerfile(&Path::new(context).join(name)), Ok)?;
         return Ok(BuildSources::from_directory(Path::new(context), dockerfile)?);
     };
-    Ok(BuildSources::from_remote(&remote, name, text, keep_git_dir, &Fetcher::for_user(warn))?)
+    Ok(BuildSources::from_remote(&remote, name, text, keep_git_dir, fetcher)?)
 }
 
 /// Parses `context` as a remote source. Returns `None` if it is a local path.
@@ -65,7 +66,11 @@ impl NamedContexts {
     ///
     /// `caches` is the number of `--cache-from` sources. The daemon requests caches and OCI layouts by index in one
     /// shared list, so the first layout gets the index `caches`.
-    pub fn read<'a>(sources: impl IntoIterator<Item = (&'a str, &'a str)>, caches: usize) -> Result<NamedContexts> {
+    pub fn read<'a>(
+        sources: impl IntoIterator<Item = (&'a str, &'a str)>,
+        caches: usize,
+        fetcher: &Fetcher,
+    ) -> Result<NamedContexts> {
         let mut found = NamedContexts::default();
         for (name, source) in sources {
             let name = name.to_ascii_lowercase();
@@ -76,7 +81,7 @@ impl NamedContexts {
             } else if source.starts_with("docker-image://") {
                 source.to_owned()
             } else {
-                found.files.insert(name.clone(), load_named_context(source)?);
+                found.files.insert(name.clone(), load_named_context(source, fetcher)?);
                 String::new()
             };
             found.sources.insert(name, daemon_source);
@@ -86,14 +91,14 @@ impl NamedContexts {
 }
 
 /// Loads an additional context from a local directory or a remote source.
-fn load_named_context(source: &str) -> Result<BuildContext> {
+fn load_named_context(source: &str, fetcher: &Fetcher) -> Result<BuildContext> {
     match parse_remote(source)? {
         None if source.contains("://") => Err(Error::Unsupported {
             what: format!("the build context {source}"),
             instead: "use a directory, a git repository, an archive URL, docker-image:// or oci-layout://".into(),
         }),
         None => Ok(BuildContext::from_directory(Path::new(source), ignore_rules(Path::new(source), None)?)?),
-        Some(remote) => Ok(remote.fetch_tree(&Fetcher::for_user(warn))?),
+        Some(remote) => Ok(remote.fetch_tree(fetcher)?),
     }
 }
 
@@ -110,11 +115,11 @@ mod tests {
         let context = dir.path().to_str().unwrap();
         let archive = || BuildContext::snapshot(dir.path(), dir.path()).unwrap();
         let found = [
-            resolve_sources(context, DOCKERFILE, None, false),
+            resolve_sources(context, DOCKERFILE, None, false, &Fetcher::for_user(warn)),
             BuildSources::from_archive(archive(), DOCKERFILE, None).map_err(Error::from),
         ];
         assert!(found.into_iter().all(|sources| sources.unwrap().dockerfile.text == b"FROM a\n"));
-        assert!(resolve_sources(context, "Other", None, false).is_err());
+        assert!(resolve_sources(context, "Other", None, false, &Fetcher::for_user(warn)).is_err());
         assert!(BuildSources::from_archive(archive(), "Other", None).is_err());
     }
 }

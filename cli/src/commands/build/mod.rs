@@ -11,13 +11,12 @@
 
 mod args;
 mod builder;
-mod buildx;
-mod cache;
+pub mod cache;
 mod input;
 mod layer_progress;
 mod output;
 mod progress;
-mod prune;
+pub mod prune;
 mod rawjson;
 mod remote_cache;
 mod session;
@@ -26,11 +25,10 @@ mod step_rows;
 
 pub use args::{BuildArgs, build, source_date_epoch};
 pub use builder::{BuilderCommand, builder};
-pub use buildx::{BuildxCommand, buildx};
 pub use cache::{entries as cache_entries, kind as cache_kind, prune_cache};
 pub use input::{NamedContexts, resolve_sources};
-pub use output::Output;
+pub use output::Export;
 pub use progress::{BuildProgress, ProgressMode, report_check};
-pub use remote_cache::{CacheLocation, CacheTo};
+pub use remote_cache::parse_caches;
 pub use session::{BuildJob, execute};
 pub use ssh_agent::SshAgent;

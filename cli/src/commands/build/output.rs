@@ -1,16 +1,18 @@
 //! The destination of a build result (`--output`).
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use api::chunks::{Chunk, ChunkReader};
 use api::image::BuildExport;
+use builder::client::{OutputOptions, flag};
 use image::fs_archive::{ExtractOptions, OnConflict, Owner, ResolveMode, Root, extract};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
-use crate::opts::ValueError;
+use crate::opts::{ValueError, invalid};
 
 /// The number of chunks that can be queued for writing.
 const QUEUE_CAPACITY: usize = 8;
@@ -21,78 +23,100 @@ pub enum Output {
     /// Stores the image on the node, under the names given by `--tag`.
     #[default]
     Image,
-    /// Stores the image on the node, with this additional name.
-    Named(String),
-    /// Stores the image on the node, with these additional names, and pushes every name to its registry.
-    Pushed(Option<String>),
     /// Extracts the image's files into a directory.
     Local(PathBuf),
     /// Writes the image's files as a tar archive. `-` means standard output.
     Tar(PathBuf),
     /// Writes the image as an archive that is valid in both OCI layout and Docker format.
     Archive(PathBuf),
+    /// Writes the content of that archive into a directory.
+    Layout(PathBuf),
     /// Discards the result and keeps only the build cache.
     CacheOnly,
 }
 
-impl Output {
-    /// Parses an `--output` value such as `type=local,dest=DIR`, `DIR` or `-`.
-    pub fn parse(text: &str) -> std::result::Result<Output, ValueError> {
-        if text == "-" {
-            return Ok(Output::Tar("-".into()));
-        }
-        if !text.contains('=') {
-            return Ok(Output::Local(text.into()));
-        }
+/// One output of a build.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Export {
+    pub output: Output,
+    pub options: OutputOptions,
+}
 
-        let fields = model::csv::fields(text).map_err(|error| error.to_string())?;
-        let mut kind = "";
-        let mut dest = None;
-        let mut name = None;
-        let mut push = false;
-        for field in &fields {
-            match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
-                ("type", value) => kind = value,
-                ("dest", value) => dest = Some(PathBuf::from(value)),
-                ("name", value) => name = Some(value.to_owned()),
-                ("tar", "true") => {}
-                ("rewrite-timestamp", "true") => {}
-                ("push", value) => push = value == "true",
-                (key, _) => return Err(format!("unknown option {key}: expected type, dest or name").into()),
-            }
-        }
+/// Parses `type=TYPE,KEY=VALUE,…` into the type and the other options.
+pub fn parse_typed(text: &str) -> Result<(String, BTreeMap<String, String>), ValueError> {
+    let mut attrs = BTreeMap::new();
+    for field in model::csv::fields(text).map_err(|error| error.to_string())? {
+        let (key, value) =
+            field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))?;
+        attrs.insert(key.trim().to_ascii_lowercase(), value.to_owned());
+    }
+    Ok((attrs.remove("type").ok_or("type=TYPE is required")?, attrs))
+}
 
-        let needed = |dest: Option<PathBuf>| dest.ok_or_else(|| format!("type={kind} needs dest=PATH"));
-        match kind {
-            "local" => Ok(Output::Local(needed(dest)?)),
-            "tar" => Ok(Output::Tar(dest.unwrap_or_else(|| "-".into()))),
-            "oci" => Ok(Output::Archive(dest.unwrap_or_else(|| "-".into()))),
-            "docker" if dest.is_some() => Ok(Output::Archive(needed(dest)?)),
-            "registry" => Ok(Output::Pushed(name)),
-            "image" if push => Ok(Output::Pushed(name)),
-            _ if push => Err(format!("type={kind} cannot be pushed: use type=image").into()),
-            "image" | "docker" => Ok(name.map_or(Output::Image, Output::Named)),
-            "cacheonly" => Ok(Output::CacheOnly),
-            other => Err(format!(
-                "unknown output type {other:?}: expected local, tar, oci, docker, image, registry or cacheonly"
-            )
-            .into()),
-        }
+impl Export {
+    /// Returns the output that stores the image on the node, and optionally pushes it.
+    pub fn image(push: bool) -> Export {
+        Export { output: Output::Image, options: OutputOptions { push, ..OutputOptions::default() } }
     }
 
+    /// Combines the values of `--output`, `--push` and `--load`. The result is never empty.
+    pub fn from_flags(texts: &[String], push: bool, load: bool) -> Result<Vec<Export>> {
+        let parse = |text: &String| Export::parse(text).map_err(invalid("--output", text));
+        let mut all = texts.iter().filter(|text| !text.is_empty()).map(parse).collect::<Result<Vec<_>>>()?;
+        if all.iter().filter(|export| export.output.is_stdout()).count() > 1 {
+            return Err(Error::Usage("only one --output can go to standard output: add dest=PATH".into()));
+        }
+
+        let has_image = all.iter().any(|export| export.output == Output::Image);
+        if !has_image && (push || load || all.is_empty()) {
+            all.push(Export::default());
+        }
+        for export in all.iter_mut().filter(|export| export.output == Output::Image) {
+            export.options.push |= push;
+        }
+        Ok(all)
+    }
+
+    /// Parses an `--output` value such as `type=local,dest=DIR`, `DIR` or `-`.
+    fn parse(text: &str) -> Result<Export, ValueError> {
+        if !text.starts_with("type=") && !text.contains(',') {
+            let output = if text == "-" { Output::Tar(text.into()) } else { Output::Local(text.into()) };
+            return Ok(Export { output, ..Export::default() });
+        }
+
+        let (kind, attrs) = parse_typed(text)?;
+        let dest = attrs.get("dest").map(String::as_str).filter(|dest| !dest.is_empty());
+        let file = PathBuf::from(dest.unwrap_or("-"));
+        let directory = dest.filter(|dest| *dest != "-").map(PathBuf::from);
+        let directory = directory.ok_or_else(|| format!("type={kind} needs dest=DIRECTORY"));
+        let is_unpacked = flag(&attrs, "tar").map_err(|error| error.to_string())? == Some(false);
+
+        let output = match kind.as_str() {
+            "local" => Output::Local(directory?),
+            "tar" => Output::Tar(file),
+            "oci" | "docker" if is_unpacked => Output::Layout(directory?),
+            "docker" if dest.is_none() => Output::Image,
+            "oci" | "docker" => Output::Archive(file),
+            "image" | "registry" => Output::Image,
+            "cacheonly" => Output::CacheOnly,
+            _ => return Err("the type must be local, tar, oci, docker, image, registry or cacheonly".into()),
+        };
+
+        let mut options = OutputOptions::parse(&attrs).map_err(|error| error.to_string())?;
+        options.push = kind == "registry" || (options.push && output == Output::Image);
+        Ok(Export { output, options })
+    }
+}
+
+impl Output {
     /// Returns the export format to request from the daemon.
     pub fn export_format(&self) -> BuildExport {
         match self {
-            Output::Image | Output::Named(_) | Output::Pushed(_) => BuildExport::Image,
+            Output::Image => BuildExport::Image,
             Output::Local(_) | Output::Tar(_) => BuildExport::Files,
-            Output::Archive(_) => BuildExport::Archive,
+            Output::Archive(_) | Output::Layout(_) => BuildExport::Archive,
             Output::CacheOnly => BuildExport::None,
         }
-    }
-
-    /// Returns whether the image is pushed to a registry.
-    pub fn is_pushed(&self) -> bool {
-        matches!(self, Output::Pushed(_))
     }
 
     /// Returns whether the result is written to standard output.
@@ -113,10 +137,10 @@ impl Sink {
     pub fn open(output: &Output) -> Result<Sink> {
         let (sender, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let work = match output {
-            Output::Image | Output::Named(_) | Output::Pushed(_) | Output::CacheOnly => {
+            Output::Image | Output::CacheOnly => {
                 return Ok(Sink { chunks: None, work: None });
             }
-            Output::Local(dir) => {
+            Output::Local(dir) | Output::Layout(dir) => {
                 let failed = |source| Error::File { action: "create", path: dir.clone(), source };
                 std::fs::create_dir_all(dir).map_err(failed)?;
                 let root = Root::open(dir).map_err(|error| Error::Files(error.to_string()))?;
@@ -185,6 +209,19 @@ fn write_file(path: &Path, mut chunks: mpsc::Receiver<Chunk>) -> Result<JoinHand
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn push_and_load_add_at_most_one_output() {
+        assert_eq!(Export::from_flags(&[String::new()], true, true).unwrap(), [Export::image(true)]);
+        assert_eq!(Export::from_flags(&["type=image".into()], true, false).unwrap(), [Export::image(true)]);
+
+        let text = "type=oci,tar=false,dest=out,annotation-index.a.b=c,compression=zstd";
+        let all = Export::from_flags(&[text.into()], false, true).unwrap();
+        assert_eq!(all[0].output, Output::Layout("out".into()));
+        assert_eq!(all[0].options.annotations, ["index:a.b=c"]);
+        assert_eq!(all[0].options.warning.as_deref(), Some("these output options are ignored: compression"));
+        assert_eq!(all[1], Export::image(false));
+    }
 
     #[tokio::test]
     async fn archive_is_written_into_a_new_directory() {

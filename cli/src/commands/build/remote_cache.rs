@@ -13,10 +13,11 @@ use image::layout::{Layout, LayoutRef};
 use oci::manifest::{Descriptor, Index, Manifest, Platform};
 use oci::{Digest, Reference};
 
-use super::output::{Output, Sink};
+use super::output::{Output, Sink, parse_typed};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
+use crate::output::options::warn;
 use crate::registry::push_image;
 
 /// The location of an external build cache.
@@ -31,9 +32,9 @@ pub enum CacheLocation {
 /// A cache export destination (`--cache-to`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CacheTo {
-    /// The destination, or `None` for `type=inline`. Every built image already contains an inline cache, so nothing is
-    /// exported in that case.
-    cache: Option<CacheLocation>,
+    cache: CacheLocation,
+    /// Whether a failed export is only a warning (`ignore-error=true`).
+    ignores_errors: bool,
     /// Whether to export all stages (`mode=max`) instead of only those in the final image.
     is_max: bool,
 }
@@ -47,50 +48,51 @@ impl std::fmt::Display for CacheLocation {
     }
 }
 
-/// Parses a `--cache-from` or `--cache-to` value into its location (`None` for `type=inline`) and mode. `path` is the
-/// key that names the directory: `src` or `dest`.
-fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<CacheLocation>, Option<String>), String> {
-    let name = |text: &str| text.parse::<Reference>().map(CacheLocation::Registry).map_err(|error| error.to_string());
-    if !text.contains('=') {
-        return Ok((Some(name(text)?), None));
-    }
-
-    let mut kind = String::new();
-    let mut reference = None;
-    let mut location = None;
-    let mut mode = None;
-    for field in model::csv::fields(text).map_err(|error| error.to_string())? {
-        match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
-            ("type", value) => kind = value.to_owned(),
-            ("ref", value) => reference = Some(name(value)?),
-            ("mode", value @ ("min" | "max")) => mode = Some(value.to_owned()),
-            (key, value) if key == path => location = Some(PathBuf::from(value)),
-            // Accept and ignore these options, because Orca always behaves as if they were set.
-            ("oci-mediatypes" | "image-manifest", "true") => {}
-            (key, value) => {
-                return Err(format!("unknown option {key}={value}: expected type, ref, {path} or mode=min|max"));
-            }
+/// Parses the values of `--cache-from` and `--cache-to`. Warns once about each cache type or option that is ignored.
+pub fn parse_caches(from: &[String], to: &[String]) -> Result<(Vec<CacheLocation>, Vec<CacheTo>)> {
+    let mut warnings = BTreeSet::new();
+    let mut parse = |texts: &[String], what: &str, path: &str| -> Result<Vec<CacheTo>> {
+        let mut caches = Vec::new();
+        for text in texts {
+            // The value is not shown, because it can contain credentials.
+            let invalid = |error: ValueError| Error::Usage(format!("invalid cache {what}: {error}"));
+            caches.extend(parse_cache(text, path, &mut warnings).map_err(invalid)?);
         }
+        Ok(caches)
+    };
+
+    let from = parse(from, "source", "src")?.into_iter().map(|source| source.cache).collect();
+    let to = parse(to, "destination", "dest")?;
+    warnings.iter().for_each(|warning| warn(warning));
+    Ok((from, to))
+}
+
+/// Parses `NAME[,NAME]` or `type=TYPE,…`. `path` is the key that names a directory: `src` or `dest`.
+fn parse_cache(text: &str, path: &str, warnings: &mut BTreeSet<String>) -> Result<Vec<CacheTo>, ValueError> {
+    let registry =
+        |name: &str| name.parse::<Reference>().map(CacheLocation::Registry).map_err(|error| error.to_string());
+    if !text.contains('=') {
+        let names = text.split(',').filter(|name| !name.is_empty());
+        return names
+            .map(|name| Ok(CacheTo { cache: registry(name)?, ignores_errors: false, is_max: false }))
+            .collect();
     }
 
-    let missing_key = |key: &str| format!("type={kind} needs {key}=…");
+    let (kind, attrs) = parse_typed(text)?;
+    warnings.extend(client::cache_warning(&kind, &attrs));
+    let required = |key: &str| attrs.get(key).map(String::as_str).ok_or_else(|| format!("type={kind} needs {key}=…"));
     let cache = match kind.as_str() {
-        "inline" => None,
-        "registry" => Some(reference.ok_or_else(|| missing_key("ref"))?),
-        "local" => Some(CacheLocation::Directory(location.ok_or_else(|| missing_key(path))?, None)),
-        other => return Err(format!("unknown cache type {other:?}: expected registry, local or inline")),
+        "registry" => registry(required("ref")?)?,
+        "local" => CacheLocation::Directory(PathBuf::from(required(path)?), None),
+        // Every built image has an inline cache, and other types have caused a warning.
+        _ => return Ok(Vec::new()),
     };
-    Ok((cache, mode))
+
+    let ignores_errors = client::flag(&attrs, "ignore-error").map_err(|error| error.to_string())? == Some(true);
+    Ok(vec![CacheTo { cache, ignores_errors, is_max: attrs.get("mode").is_some_and(|mode| mode == "max") }])
 }
 
 impl CacheLocation {
-    /// Parses a `--cache-from` value: `NAME`, `type=registry,ref=NAME` or `type=local,src=DIRECTORY`.
-    pub fn parse(text: &str) -> std::result::Result<CacheLocation, ValueError> {
-        parse_cache_flag(text, "src")?
-            .0
-            .ok_or_else(|| "an inline cache is in an image, so type=inline is not a cache source: import it with type=registry,ref=NAME".into())
-    }
-
     /// Resolves the text after `oci-layout://`: `DIRECTORY:NAME`, `DIRECTORY@DIGEST`, or `DIRECTORY` if the layout has
     /// only one image.
     pub fn from_oci_layout(location: &str) -> Result<CacheLocation> {
@@ -118,28 +120,16 @@ impl CacheLocation {
 }
 
 impl CacheTo {
-    /// Parses a `--cache-to` value: `NAME`, `type=inline`, `type=registry,ref=NAME` or `type=local,dest=DIRECTORY`,
-    /// with an optional `mode=min|max`.
-    pub fn parse(text: &str) -> std::result::Result<CacheTo, ValueError> {
-        let (cache, mode) = parse_cache_flag(text, "dest")?;
-        Ok(CacheTo { cache, is_max: mode.as_deref() == Some("max") })
-    }
-
     /// Returns the export mode to request from the daemon.
     pub fn export_mode(&self) -> BuildCacheExport {
-        match (&self.cache, self.is_max) {
-            (None, _) => BuildCacheExport::None,
-            (_, true) => BuildCacheExport::All,
-            (_, false) => BuildCacheExport::Target,
-        }
+        if self.is_max { BuildCacheExport::All } else { BuildCacheExport::Target }
     }
 
     /// Exports the cache image `id`, which the daemon created, to this destination.
     async fn export_image(&self, client: &mut Client, id: &str, quiet: bool) -> Result<()> {
         match &self.cache {
-            None => Ok(()),
-            Some(CacheLocation::Directory(path, _)) => save(client, id, path).await,
-            Some(CacheLocation::Registry(name)) => {
+            CacheLocation::Directory(path, _) => save(client, id, path).await,
+            CacheLocation::Registry(name) => {
                 let name = name.clone().with_default_tag().to_string();
                 with_tag(Connection::clone(client), id, &name, push_image(client, &name, quiet)).await?
             }
@@ -151,7 +141,10 @@ impl CacheTo {
 pub async fn export_all(client: &mut Client, id: &str, destinations: &[CacheTo], quiet: bool) -> Result<()> {
     let mut sent = Ok(());
     for to in destinations {
-        sent = sent.and(to.export_image(client, id, quiet).await);
+        match to.export_image(client, id, quiet).await {
+            Err(error) if to.ignores_errors => warn(&format!("the cache {} was not exported: {error}", to.cache)),
+            result => sent = sent.and(result),
+        }
     }
     remove_cache_image(client, id).await;
     sent
@@ -227,25 +220,20 @@ mod tests {
 
     #[test]
     fn cache_flags_use_buildkit_syntax() {
-        let registry = |name: &str| Ok(CacheLocation::Registry(name.parse().unwrap()));
-        assert_eq!(CacheLocation::parse("r:5000/app:cache"), registry("r:5000/app:cache"));
-        assert_eq!(CacheLocation::parse("type=registry,ref=app"), registry("app"));
-        assert_eq!(CacheLocation::parse("type=local,src=/c"), Ok(CacheLocation::Directory("/c".into(), None)));
-
-        let export = |text: &str| CacheTo::parse(text).unwrap().export_mode();
-        assert_eq!(export("type=inline"), BuildCacheExport::None);
-        assert_eq!(export("type=registry,ref=a,image-manifest=true"), BuildCacheExport::Target);
-        assert_eq!(export("type=local,dest=/c,mode=max"), BuildCacheExport::All);
+        let from = ["a,r:5000/b", "type=gha", "", "type=registry,ref=c", "type=inline", "type=local,src=/c"];
+        let to = ["type=inline", "type=registry,ref=a,image-manifest=true", "type=s3", "type=local,dest=/c,mode=max"];
+        let (from, to) = parse_caches(&from.map(String::from), &to.map(String::from)).unwrap();
+        assert_eq!(from.iter().map(ToString::to_string).collect::<Vec<_>>(), ["a", "r:5000/b", "c", "/c"]);
+        let modes: Vec<_> = to.iter().map(CacheTo::export_mode).collect();
+        assert_eq!(modes, [BuildCacheExport::Target, BuildCacheExport::All]);
 
         for (bad, part) in [
-            ("type=gha", "registry, local or inline"),
+            ("ref=a", "type=TYPE is required"),
             ("type=registry", "needs ref"),
-            ("type=local,dest=/c", "unknown option dest=/c"),
-            ("type=inline", "is in an image"),
-            ("type=local,src=/c,mode=all", "mode=all"),
+            ("type=local,src=/c", "needs dest"),
             ("A B", "invalid reference"),
         ] {
-            let error = CacheLocation::parse(bad).unwrap_err().to_string();
+            let error = parse_caches(&[], &[bad.into()]).unwrap_err().to_string();
             assert!(error.contains(part), "{bad}: {error}");
         }
     }

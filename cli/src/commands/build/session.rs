@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use api::image::build_output::Output as BuildEvent;
-use api::image::{BuildDone, BuildStart, Credentials};
-use builder::client::{self, BuildContext, Fetcher, Keyring, LazyContext, Resources, Session};
+use api::image::{BuildCacheExport, BuildDone, BuildStart, Credentials};
+use builder::client::{self, BuildContext, BuildStream, Fetcher, Keyring, LazyContext, Resources, Session};
 use oci::Reference;
 use sys::git::Access;
 
-use super::output::{Output, Sink};
+use super::output::{Export, Sink};
 use super::progress::BuildProgress;
 use super::remote_cache::{self, CacheLocation, CacheTo};
 use super::ssh_agent::SshAgent;
@@ -32,8 +32,8 @@ pub struct BuildJob {
     pub cache_from: Vec<CacheLocation>,
     /// The destinations to export the cache to.
     pub cache_to: Vec<CacheTo>,
-    /// The destination of the build result.
-    pub output: Output,
+    /// The destinations of the build result.
+    pub exports: Vec<Export>,
     /// Whether to suppress progress output for cache exports.
     pub quiet: bool,
 }
@@ -41,41 +41,69 @@ pub struct BuildJob {
 /// Runs a build on the daemon and serves the daemon's requests until the build finishes. The user's proxy settings are
 /// added as default build arguments.
 pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildProgress) -> Result<BuildDone> {
-    let BuildJob { mut start, contexts, layouts, agents, cache_from: caches, cache_to, output, quiet } = job;
+    let BuildJob { mut start, contexts, layouts, agents, cache_from: caches, cache_to, exports, quiet } = job;
     for (name, value) in client.proxies() {
         start.args.entry(name).or_insert(value);
     }
 
-    (start.export, start.push) = (output.export_format().into(), output.is_pushed());
     start.cache_from = caches.iter().map(ToString::to_string).collect();
     start.cache_to = cache_to.iter().map(|to| to.export_mode().into()).max().unwrap_or_default();
     let resources = Resources {
         contexts: contexts.into_iter().map(|(name, files)| (name, Box::new(files) as Box<dyn LazyContext>)).collect(),
         images: caches.into_iter().chain(layouts).map(CacheLocation::into_source).collect(),
         keyring: Box::new(UserKeyring { agents }),
-        fetcher: Fetcher { access: git_access(&start), ..Fetcher::for_user(warn) },
+        fetcher: Fetcher { access: git_access(&start), ..Fetcher::for_user(warn).with_secrets(start.secrets.clone()) },
     };
 
     let session = Session::new(client, resources).await?;
-    let mut sink = Sink::open(&output)?;
-    let mut events = session.start(client, start).await?;
+    let sinks = exports.iter().map(|export| Sink::open(&export.output)).collect::<Result<Vec<_>>>()?;
+    let mut result: Option<BuildDone> = None;
+    for (Export { output, options }, sink) in exports.into_iter().zip(sinks) {
+        let is_pushed = options.push;
+        let mut run = BuildStart { export: output.export_format().into(), ..start.clone() };
+        options.apply(&mut run);
+
+        let (done, cache) = receive(session.start(client, run).await?, sink, progress, result.is_some()).await?;
+        if let Some(id) = cache {
+            remote_cache::export_all(client, &id, &cache_to, quiet).await?;
+        }
+        // Scripts need the digest in the registry, if there is one.
+        result = result.filter(|earlier| earlier.id.is_some() && !is_pushed).or(Some(done));
+
+        // The builder has one output per run. Further runs find every step in the cache.
+        start.no_cache = false;
+        start.no_cache_filter.clear();
+        start.pull = false;
+        start.set_cache_to(BuildCacheExport::None);
+    }
+    Ok(result.unwrap_or_default())
+}
+
+/// Follows one run, and returns its result and the ID of its cache image. A repeated run shows only its export.
+async fn receive(
+    mut events: BuildStream,
+    mut sink: Sink,
+    progress: &mut BuildProgress,
+    is_repeat: bool,
+) -> Result<(BuildDone, Option<String>)> {
+    let mut is_shown = !is_repeat;
     let mut done = None;
     let mut cache = None;
     while let Some(event) = events.next_event().await.map_err(|error| report_failure(error, progress))? {
+        is_shown |= matches!(&event, BuildEvent::Step(step) if step.name.starts_with("exporting"));
         match event {
             BuildEvent::Export(bytes) => sink.write(bytes).await?,
             BuildEvent::Done(last) => done = Some(last),
             BuildEvent::Cache(id) => cache = Some(id),
-            event => progress.handle_event(&event),
+            event if is_shown => progress.handle_event(&event),
+            _ => {}
         }
     }
 
     progress.finish();
     sink.finish().await?;
-    if let Some(id) = cache {
-        remote_cache::export_all(client, &id, &cache_to, quiet).await?;
-    }
-    done.ok_or_else(|| Error::Protocol("the daemon closed the build stream without a result".into()))
+    let done = done.ok_or_else(|| Error::Protocol("the daemon closed the build stream without a result".into()))?;
+    Ok((done, cache))
 }
 
 /// Ends the progress, prints the output and the Dockerfile lines of a failed step, and returns the rest of the error.
@@ -95,11 +123,10 @@ fn report_failure(error: client::Error, progress: &mut BuildProgress) -> Error {
 
 /// Returns which of the user's git credentials `ADD` may use.
 ///
-/// As with BuildKit, the user must opt in, with `--ssh` or a `GIT_AUTH_*` secret. Otherwise a hostile Dockerfile could
-/// copy any of the user's private repositories and exfiltrate it in a `RUN`.
+/// As with BuildKit, the user must opt in with `--ssh`, and HTTP gets only the `GIT_AUTH_*` secrets. Otherwise a
+/// hostile Dockerfile could copy any of the user's private repositories and exfiltrate it in a `RUN`.
 fn git_access(start: &BuildStart) -> Access {
-    let is_git_secret = |id: &String| id.starts_with("GIT_AUTH_TOKEN") || id.starts_with("GIT_AUTH_HEADER");
-    Access { ssh: !start.ssh.is_empty(), http: start.secrets.keys().any(is_git_secret) }
+    Access { ssh: !start.ssh.is_empty(), http: false }
 }
 
 /// The user's registry logins and SSH agents.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::image::{BuildDone, BuildStart};
-use builder::client::{BuildSources, Dockerfile, keeps_git_dir};
+use builder::client::{BuildSources, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
 use compose::build::{BuildOptions, ordered_builds};
@@ -13,11 +13,12 @@ use compose_spec::BuildConfig;
 use super::project::{LoadMode, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::build::{
-    BuildJob, BuildProgress, CacheLocation, CacheTo, NamedContexts, Output, ProgressMode, SshAgent, execute,
-    report_check, resolve_sources, source_date_epoch,
+    BuildJob, BuildProgress, Export, NamedContexts, ProgressMode, SshAgent, execute, parse_caches, report_check,
+    resolve_sources, source_date_epoch,
 };
 use crate::error::{Error, Result};
 use crate::opts::flags;
+use crate::output::options::warn;
 use crate::output::{dry_run, progress};
 
 /// Arguments of `orca compose build`.
@@ -160,16 +161,18 @@ fn build_job(
     build: &BuildConfig,
     overrides: &BuildOverrides,
 ) -> Result<BuildJob> {
-    let invalid = |key: &str, reason: String| Error::Compose(format!("services.{service}.build.{key}: {reason}"));
+    let invalid = |error: Error| Error::Compose(format!("services.{service}.build: {error}"));
+    let (cache_from, cache_to) = parse_caches(&build.cache_from, &build.cache_to).map_err(invalid)?;
     let request = compose::build::request(loaded, service, build, &overrides.request)?;
+    let fetcher = Fetcher::for_user(warn).with_secrets(request.secrets.clone());
 
     let inline = build.dockerfile_inline.clone().map(String::into_bytes);
     let inline = inline.map(|text| Dockerfile { name: "dockerfile_inline".into(), text, path: None });
     let BuildSources { dockerfile, context, no_context_reason } =
-        resolve_sources(&build.context, &build.dockerfile, inline, keeps_git_dir(&request.args))?;
+        resolve_sources(&build.context, &build.dockerfile, inline, keeps_git_dir(&request.args), &fetcher)?;
     let contexts = build.contexts.iter().map(|(name, source)| (name.as_str(), source.as_str()));
     let NamedContexts { sources: contexts, files: mut trees, layouts } =
-        NamedContexts::read(contexts, build.cache_from.len())?;
+        NamedContexts::read(contexts, cache_from.len(), &fetcher)?;
     trees.extend(context.map(|context| (String::new(), context)));
 
     let agents =
@@ -185,14 +188,8 @@ fn build_job(
         ..request
     };
 
-    let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
-    let cache_from = cache_from.map_err(|error| invalid("cache_from", error.to_string()))?;
-    let cache_to = build.cache_to.iter().map(|text| CacheTo::parse(text)).collect::<Result<_, _>>();
-    let cache_to = cache_to.map_err(|error| invalid("cache_to", error.to_string()))?;
-
     // As in Compose, an image is pushed only if the service has an explicit `image` name.
     let is_named = loaded.project.services().any(|candidate| candidate.name == service && candidate.image().is_some());
-    let output = if overrides.push && is_named { Output::Pushed(None) } else { Output::Image };
     Ok(BuildJob {
         start,
         contexts: trees,
@@ -200,7 +197,7 @@ fn build_job(
         agents,
         cache_from,
         cache_to,
-        output,
+        exports: vec![Export::image(overrides.push && is_named)],
         quiet: overrides.mode().is_quiet(),
     })
 }

@@ -4,7 +4,7 @@ use api::node::UpdateContainerRequest;
 use clap::Args;
 use docker_types::container::Resources;
 
-use crate::opts::{ValueError, flags};
+use crate::opts::flags;
 
 /// Limits on CPU, memory, processes and block IO
 #[derive(Debug, Default, PartialEq, Eq, Args)]
@@ -16,7 +16,7 @@ pub struct LimitArgs {
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     memory_reservation: Option<u64>,
     /// Swap limit equal to memory plus swap (-1 for unlimited swap)
-    #[arg(long, value_name = "BYTES", value_parser = memory_swap, allow_hyphen_values = true)]
+    #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap, allow_hyphen_values = true)]
     memory_swap: Option<i64>,
     /// Number of CPUs
     #[arg(long, value_name = "NUMBER", value_parser = flags::nano_cpus)]
@@ -84,9 +84,4 @@ impl LimitArgs {
         limits.memory_swap = limits.memory_swap.or(self.memory_swap);
         request.memory_reservation = request.memory_reservation.or(self.memory_reservation);
     }
-}
-
-/// Parses a `--memory-swap` value: a size such as `512m`, or -1 for unlimited.
-fn memory_swap(text: &str) -> Result<i64, ValueError> {
-    if text == "-1" { Ok(-1) } else { Ok(i64::try_from(flags::bytes(text)?).unwrap_or(i64::MAX)) }
 }

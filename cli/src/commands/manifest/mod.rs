@@ -3,6 +3,7 @@
 
 mod annotate;
 mod create;
+pub mod imagetools;
 mod inspect;
 mod list;
 mod push;

@@ -164,6 +164,10 @@ fn git_sources_get_no_host_files_or_credentials() {
     node.file("token", "token");
     build(node, &private, &["--secret", "id=GIT_AUTH_TOKEN,src=token"]).unwrap_err();
     assert!(got_credentials(), "the credentials are used once the caller offers them");
+    for request in server.requests().iter() {
+        // This is `x-access-token:token`, not the user's own login.
+        assert!(request.header("authorization").is_none_or(|header| header == "basic eC1hY2Nlc3MtdG9rZW46dG9rZW4="));
+    }
 
     // `build` checks that the password does not appear in the progress output or in errors.
     for (path, succeeds) in [("file", true), ("missing", false), ("private.git", false)] {

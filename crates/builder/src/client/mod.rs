@@ -4,6 +4,7 @@
 //! - `context`: context files from a directory or an archive
 //! - `remote`: repositories and URLs, which a [`Fetcher`] downloads
 //! - `images`: external build caches and OCI layouts
+//! - `outputs`: the options of outputs and external caches
 //! - `session`: starts a build and serves the builder's requests
 
 mod context;
@@ -11,6 +12,7 @@ mod error;
 mod fetcher;
 mod images;
 mod input;
+mod outputs;
 mod progress;
 mod registries;
 mod remote;
@@ -21,6 +23,7 @@ pub use error::{Error, Result};
 pub use fetcher::{ConfinedFetch, Fetcher};
 pub use images::{BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
 pub use input::{BuildSources, DOCKERFILE, Dockerfile, archive_ignore_rules, keeps_git_dir, lowercase_fallback};
+pub use outputs::{OutputOptions, cache_warning, flag};
 pub use progress::layer_status;
 pub use registries::registry_dialer;
 pub use remote::Remote;

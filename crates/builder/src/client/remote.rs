@@ -61,8 +61,15 @@ impl Remote {
     /// version that the server reports, if any.
     pub fn pin(&mut self, fetcher: &Fetcher) -> Result<Option<String>> {
         match self {
-            Remote::Repository(repository) => Ok(Some(repository.pin(fetcher.warn)?)),
-            Remote::File(url) => fetcher.run(async { Ok(fetcher.registries(Vec::new()).web_file(url).await?.version) }),
+            Remote::Repository(repository) => {
+                *repository = fetcher.authorize(repository)?;
+                Ok(Some(repository.pin(fetcher.warn)?))
+            }
+            Remote::File(url) => {
+                let header = fetcher.authorization(url)?;
+                fetcher
+                    .run(async { Ok(fetcher.registries(Vec::new()).web_file(url, header.as_deref()).await?.version) })
+            }
         }
     }
 
@@ -83,14 +90,17 @@ impl Remote {
     pub fn fetch(&self, keep_git_dir: bool, fetcher: &Fetcher) -> Result<BuildContext> {
         match self {
             Remote::Repository(repository) => {
-                let checkout = Checkout::new(repository, keep_git_dir, fetcher)?;
+                let checkout = Checkout::new(&fetcher.authorize(repository)?, keep_git_dir, fetcher)?;
                 let root = checkout.root.join(repository.subpath());
                 repository.check_contained(&checkout.root, &root)?;
                 BuildContext::snapshot(&root, &fetcher.temp_dir)
             }
             Remote::File(url) => {
                 let spool = spool(&fetcher.temp_dir)?;
-                let file = fetcher.run(async { Ok(fetcher.registries(Vec::new()).download(url, &spool).await?) })?;
+                let header = fetcher.authorization(url)?;
+                let file = fetcher.run(async {
+                    Ok(fetcher.registries(Vec::new()).download(url, header.as_deref(), &spool).await?)
+                })?;
                 let size = spool.metadata().map_err(Error::file("read", "the download"))?.len();
 
                 // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.

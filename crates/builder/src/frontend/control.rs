@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use api::image::{BuildCacheEntry, ListBuildCacheRequest};
+use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
 use docker_types::convert::build_cache_kind;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use super::{gateway, llb, prune, upgrade};
 use crate::cache::Filter;
 
 /// The release of BuildKit in Docker 27, whose API version Orca has.
-const BUILDKIT_VERSION: &str = "v0.17.0+orca";
+pub const BUILDKIT_VERSION: &str = "v0.17.0+orca";
 /// The architectures for which the worker looks for an emulator.
 const ARCHITECTURES: [&str; 7] = ["amd64", "arm64", "arm", "386", "ppc64le", "riscv64", "s390x"];
 
@@ -79,9 +79,13 @@ impl Control for Frontend {
 
     async fn prune(&self, request: Request<PruneRequest>) -> Result<Response<Self::PruneStream>, Status> {
         let request = request.into_inner();
-        let filters = prune::from_buildkit(&request.filters, request.unused_nanos)?;
-        let keep = prune::bytes_to_keep(request.reserved_bytes, request.max_used_bytes, request.min_free_bytes)?;
-        let pruned = client::images::prune_build_cache(&self.engine, filters, keep).await?;
+        let request = PruneBuildCacheRequest {
+            filters: prune::from_buildkit(&request.filters, request.unused_nanos)?,
+            keep: (request.reserved_bytes > 0).then_some(request.reserved_bytes),
+            max_used: request.max_used_bytes,
+            min_free: request.min_free_bytes,
+        };
+        let pruned = client::images::prune_build_cache(&self.engine, request).await?;
         Ok(Response::new(stream::iter(pruned).map(usage_record).map(Ok).boxed()))
     }
 }

@@ -1,5 +1,7 @@
 //! The outputs of a build: BuildKit's exporters and cache exporters.
 
+use std::collections::BTreeSet;
+
 use api::client::Connection;
 use api::image::build_output::Output;
 use api::image::progress::Event;
@@ -10,43 +12,24 @@ use oci::Reference;
 use tokio::sync::mpsc;
 
 use super::job::{Built, Job, Run};
-use super::options::{flag, list, text, unsupported};
+use super::options::{attestation_warning, text, unsupported};
 use super::proto::{Attrs, Backend, SolveRequest};
 use super::session::ArchiveImage;
 use super::status::{OWN_STEP, Progress};
 use super::transfer::{blocking, chunks, receive_archive};
-use crate::client::{Error, Keyring, Result, remove_cache_image, with_tag};
+use crate::client::{Error, Keyring, OutputOptions, Result, cache_warning, flag, remove_cache_image, with_tag};
 
 /// The key of the image's ID in the metadata of a build.
 pub const IMAGE_ID: &str = "containerimage.config.digest";
 /// The key of the image's comma-separated names in the metadata of a build.
 pub const IMAGE_NAMES: &str = "image.name";
 
-/// The options that Orca or the client implements, or that describe what Orca always does.
-const KNOWN_OPTIONS: [&str; 15] = [
-    "name",
-    "push",
-    "tar",
-    "dest",
-    "ref",
-    "tag",
-    "mode",
-    "reset",
-    "ignore-error",
-    "load",
-    "unpack",
-    "oci-mediatypes",
-    "image-manifest",
-    "prefer-image-digest",
-    "rewrite-timestamp",
-];
-
 /// The validated outputs of a build.
 pub struct Outputs {
     /// Never empty.
     exporters: Vec<Exporter>,
     caches: Vec<Cache>,
-    warnings: Vec<String>,
+    warnings: BTreeSet<String>,
 }
 
 struct Exporter {
@@ -78,15 +61,17 @@ impl Outputs {
     pub fn parse(request: &SolveRequest) -> Result<Outputs> {
         let single = [Backend { kind: request.exporter.clone(), attrs: request.exporter_attrs.clone() }];
         let exporters = if request.exporters.is_empty() { &single[..] } else { &request.exporters[..] };
-        // Every image has an inline cache.
-        let caches = request.caches.iter().flat_map(|caches| &caches.exports).filter(|cache| cache.kind != "inline");
-        let options = exporters.iter().chain(caches.clone()).flat_map(|backend| backend.attrs.keys());
-        let unknown = options.filter(|key| !KNOWN_OPTIONS.contains(&key.as_str()));
-        Ok(Outputs {
-            warnings: unknown.map(|key| format!("the output option {key} has no effect in Orca")).collect(),
-            exporters: exporters.iter().map(Exporter::parse).collect::<Result<_>>()?,
-            caches: caches.map(Cache::parse).collect::<Result<_>>()?,
-        })
+        let exporters = exporters.iter().map(Exporter::parse).collect::<Result<Vec<_>>>()?;
+        let caches = request.caches.iter().flat_map(|caches| &caches.exports);
+        // buildx adds the digest to a local import.
+        let imports = request.caches.iter().flat_map(|caches| &caches.imports).filter(|cache| cache.kind != "local");
+
+        let mut warnings = BTreeSet::from_iter(attestation_warning(&request.attrs));
+        warnings.extend(exporters.iter().filter_map(|exporter| exporter.run.options.warning.clone()));
+        warnings.extend(caches.clone().chain(imports).filter_map(|cache| cache_warning(&cache.kind, &cache.attrs)));
+
+        let caches = caches.filter_map(|cache| Cache::parse(cache).transpose()).collect::<Result<_>>()?;
+        Ok(Outputs { exporters, caches, warnings })
     }
 
     /// Runs `job` and writes every output. Returns the metadata that BuildKit's exporters would return.
@@ -99,7 +84,7 @@ impl Outputs {
         let mut metadata = Attrs::new();
         for (number, mut exporter) in self.exporters.into_iter().enumerate() {
             (exporter.run.cache_to, exporter.run.is_repeat) = (cache_to.take().unwrap_or_default(), number > 0);
-            let is_local = exporter.run.export == BuildExport::Image && !exporter.run.push;
+            let is_local = exporter.run.export == BuildExport::Image && !exporter.run.options.push;
             let Built { done, cache } = Box::pin(exporter.write(number, job, progress, &mut metadata)).await?;
             describe_image(done, is_local, &mut metadata);
             if let Some(id) = cache {
@@ -139,15 +124,7 @@ impl Exporter {
                 return Err(unsupported(format!("the exporter {other:?}"), "use image, local, tar, oci or docker"));
             }
         };
-        if flag(attrs, "push-by-digest")? == Some(true) {
-            return Err(unsupported("push-by-digest", "push a tag"));
-        }
-
-        let tags = list(attrs, "name", |name| name.parse::<Reference>().map(|_| name.to_owned()))?;
-        Ok(Exporter {
-            run: Run { export, tags, push: flag(attrs, "push")? == Some(true), ..Run::default() },
-            destination,
-        })
+        Ok(Exporter { run: Run { export, options: OutputOptions::parse(attrs)?, ..Run::default() }, destination })
     }
 
     async fn write(self, number: usize, job: &Job, progress: &Progress, metadata: &mut Attrs) -> Result<Built> {
@@ -175,15 +152,16 @@ impl Exporter {
 }
 
 impl Cache {
-    fn parse(Backend { kind, attrs }: &Backend) -> Result<Cache> {
+    fn parse(Backend { kind, attrs }: &Backend) -> Result<Option<Cache>> {
         let attr = |key| text(attrs, key).unwrap_or_default();
         let destination = match kind.as_str() {
             "registry" => CacheDestination::Registry(attr("ref").parse::<Reference>()?.with_default_tag()),
             "local" => CacheDestination::Layout(format!("local:{}", attr("dest"))),
-            other => return Err(unsupported(format!("the cache type {other:?}"), "use registry, local or inline")),
+            // Every image has an inline cache, and other types cause a warning.
+            _ => return Ok(None),
         };
         let mode = if attr("mode") == "max" { BuildCacheExport::All } else { BuildCacheExport::Target };
-        Ok(Cache { destination, mode, ignores_errors: flag(attrs, "ignore-error")? == Some(true) })
+        Ok(Some(Cache { destination, mode, ignores_errors: flag(attrs, "ignore-error")? == Some(true) }))
     }
 }
 

@@ -34,7 +34,7 @@ const GATEWAY_CAPABILITIES: &str = "solve.base return returnmap proto.refarray r
 /// The features that buildx checks for, and those that the graphs in [`llb`] use.
 const LLB_CAPABILITIES: &str = "exporter.multiple gc.freespacefilter constraints platform meta.description file.base \
     source.http source.git source.git.fullurl source.git.keepgitdir source.git.subdir source.git.httpauth \
-    source.git.knownsshhosts source.git.mountsshsock";
+    source.git.knownsshhosts source.git.mountsshsock exporter.image.attestations";
 
 #[tonic::async_trait]
 impl LlbBridge for Frontend {
@@ -166,9 +166,10 @@ async fn solve_source(frontend: &Frontend, solve: Arc<Solve>, definition: Defini
     let input = llb::parse(&definition)?;
     let id = Digest::sha256(&definition.encode_to_vec()).hex();
     let reference = Some(Reference { id: id.clone(), definition: Some(definition) });
+    let client = frontend.client(&solve.request.session, &solve.fetcher).await?;
     let _permit = frontend.wait_for_turn().await;
     blocking(move || {
-        let files = fetch(input, &solve.fetcher)?;
+        let files = fetch(input, &client.fetcher)?;
         *solve.source.lock() = Some((id, files));
         Ok(Outcome { reference, metadata: Attrs::new() })
     })

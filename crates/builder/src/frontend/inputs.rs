@@ -98,9 +98,8 @@ impl Loader<'_> {
         let (name, source) = match cache.kind.as_str() {
             "registry" => (attr("ref"), ImageSource::Registry(attr("ref").parse()?)),
             "local" => (attr("src"), self.sources.layout(format!("local:{}", attr("src")), attr("digest"))?),
-            // An inline cache is imported from its image. BuildKit ignores this type too.
-            "inline" => return Ok(()),
-            other => return Err(unsupported(format!("the cache type {other:?}"), "use registry or local")),
+            // An inline cache is imported from its image, and other types cause a warning.
+            _ => return Ok(()),
         };
         self.start.cache_from.push(name.to_owned());
         self.images.push(source);

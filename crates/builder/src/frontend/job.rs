@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use super::session::{ArchiveImage, Client};
 use super::status::Progress;
 use super::transfer::blocking;
-use crate::client::{BuildContext, Error, Result, Session};
+use crate::client::{BuildContext, Error, OutputOptions, Result, Session};
 
 /// A build that can run several times. The builder has one output per run, so further outputs come from further runs,
 /// in which every step is cached.
@@ -25,8 +25,7 @@ pub struct Job {
 #[derive(Default)]
 pub struct Run {
     pub export: BuildExport,
-    pub tags: Vec<String>,
-    pub push: bool,
+    pub options: OutputOptions,
     pub cache_to: BuildCacheExport,
     /// Whether the job has run before. Only the export is then reported.
     pub is_repeat: bool,
@@ -42,9 +41,9 @@ pub struct Built {
 impl Job {
     /// Runs the build, and sends the archive that it exports, if any, to `output`.
     pub async fn run(&self, run: Run, progress: &Progress, output: Option<mpsc::Sender<Vec<u8>>>) -> Result<Built> {
-        let Run { export, tags, push, cache_to, is_repeat } = run;
-        let mut start =
-            BuildStart { export: export.into(), tags, push, cache_to: cache_to.into(), ..self.start.clone() };
+        let Run { export, options, cache_to, is_repeat } = run;
+        let mut start = BuildStart { export: export.into(), cache_to: cache_to.into(), ..self.start.clone() };
+        options.apply(&mut start);
         if is_repeat {
             (start.no_cache, start.no_cache_filter, start.pull) = (false, Vec::new(), false);
         }

@@ -23,16 +23,6 @@ pub fn text<'a>(attrs: &'a Attrs, key: &str) -> Option<&'a str> {
     attrs.get(key).map(String::as_str).filter(|value| !value.is_empty())
 }
 
-/// Parses a boolean as Go does. A key without a value is true.
-pub fn flag(attrs: &Attrs, key: &str) -> Result<Option<bool>> {
-    match attrs.get(key).map(|value| value.to_ascii_lowercase()).as_deref() {
-        None => Ok(None),
-        Some("" | "1" | "t" | "true") => Ok(Some(true)),
-        Some("0" | "f" | "false") => Ok(Some(false)),
-        Some(other) => Err(invalid(key, other, "expected true or false")),
-    }
-}
-
 /// Parses a comma-separated list.
 pub fn list<T, E: Display>(attrs: &Attrs, key: &str, parse: impl Fn(&str) -> Result<T, E>) -> Result<Vec<T>> {
     let items = text(attrs, key).into_iter().flat_map(|items| items.split(','));
@@ -96,11 +86,13 @@ fn check_supported(request: &SolveRequest) -> Result<()> {
     if let Some(call) = text(attrs, "requestid").filter(|call| *call != "frontend.lint") {
         return Err(unsupported(format!("the request {call}"), "use --call=build or --call=check"));
     }
+    Ok(())
+}
 
-    match with_prefix(attrs, "attest:").keys().next() {
-        Some(kind) => Err(unsupported(format!("the attestation {kind}"), "build without it")),
-        None => Ok(()),
-    }
+/// Returns a warning if the user has asked for attestations. buildx adds an `inline-only` one to every build.
+pub fn attestation_warning(attrs: &Attrs) -> Option<String> {
+    let is_wanted = |value: &String| !value.contains("inline-only=true") && !value.contains("disabled=true");
+    with_prefix(attrs, "attest:").values().any(is_wanted).then(|| "Orca does not generate attestations".to_owned())
 }
 
 /// Returns the container settings shared by all `RUN` instructions.

@@ -1,5 +1,6 @@
 //! `POST /build/prune`, and the conversion of Docker's and BuildKit's cache filters.
 
+use api::image::PruneBuildCacheRequest;
 use docker_api::http::{ApiError, Engine, Json, Query, Result};
 use jiff::tz::TimeZone;
 use model::{Timestamp, time_spec};
@@ -35,18 +36,15 @@ pub async fn prune(engine: Engine, query: Query) -> Result<Json<PruneReport>> {
 
     let bytes = |key| query.number::<u64>(key).map(Option::unwrap_or_default);
     let reserved = bytes("keep-storage")?.max(bytes("reserved-space")?);
-    let keep = bytes_to_keep(reserved, bytes("max-used-space")?, bytes("min-free-space")?)?;
-    let entries = client::images::prune_build_cache(&engine, filters, keep).await?;
+    let request = PruneBuildCacheRequest {
+        filters,
+        keep: (reserved > 0).then_some(reserved),
+        max_used: bytes("max-used-space")?,
+        min_free: bytes("min-free-space")?,
+    };
+    let entries = client::images::prune_build_cache(&engine, request).await?;
     let space_reclaimed = entries.iter().map(|entry| entry.size).sum();
     Ok(Json(PruneReport { caches_deleted: entries.into_iter().map(|entry| entry.id).collect(), space_reclaimed }))
-}
-
-/// Converts BuildKit's space limits, in which zero means not set.
-pub fn bytes_to_keep(reserved: u64, max_used: u64, min_free: u64) -> Result<Option<u64>, Status> {
-    if min_free > 0 {
-        return Err(Status::invalid_argument("min-free-space is not supported: use max-used-space"));
-    }
-    Ok(Some(reserved.max(max_used)).filter(|bytes| *bytes > 0))
 }
 
 /// Converts a filter in containerd's syntax, such as `id~=abc,type==regular`, and a minimum age.
@@ -57,6 +55,7 @@ pub fn from_buildkit(alternatives: &[String], unused_nanos: i64) -> Result<Vec<S
     let conditions = alternatives.iter().flat_map(|filter| filter.split(',')).filter(|text| !text.is_empty());
     let convert = |text: &str| match text.split_once("==").or_else(|| text.split_once("~=")) {
         Some((key, value)) => Ok(format!("{key}={value}")),
+        None if text.contains("!=") => Ok(text.to_owned()),
         None => Err(Status::invalid_argument(format!("invalid filter {text:?}: expected KEY=VALUE"))),
     };
     let age = (unused_nanos > 0).then(|| Ok(until(Timestamp((agent::clock::wall().0 - unused_nanos).max(0)))));
@@ -75,8 +74,7 @@ mod tests {
     fn buildkit_filters_are_converted_or_rejected() {
         assert_eq!(from_buildkit(&["id~=a,type==regular".into()], 0).unwrap(), ["id=a", "type=regular"]);
         assert!(from_buildkit(&[String::new()], 0).unwrap().is_empty());
-        for filter in ["type!=regular", "shared"] {
-            assert!(from_buildkit(&[filter.into()], 0).is_err(), "{filter}");
-        }
+        assert_eq!(from_buildkit(&["type!=regular".into()], 0).unwrap(), ["type!=regular"]);
+        assert!(from_buildkit(&["shared".into()], 0).is_err());
     }
 }

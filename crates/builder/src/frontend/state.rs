@@ -18,7 +18,7 @@ use super::proto::{Attrs, SolveRequest};
 use super::session::Client;
 use super::status::{Events, Progress};
 use super::table::Table;
-use crate::client::{BuildContext, ConfinedFetch, Fetcher};
+use crate::client::{BuildContext, ConfinedFetch, Fetcher, Keyring};
 use crate::layer::ContextLimits;
 
 /// The number of concurrent builds. Others wait, because each may occupy threads while its client is slow.
@@ -96,6 +96,7 @@ impl Frontend {
         let fetcher = Fetcher {
             temp_dir: self.engine.temp_dir().to_owned(),
             access: Access::NONE,
+            secrets: None,
             cancel: Some(cancel),
             warn: |warning| tracing::warn!(warning, "a build uses an insecure source"),
             confined: self.is_confined().then(|| ConfinedFetch {
@@ -112,6 +113,10 @@ impl Frontend {
             "" => None,
             id => Some(self.state.sessions.wait(self.engine.caller(), id).await?),
         };
-        Ok(Client { channel, fetcher: fetcher.clone(), logins: Default::default() })
+
+        let mut client = Client { channel, fetcher: fetcher.clone(), logins: Default::default() };
+        let keyring = client.clone();
+        client.fetcher.secrets = Some(Arc::new(move |id: &str| keyring.secret(id)));
+        Ok(client)
     }
 }

@@ -4,11 +4,12 @@ use std::io::Write;
 use std::sync::Arc;
 
 use agent::Node;
+use agent::images::is_cluster_image;
 use agent::offload::blocking;
 use api::image as wire;
 use image::Store;
 use model::event::EventType;
-use oci::manifest::{ImageConfig, Platform};
+use oci::manifest::{AnnotationLevel, Annotations, ImageConfig, Platform};
 use oci::{Digest, Reference};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -17,6 +18,17 @@ use wire::build_output::Output;
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
+
+/// Validates the settings of the output, so that a mistake is reported before any step runs.
+pub(super) fn check(start: &wire::BuildStart, names: &[Reference]) -> Result<()> {
+    Annotations::parse(&start.annotations)?;
+    match names.iter().find(|name| start.push_by_digest && (name.tag().is_some() || is_cluster_image(name))) {
+        Some(name) => Err(BuildError::invalid(format!(
+            "cannot push {name} by digest: name a repository outside registry.orca, without a tag"
+        ))),
+        None => Ok(()),
+    }
+}
 
 impl Builder {
     /// Exports the target stage of each platform.
@@ -32,6 +44,7 @@ impl Builder {
             wire::BuildExport::Archive => "exporting to an archive",
         };
 
+        self.warn_about_annotations(targets.len(), &names).await?;
         let step = self.client.start_step(title.to_owned()).await?;
         let exported = match self.start.export() {
             wire::BuildExport::Image => self.export_image(step, &targets, &names).await,
@@ -42,6 +55,20 @@ impl Builder {
         let error = exported.as_ref().err().map(|failure| failure.message.clone());
         self.client.finish_step(step, false, error).await?;
         self.client.send(Output::Done(exported?)).await
+    }
+
+    /// Warns if the output has no place for some annotations.
+    async fn warn_about_annotations(&self, platforms: usize, names: &[Reference]) -> Result<()> {
+        let annotations = Annotations::parse(&self.start.annotations)?;
+        let is_stored_only = !self.start.push || names.iter().any(is_cluster_image);
+        let text = if self.start.export() == wire::BuildExport::Image && is_stored_only && !annotations.is_empty() {
+            "nodes do not store annotations: use --push with an external registry, or -o type=oci"
+        } else if platforms == 1 && annotations.has(AnnotationLevel::Index) {
+            "index annotations are ignored: an image for one platform has no index"
+        } else {
+            return Ok(());
+        };
+        self.client.send(Output::Warning(format!("[Warning] {text}"))).await
     }
 
     fn final_config(&self, target: &StageState) -> ImageConfig {
@@ -58,9 +85,10 @@ impl Builder {
         names: &[Reference],
     ) -> Result<wire::BuildDone> {
         let Some((own, others)) = targets.split_first() else { return Ok(wire::BuildDone::default()) };
-        let local = self.local_names(names).await?;
+        let local = if self.start.push_by_digest { Vec::new() } else { self.local_names(names).await? };
         let (id, digest) = self.store_image(own, local.clone()).await?;
-        let shown: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let show = |name: &Reference| if self.start.push_by_digest { name.name() } else { name.to_string() };
+        let shown: Vec<String> = names.iter().map(show).collect();
         let familiar = shown.first().cloned().unwrap_or_else(|| id.to_string());
         self.node.events.record(EventType::Image, "build", id.to_string(), &[("name", familiar)]);
 
@@ -147,9 +175,10 @@ impl Builder {
         let shown = names.iter().map(ToString::to_string).collect();
         let store = self.store.clone();
         let sender = self.client.sender();
+        let annotations = Annotations::parse(&self.start.annotations)?;
         let saved = blocking("writing an archive", move || {
             let writer = export_writer(sender);
-            Ok(store.save_built(&images, &names, writer)?)
+            Ok(store.save_built(&images, &names, &annotations, writer)?)
         });
         let digest = Some(saved.await?.to_string());
         Ok(wire::BuildDone { id, digest, names: shown, ..wire::BuildDone::default() })
@@ -157,10 +186,11 @@ impl Builder {
 
     /// Sends the root filesystem to the client. With several platforms, each goes in a directory named after it.
     async fn export_files(&self, targets: &[Arc<StageState>]) -> Result<wire::BuildDone> {
+        let is_split = self.start.platform_split.unwrap_or(targets.len() > 1);
         let mut trees = Vec::new();
         for target in targets {
             let platform = target.config.platform().normalize().to_string().replace('/', "_");
-            trees.push((if targets.len() > 1 { platform } else { String::new() }, self.root(target).await?));
+            trees.push((if is_split { platform } else { String::new() }, self.root(target).await?));
         }
 
         let sender = self.client.sender();

@@ -346,7 +346,9 @@ impl BuildJob {
         self.service.access().check_push(&target, !images.is_empty()).await?;
 
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
-        self.forward_progress(step, self.service.push_built(request)?).await
+        let annotations = oci::manifest::Annotations::parse(&self.start.annotations)?;
+        let options = registry::PushOptions { annotations, by_digest: self.start.push_by_digest };
+        self.forward_progress(step, self.service.push_built(request, options)?).await
     }
 
     /// Forwards layer progress to the client. Returns the digest of the last completed image.

@@ -67,6 +67,7 @@ pub async fn build(
     };
     let names = start.tags.iter().map(|tag| tag.parse::<Reference>()).collect::<Result<Vec<_>, _>>();
     let names = names.map_err(Error::from)?;
+    export::check(&start, &names)?;
     let confinement = Confinement::new(images.access(), queues, &names)?;
 
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);

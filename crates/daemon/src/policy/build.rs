@@ -26,12 +26,12 @@ fn check(start: &BuildStart) -> Result<(), String> {
     let BuildStart {
         // These act only inside the build.
         dockerfile: _, name: _, target: _, args: _, labels: _, no_cache: _, no_cache_filter: _, source_date_epoch: _,
-        check: _, context_error: _, classic: _,
+        check: _, context_error: _, classic: _, platform_split: _,
         // The client supplies these.
         secrets: _, ssh: _, request_mounts: _,
         // The builder checks the image names that these read and write.
-        contexts: _, pull: _, push: _, export: _,
-        tags, platform, cache_from, cache_to, network, container, insecure, host_network, devices,
+        contexts: _, pull: _, push: _, push_by_digest: _, export: _,
+        tags, platform, cache_from, cache_to, network, container, insecure, host_network, devices, annotations,
     } = start;
 
     let rules = [
@@ -45,6 +45,7 @@ fn check(start: &BuildStart) -> Result<(), String> {
         // The client would read the cache by its ID, from an image without an owner.
         (*cache_to != i32::from(BuildCacheExport::None), "a --cache-to other than type=inline"),
         (tags.len() > 32, "more than 32 tags"),
+        (annotations.iter().map(String::len).sum::<usize>() > (64 << 10), "more than 64 KiB of annotations"),
         (cache_from.len() > 16, "more than 16 --cache-from sources"),
         (platform.as_ref().is_some_and(|list| list.split(',').count() > 16), "more than 16 platforms"),
     ];

@@ -237,10 +237,20 @@ impl Store {
         Ok(self.cache_entries()?.into_iter().filter(fits).map(|entry| entry.key).collect())
     }
 
+    fn disk(&self) -> Result<rustix::fs::StatVfs> {
+        rustix::fs::statvfs(&self.root).map_err(|error| Error::io("stat the filesystem of", self.root.display(), error))
+    }
+
+    /// Returns the size in bytes at which the cache leaves `free` bytes of its filesystem available.
+    pub fn cache_size_leaving(&self, free: u64) -> Result<u64> {
+        let disk = self.disk()?;
+        let used: u64 = self.cache_entries()?.iter().map(|entry| entry.size).sum();
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_add(used).saturating_sub(free))
+    }
+
     /// Evicts the least recently used records if the cache exceeds both 10% of the filesystem and 2 GiB.
     pub fn trim_cache(&self) -> Result<()> {
-        let disk = rustix::fs::statvfs(&self.root)
-            .map_err(|error| Error::io("stat the filesystem of", self.root.display(), error))?;
+        let disk = self.disk()?;
         let limit = (disk.f_blocks.saturating_mul(disk.f_frsize) / 10).max(CACHE_MIN);
         let kept = self.recent_cache(limit)?;
         if kept.len() < self.cache_records()?.len() {

@@ -172,7 +172,8 @@ fn with_name_annotations(entry: &Value, tags: &BTreeSet<String>) -> Vec<Value> {
     let named = |tag: &String| {
         let short = tag.rsplit(':').next().unwrap_or_default();
         let mut entry = entry.clone();
-        entry["annotations"] = json!({"io.containerd.image.name": tag, "org.opencontainers.image.ref.name": short});
+        entry["annotations"]["io.containerd.image.name"] = json!(tag);
+        entry["annotations"]["org.opencontainers.image.ref.name"] = json!(short);
         entry
     };
     tags.iter().map(named).collect()

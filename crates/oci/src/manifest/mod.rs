@@ -2,6 +2,7 @@
 //!
 //! Sources: the OCI image specification 1.1 and Docker's "Image Manifest Version 2, Schema 2".
 
+mod annotations;
 mod config;
 mod limits;
 mod platform;
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
+pub use annotations::{AnnotationLevel, Annotations};
 pub use config::{Healthcheck, History, ImageConfig, RootFs, RunConfig, Unit};
 pub use limits::PORT_LIMIT;
 pub use platform::Platform;

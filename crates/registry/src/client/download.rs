@@ -30,9 +30,10 @@ pub struct WebFile {
 
 impl Registries {
     /// Returns the metadata of the file at `url` without downloading its content.
-    pub async fn web_file(&self, url: &Url) -> Result<WebFile> {
+    pub async fn web_file(&self, url: &Url, authorization: Option<&str>) -> Result<WebFile> {
         let http = HttpClient::new(self.settings(), self.egress.clone());
-        with_retries(|| async { Ok(WebFile::from_headers(url, open(&http, url).await?.headers())) }).await
+        with_retries(|| async { Ok(WebFile::from_headers(url, open(&http, url, authorization).await?.headers())) })
+            .await
     }
 
     /// Downloads a blob from the repository of `remote` into the empty file `to`. The caller must verify the content.
@@ -45,14 +46,14 @@ impl Registries {
         fetch.await.map_err(|error| error.for_pull(&remote.reference))
     }
 
-    /// Downloads `url` into the empty file `to`.
+    /// Downloads `url` into the empty file `to`. The `authorization` header is sent only to the origin of `url`.
     ///
     /// # Errors
     /// Fails if the request fails, or with [`Error::Oci`] if the file exceeds the archive size limit.
-    pub async fn download(&self, url: &Url, to: &File) -> Result<WebFile> {
+    pub async fn download(&self, url: &Url, authorization: Option<&str>, to: &File) -> Result<WebFile> {
         let http = HttpClient::new(self.settings(), self.egress.clone());
         with_retries(|| async {
-            let response = open(&http, url).await?;
+            let response = open(&http, url, authorization).await?;
             let file = WebFile::from_headers(url, response.headers());
             save_body(&http, url, response, to).await?;
             Ok(file)
@@ -80,8 +81,13 @@ async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, m
     Ok(())
 }
 
-async fn open(http: &HttpClient, url: &Url) -> Result<Response<Incoming>> {
-    let response = http.get(&request(url)).await?;
+async fn open(http: &HttpClient, url: &Url, authorization: Option<&str>) -> Result<Response<Incoming>> {
+    let mut request = request(url);
+    if let Some(header) = authorization {
+        request.authorization = Some(header.to_owned());
+    }
+
+    let response = http.get(&request).await?;
     match response.status() {
         status @ StatusCode::PARTIAL_CONTENT => {
             Err(Error::Protocol { host: authority(url), reason: format!("unexpected status {status}") })

@@ -105,7 +105,7 @@ pub use proxy_rules::Proxies;
 #[cfg(target_os = "linux")]
 pub use pull::PullRequest;
 #[cfg(target_os = "linux")]
-pub use push::PushRequest;
+pub use push::{PushOptions, PushRequest};
 pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
 pub use web::{WebClient, WebError};
 

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use image::store::{Lease, ManifestNode, Store};
 use oci::Digest;
-use oci::manifest::{Descriptor, Index, Platform};
+use oci::manifest::{Annotations, Descriptor, Index, Platform};
 use oci::reference::Reference;
 use tokio::sync::mpsc;
 use url::Url;
@@ -47,6 +47,16 @@ pub struct PushRequest {
     pub images: Vec<Digest>,
     /// Credentials for the registry.
     pub credentials: Option<Credentials>,
+    pub options: PushOptions,
+}
+
+/// The parameters that only the push of a build's result has.
+#[derive(Clone, Debug, Default)]
+pub struct PushOptions {
+    /// The annotations of the pushed manifests and index. The local image does not get them.
+    pub annotations: Annotations,
+    /// Whether to leave the repository's tags unchanged.
+    pub by_digest: bool,
 }
 
 /// The context shared by the steps of a push.
@@ -56,6 +66,7 @@ struct Push<'a> {
     store: &'a Arc<Store>,
     reporter: &'a Reporter,
     reference: &'a Reference,
+    options: &'a PushOptions,
 }
 
 impl Registries {
@@ -64,7 +75,7 @@ impl Registries {
     /// # Errors
     /// The error message is meant for the user. If the push of a tag fails, that tag is left unchanged in the registry.
     pub async fn push(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
-        let PushRequest { reference, all_tags, platform, images, credentials } = request;
+        let PushRequest { reference, all_tags, platform, images, credentials, options } = request;
         if reference.digest().is_some() {
             let text = reference.familiar();
             let reason = "cannot push a digest reference: name a tag";
@@ -92,7 +103,7 @@ impl Registries {
 
         for tag in tags {
             let repository = Arc::clone(&repository);
-            let push = Push { registries: self, repository, store, reporter, reference: &reference };
+            let push = Push { registries: self, repository, store, reporter, reference: &reference, options: &options };
             let index_digest = if platform.is_none() { store.index_digest(&tag) } else { None };
             let pushed = match (images.as_slice(), index_digest) {
                 ([], None) => push.push_image(&tag, &tag).await,
@@ -123,7 +134,9 @@ impl Push<'_> {
         }
 
         let listed: Vec<Descriptor> = documents.iter().map(|document| document.descriptor.clone()).collect();
-        let index = Document::from_bytes(Index::write(&listed)?);
+        let mut index = Document::from_bytes(Index::write(&listed)?);
+        self.options.annotations.apply(&mut index.descriptor, &mut index.bytes)?;
+
         let id = images.first().copied().unwrap_or(index.descriptor.digest);
         documents.push(index);
         self.push_tag(tag, documents, id).await
@@ -155,7 +168,8 @@ impl Push<'_> {
             self.repository.put_manifest(&child.descriptor.digest.to_string(), child).await?;
         }
 
-        self.repository.put_manifest(name, root).await?;
+        let name = if self.options.by_digest { root.descriptor.digest.to_string() } else { name.to_owned() };
+        self.repository.put_manifest(&name, root).await?;
         Ok(root.clone())
     }
 
@@ -198,8 +212,9 @@ impl Push<'_> {
         let store = Arc::clone(self.store);
         let reference = tag.parse::<Reference>()?;
 
+        let is_local_tag = !self.options.by_digest && store.resolve(tag) == Some(id);
         // A deployer can push to the name of an admin's local tag, which the registry must not control afterwards.
-        if self.registries.egress.requester == Requester::Operator && store.resolve(tag) == Some(id) {
+        if self.registries.egress.requester == Requester::Operator && is_local_tag {
             blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
         }
 
@@ -219,7 +234,7 @@ impl Push<'_> {
             Ok(store.get_with_manifest(&text)?)
         };
 
-        let (image, descriptor, bytes) = blocking("compressing an image", compress).await?;
+        let (image, descriptor, mut bytes) = blocking("compressing an image", compress).await?;
         let blobs: Vec<Digest> = image.manifest.layers.iter().map(|layer| layer.digest).collect();
         let leased: Vec<Digest> = blobs.iter().copied().chain([image.id, descriptor.digest]).collect();
         let store = Arc::clone(self.store);
@@ -227,7 +242,9 @@ impl Push<'_> {
         // Lease the content so that it survives until the push is done, even if the image is removed meanwhile.
         let lease = blocking("acquiring a lease", move || Ok(store.lease(leased))).await?;
         self.push_blobs(&image.manifest.layers, Some(&image.manifest.config)).await?;
-        let descriptor = Descriptor { platform: Some(image.config.platform()), ..descriptor };
+
+        let mut descriptor = Descriptor { platform: Some(image.config.platform()), ..descriptor };
+        self.options.annotations.apply(&mut descriptor, &mut bytes)?;
         Ok((image.id, Document { bytes, descriptor }, lease))
     }
 

@@ -288,7 +288,7 @@ fn two_platform_archive(dir: &Path, platforms: [&Platform; 2]) -> (Vec<u8>, Dige
     });
 
     let mut archive = Vec::new();
-    let digest = store.save_built(&images, &["app:1".parse().unwrap()], &mut archive).unwrap();
+    let digest = store.save_built(&images, &["app:1".parse().unwrap()], &Default::default(), &mut archive).unwrap();
     (archive, digest)
 }
 
@@ -574,6 +574,7 @@ async fn copy_keeps_all_platforms_and_pull_keeps_one() {
     let reference: Reference = format!("{address}/app:1").parse().unwrap();
     first.tag("app:1", &reference, 8).unwrap();
     let push = PushRequest {
+        options: Default::default(),
         reference: reference.clone(),
         all_tags: false,
         platform: None,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use oci::Digest;
-use oci::manifest::{Descriptor, Index, MEDIA_INDEX, MEDIA_MANIFEST, to_json};
+use oci::manifest::{Annotations, Descriptor, Index, MEDIA_INDEX, MEDIA_MANIFEST, Platform, to_json};
 use oci::reference::Reference;
 use serde_json::json;
 
@@ -18,43 +18,49 @@ impl Store {
     ///
     /// With several images, one per platform, the result is the digest of their index. Readers without index support
     /// see only the first image. The caller must hold leases on the layers.
-    pub fn save_built(&self, images: &[Image], names: &[Reference], writer: impl Write) -> Result<Digest> {
+    pub fn save_built(
+        &self,
+        images: &[Image],
+        names: &[Reference],
+        annotations: &Annotations,
+        writer: impl Write,
+    ) -> Result<Digest> {
         let tags: BTreeSet<String> = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
         let mut blobs = BTreeMap::new();
         let mut saved = Vec::new();
         let mut leases = Vec::new();
-        let mut add_blob = |media_type: &str, bytes: &[u8]| {
-            let descriptor = Descriptor::new(media_type, Digest::sha256(bytes), bytes.len() as u64);
+        let mut add_blob = |media_type: &str, platform: Option<Platform>, mut bytes: Vec<u8>| {
+            let mut descriptor = Descriptor::new(media_type, Digest::sha256(&bytes), bytes.len() as u64);
+            descriptor.platform = platform;
+            if descriptor.is_manifest() || descriptor.is_index() {
+                annotations.apply(&mut descriptor, &mut bytes)?;
+            }
+
             leases.push(self.lease([descriptor.digest]));
             blobs.insert(descriptor.digest, descriptor.size);
-            self.content.put(bytes)?;
+            self.content.put(&bytes)?;
             Ok::<_, Error>(descriptor)
         };
 
         for image in images {
-            add_blob(&image.manifest.config.media_type, &to_json("image config", &image.config)?)?;
-            let manifest = add_blob(MEDIA_MANIFEST, &to_json("image manifest", &image.manifest)?)?;
+            add_blob(&image.manifest.config.media_type, None, to_json("image config", &image.config)?)?;
+            let platform = Some(image.config.platform());
+            let manifest = add_blob(MEDIA_MANIFEST, platform, to_json("image manifest", &image.manifest)?)?;
             saved.push(ImageToSave { image: image.clone(), manifest, tags: tags.clone() });
         }
 
-        let platform = |saved: &ImageToSave| Descriptor {
-            platform: Some(saved.image.config.platform()),
-            ..saved.manifest.clone()
+        let manifests: Vec<Descriptor> = saved.iter().map(|saved| saved.manifest.clone()).collect();
+        let root = match manifests.as_slice() {
+            [single] => single.clone(),
+            several => add_blob(MEDIA_INDEX, None, Index::write(several)?)?,
         };
-        let (digest, entries) = match saved.as_slice() {
-            [single] => (single.manifest.digest, single.index_entries()),
-            several => {
-                let index = add_blob(MEDIA_INDEX, &Index::write(&several.iter().map(platform).collect::<Vec<_>>())?)?;
-                let entry = json!({"mediaType": MEDIA_INDEX, "digest": index.digest, "size": index.size});
-                (index.digest, with_name_annotations(&entry, &tags))
-            }
-        };
+        let entries = with_name_annotations(&json!(root), &tags);
 
         blobs.extend(images.iter().flat_map(|image| &image.manifest.layers).map(|layer| (layer.digest, layer.size)));
         let docker = saved.first().map(ImageToSave::docker_entry).into_iter().collect();
         let written = self.write_archive(&mut tar::Builder::new(writer), entries, docker, &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))?;
-        Ok(digest)
+        Ok(root.digest)
     }
 }
 
@@ -62,7 +68,7 @@ impl Store {
 mod tests {
     use std::sync::Arc;
 
-    use oci::manifest::{ImageConfig, Platform};
+    use oci::manifest::ImageConfig;
 
     use super::*;
 
@@ -84,7 +90,7 @@ mod tests {
 
         let names = ["app:1".parse().unwrap()];
         let mut archive = Vec::new();
-        let digest = store.save_built(&images, &names, &mut archive).unwrap();
+        let digest = store.save_built(&images, &names, &Annotations::default(), &mut archive).unwrap();
         let index = Index::parse("the index", &store.document(&digest).unwrap()).unwrap();
         assert_eq!(index.manifests.len(), 2);
         assert_eq!(store.list().unwrap(), [], "saving must not add images to the store");

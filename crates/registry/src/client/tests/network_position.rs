@@ -63,7 +63,7 @@ async fn deployer_reaches_no_form_of_an_internal_address() {
     ] {
         for host in hosts.split(' ') {
             let url = Url::parse(&format!("http://{host}:1/")).unwrap();
-            assert_refused(deployer(&[]).web_file(&url).await, expected);
+            assert_refused(deployer(&[]).web_file(&url, None).await, expected);
         }
     }
 }

@@ -91,6 +91,7 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
     let from = store(&dir.path().join("a"), &name.to_string());
     let all = registries();
     let push = PushRequest {
+        options: Default::default(),
         reference: name.clone(),
         all_tags: false,
         platform: None,
@@ -147,7 +148,14 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
     // If the source repository no longer has a blob, the push reuses the upload session that the failed mount started.
     let reference: Reference = format!("{address}/team/again:1").parse().unwrap();
     from.tag(&name.to_string(), &reference, 2).unwrap();
-    let push = PushRequest { reference, all_tags: false, platform: None, images: Vec::new(), credentials: None };
+    let push = PushRequest {
+        options: Default::default(),
+        reference,
+        all_tags: false,
+        platform: None,
+        images: Vec::new(),
+        credentials: None,
+    };
     all.push(&from, push, &reporter()).await.unwrap();
     assert!(registry.content.list().unwrap().len() == 3);
     assert!(!registry.uploads.is_any_open());

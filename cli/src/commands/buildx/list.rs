@@ -1,0 +1,48 @@
+//! `orca buildx ls`.
+
+use clap::Args;
+use serde_json::json;
+use template::Value;
+
+use super::builders;
+use crate::client::{Client, DaemonTarget};
+use crate::error::Result;
+use crate::output::format::{self, Format, Listing};
+use crate::output::table::Table;
+
+/// Arguments of `orca buildx ls`.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Format the output: table, json or a Go template
+    #[arg(long, default_value = "table", value_parser = format::parse)]
+    format: Format,
+}
+
+/// Lists the builders, which are inactive if the daemon is unreachable.
+pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
+    let platform = oci::manifest::Platform::host().to_string();
+    let status = if Client::connect(host).await.is_ok() { "running" } else { "inactive" };
+    let current = builders::current(host);
+
+    let mut table = Table::new(&["NAME/NODE", "DRIVER/ENDPOINT", "STATUS", "PLATFORMS"]);
+    let mut rows = Vec::new();
+    for name in builders::names(host) {
+        let mark = if name == current { "*" } else { "" };
+        table.row([format!("{name}{mark}"), "orca".to_owned(), String::new(), String::new()]);
+        table.row([format!(" \\_ {name}"), host.address.clone(), status.to_owned(), platform.clone()]);
+        rows.push(Value::from(&json!({
+            "Name": name,
+            "Current": name == current,
+            "Driver": "orca",
+            "DriverEndpoint": "orca",
+            "Status": status,
+            "Platforms": platform,
+            "Nodes": [{"Name": name, "Endpoint": host.address, "Status": status, "Platforms": [platform]}],
+        })));
+    }
+
+    match &args.format {
+        Format::Table => format::write(&table.render()),
+        other => Listing { kind: "*commands.lsContext", ..Listing::default() }.print(other, &rows),
+    }
+}
