@@ -1,4 +1,4 @@
-"""Builds a Dockerfile of ten stages and forty steps with Orca and with buildah."""
+"""Builds a Dockerfile of ten stages and forty steps with Orca, BuildKit and buildah."""
 
 import os
 
@@ -7,6 +7,7 @@ from .sandbox import without_hybrid
 
 STAGES = 10
 WARM, COLD = 20, 3
+BUILDKIT_ROUNDS = 7
 
 
 def context(directory):
@@ -28,6 +29,21 @@ def warm(orca):
     orca.run("build", "-q", "-t", "built", source)
     costs = [orca.timed("build", "-q", "-t", "built", source) for _ in range(WARM)]
     return {"wall_ms": spread([cost.wall_ms for cost in costs]), "cpu_ms": spread([cost.cpu_ms for cost in costs])}
+
+
+def buildkit(orca, docker):
+    """Times cold and fully cached builds, alternating with the BuildKit in dockerd."""
+    source = context(orca.sandbox.dir / "context")
+
+    def sample(engine):
+        engine.run("builder", "prune", "-af")
+        build = ("buildx", "build", "-q", "-t", "built", source)
+        cold = engine.timed(*build)
+        cached = engine.timed(*build)
+        engine.run("rmi", "-f", "built")
+        return {"cold_ms": cold.wall_ms, "cached_ms": cached.wall_ms}
+
+    return compare([orca, docker], sample, BUILDKIT_ROUNDS, warm_up=True)
 
 
 def scratch(orca, archive):

@@ -57,6 +57,8 @@ COMPARISONS = [
     Metric("commits", "per_s_64", "Write to the cluster, 64 clients", "writes/s"),
     Metric("volume_move", "mb_per_s", "Move a volume", "MB/s"),
     Metric("build_scratch", "ms", "Build without a cache", "ms"),
+    Metric("buildkit", "cold_ms", "Build 40 steps, empty cache", "ms", "target_ratio"),
+    Metric("buildkit", "cached_ms", "Build 40 steps, full cache", "ms", "target_ratio"),
     Metric("pull", "wall_ms", "Pull a 200 MB image", "ms"),
     Metric("exec_rate", "out_mb_per_s", "Stream output from exec", "MB/s"),
     Metric("names", "one_at_a_time", "Resolve a container name", "queries/s"),

@@ -14,6 +14,10 @@ class Suite(SingleHostSuite):
         """The same build without a cache, compared with `buildah bud`."""
         return {**build.scratch(self.orca, self.archive), "target_ratio": 1}
 
+    def buildkit(self):
+        """The same build with an empty and a full cache, compared with the BuildKit in dockerd."""
+        return {**build.buildkit(self.orca, self.docker), "target_ratio": 0.5}
+
     def pull(self):
         """Pulling and unpacking 200 MB compared with dockerd, and the peak memory of unpacking."""
         return {**pull.pull(self.orca, self.docker), "target_ratio": 0.667, "target_unpack_mib": 64}
@@ -27,6 +31,7 @@ class Suite(SingleHostSuite):
 MEASUREMENTS = [
     Suite.build_warm,
     Suite.build_scratch,
+    Suite.buildkit,
     Suite.pull,
     Suite.spread,
 ]
