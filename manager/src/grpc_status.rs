@@ -100,7 +100,6 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::Invalid { .. }
         | ApplyError::TooManyReplicas { .. }
         | ApplyError::AddressOutsideSubnet { .. }
-        | ApplyError::PortsBypassHost { .. }
         | ApplyError::TooManyPorts { .. }
         | ApplyError::TooManyRules { .. }
         | ApplyError::SubnetTooSmall { .. }

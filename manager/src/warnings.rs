@@ -14,6 +14,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         match change {
             DiffItem::Add(_, new) => {
                 warnings.extend(overlap(&new.spec));
+                warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_granted_node(after, new));
                 warnings.extend(foreign_writer(after, &new.spec));
             }
@@ -24,6 +25,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_granted_node(after, new));
                 warnings
                     .extend(foreign_writer(after, &new.spec).filter(|_| foreign_writer(before, &old.spec).is_none()));
@@ -35,6 +37,21 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
+}
+
+/// Warns if the host cannot forward the service's published ports to any of its networks.
+fn unreachable_ports(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let attachments = spec.network.attachments();
+    let network = &attachments.first()?.network;
+    let bypasses_host = attachments.iter().all(|on| state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
+
+    (bypasses_host && !spec.ports.is_empty()).then(|| {
+        format!(
+            "the published ports of service {} reach no task: on network {network}, clients connect to each task's \
+             own address; to publish them, also attach the service to an overlay network",
+            spec.name
+        )
+    })
 }
 
 /// Warns if the node grant of the service's stack leaves it no node.

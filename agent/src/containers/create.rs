@@ -61,6 +61,7 @@ impl ContainerManagerInner {
         if publish_all && matches!(network, NetworkMode::Networks(_)) {
             publish_exposed(&mut ports, &spec.exposed);
         }
+        warnings.extend(self.discard_unreachable_ports(&network, &mut ports));
 
         check_port_count(ports.len()).map_err(|error| Error::Spec {
             key: Setting::PublishedPorts,
@@ -126,6 +127,17 @@ impl ContainerManagerInner {
         Ok(CreatedContainer { id, name: record.name, warnings })
     }
 
+    /// Discards the ports if the host cannot forward them to any of the networks, and returns a warning.
+    fn discard_unreachable_ports(&self, network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Option<String> {
+        if ports.is_empty() {
+            return None;
+        }
+
+        let name = self.executor.networks().first_if_none_host_routed(network)?;
+        ports.clear();
+        Some(format!("Published ports are discarded on network {name}: clients connect to the container's own address"))
+    }
+
     /// Waits until `name` is free, if it belongs to a `--rm` container that has exited.
     async fn wait_for_auto_removal(&self, name: &str) {
         let has_exited = |entry: &Entry| match entry.machine.state() {
@@ -166,7 +178,7 @@ impl ContainerManagerInner {
             };
 
             self.executor.networks().allocate_addresses(&mut record, &state.entries.held_addresses(id))?;
-            self.executor.networks().set_default_host_ip(&mut record)?;
+            self.executor.networks().apply_host_binding(&mut record);
             check_families(&record)?;
             self.choose_ports(&state, id, &mut record.ports)?;
             let volumes = self.executor.volumes();

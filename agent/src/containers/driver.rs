@@ -241,7 +241,7 @@ impl ContainerManagerInner {
             self.emit_volume_events("create", &created);
             entry.machine.set_policy(policy);
             self.executor.networks().allocate_addresses(&mut entry.record, &held)?;
-            self.executor.networks().set_default_host_ip(&mut entry.record)?;
+            self.executor.networks().apply_host_binding(&mut entry.record);
             entry.record.clone()
         };
 

@@ -286,30 +286,6 @@ impl NetworkController {
         }
     }
 
-    /// Fills in the host IP of each port that has none, using the default host binding of the container's first
-    /// network.
-    ///
-    /// # Errors
-    /// Fails if there are ports but all networks bypass the host (macvlan, ipvlan), since such networks cannot publish
-    /// ports.
-    pub fn set_default_host_ip(&self, record: &mut ContainerRecord) -> Result<()> {
-        if record.ports.is_empty() {
-            return Ok(());
-        }
-
-        let networks = self.resolve(&record.network, record.task.is_none())?;
-        let bypasses_host = |(_, network): &(_, ResolvedNetwork)| network.link.link.parent().is_some();
-        if let Some((_, first)) = networks.first().filter(|_| networks.iter().all(bypasses_host)) {
-            let reason =
-                "cannot publish ports: containers on this network are reached directly at their addresses on the parent interface's network; omit --publish"
-                    .into();
-            return Err(Error::Network { name: first.name.clone(), reason });
-        }
-
-        self.apply_host_binding(record);
-        Ok(())
-    }
-
     /// Gives each port for which the user named no host IP the current default of the container's first network.
     pub fn apply_host_binding(&self, record: &mut ContainerRecord) {
         let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();

@@ -38,15 +38,8 @@ pub async fn preflight(
     let standalone = Vec::from_iter(standalone.map(|view| view.name).chain(others.iter().map(|it| it.name.clone())));
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty() || !spec.routes.is_empty());
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
-    let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
-        let network = service.node().networks.first_if_none_host_routed(&spec.network)?;
-        let reason = format!(
-            "its ports cannot be published: on network {network}, containers are reached directly at their own addresses"
-        );
-        Some(findings::of_service(spec, error_finding(Setting::PublishedPorts, "", reason)))
-    });
 
-    let mut findings: Vec<_> = unpublishable.collect();
+    let mut findings = Vec::new();
     for spec in specs.iter().filter(|spec| spec.belongs_to_node()) {
         findings.extend(taken_host(spec, &others));
         findings.extend(taken_volume(spec, &others, &assigned));

@@ -75,12 +75,18 @@ fn macvlan_network_supports_full_lifecycle() {
         "compose.yml",
         "services: {web: {image: busybox, ports: ['80:80'], networks: [lan]}}\nnetworks: {lan: {external: true}}\n",
     );
-    let error = node.fails(1, &["compose", "-p", "out", "-f", file.to_str().unwrap(), "up", "-d"]);
-    assert!(error.contains("services.web.ports: its ports cannot be published: on network lan"), "{error}");
+    let compose = ["compose", "-p", "out", "-f", file.to_str().unwrap()];
+    for (args, expected) in [
+        ([&compose[..], &["create"]].concat(), "services.web.ports: has no effect"),
+        (vec!["run", "--rm", "--network", "lan", "-p", "80:80", "busybox", "true"], "discarded on network lan"),
+    ] {
+        let output = node.orca(&args);
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{warnings}");
+        assert!(warnings.contains(expected), "{warnings}");
+    }
+    node.ok(&[&compose[..], &["down"]].concat());
 
-    let error = node.fails(125, &["run", "--rm", "--network", "lan", "-p", "80:80", "busybox", "true"]);
-    assert!(error.contains("lan"), "{error}");
-    assert!(error.contains("--publish"), "{error}");
     for (options, expected) in [
         (&["-o", "parent=nowhere0"][..], "nowhere0 does not exist"),
         (&[], "parent=eth0"),

@@ -61,6 +61,11 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
         check_addresses(project, stack, network)?;
     }
 
+    discard_unreachable_ports(session, project, stack, |name| match declared.iter().find(|spec| spec.name == name) {
+        Some(spec) => spec.bypasses_host(),
+        None => find(name).is_some_and(|(_, on)| matches!(on.driver.as_str(), "macvlan" | "ipvlan")),
+    });
+
     for mut spec in declared {
         // A single node needs no overlay.
         if spec.driver == OVERLAY && !session.is_in_swarm().await? {
@@ -100,6 +105,25 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
 
     mark_local(stack, &local);
     Ok(changes)
+}
+
+/// Discards the ports of services that are only on macvlan or ipvlan networks, as dockerd does. The translation of the
+/// file does not know the drivers of external networks.
+fn discard_unreachable_ports(
+    session: &Session,
+    project: &Project,
+    stack: &mut Stack,
+    bypasses_host: impl Fn(&str) -> bool,
+) {
+    for spec in stack.services.iter_mut().filter(|spec| !spec.ports.is_empty()) {
+        let attachments = spec.network.attachments();
+        if !attachments.is_empty() && attachments.iter().all(|on| bypasses_host(&on.network)) {
+            let reason =
+                "has no effect: on macvlan and ipvlan networks, clients connect to the container's own address";
+            session.reporter().warn(&at_attribute(project, spec.owner(), "ports", "", reason));
+            spec.ports.clear();
+        }
+    }
 }
 
 fn check_addresses(project: &Project, stack: &Stack, network: &LocalNetwork) -> Result<()> {

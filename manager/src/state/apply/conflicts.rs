@@ -65,7 +65,6 @@ impl Draft<'_> {
         let too_many = |error| ApplyError::TooManyPorts { service: spec.name.clone(), error };
         model::check_port_count(spec.ports.len()).map_err(too_many)?;
         self.check_attachments(spec)?;
-        self.check_ports_reachable(spec)?;
         self.check_routes(spec)?;
         if fixed_addresses(&spec.network).next().is_some() && is_many {
             return Err(many("a fixed address"));
@@ -128,22 +127,6 @@ impl Draft<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Rejects published ports on a service whose networks all bypass the host (macvlan or ipvlan), because published
-    /// ports are forwarded by the host.
-    fn check_ports_reachable(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
-        let attachments = spec.network.attachments();
-        let known = |name: &str| self.state.network_named(name).is_some_and(|network| network.spec.bypasses_host());
-        let bypasses_host = attachments.iter().all(|attachment| !attachment.local && known(&attachment.network));
-        match attachments.first().filter(|_| !spec.ports.is_empty() && bypasses_host) {
-            None => Ok(()),
-            Some(first) => {
-                let service = spec.name.clone();
-                let network = first.network.clone();
-                Err(ApplyError::PortsBypassHost { service, network })
-            }
-        }
     }
 
     /// Checks a service's ports, routes and static addresses for conflicts. Call this after the whole stack is in the

@@ -202,15 +202,6 @@ pub enum ApplyError {
         requester: String,
         reason: &'static str,
     },
-    /// A service publishes ports, but its containers' traffic bypasses the host (macvlan or ipvlan).
-    #[error(
-        "service {service}: its ports cannot be published: on network {network}, containers get addresses in the parent interface's network and are reached directly at those addresses; omit the ports, or also attach it to an overlay network"
-    )]
-    PortsBypassHost {
-        service: String,
-        /// The service's first network.
-        network: String,
-    },
     /// A service publishes more ports than allowed.
     #[error("service {service}: {error}")]
     TooManyPorts { service: String, error: model::TooManyPorts },

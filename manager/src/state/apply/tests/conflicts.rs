@@ -209,7 +209,7 @@ fn services_can_swap_ports_in_one_deploy() {
 }
 
 #[test]
-fn macvlan_only_service_cannot_publish_ports() {
+fn ports_of_a_macvlan_only_service_cause_a_warning() {
     let mut world = TestCluster::new(1);
     let mut lan = crate::test_fixture::network("shop_lan", &["192.0.2.0/24"]);
     (lan.driver, lan.options) = ("macvlan".into(), [("parent".to_owned(), "eth0".to_owned())].into());
@@ -222,8 +222,13 @@ fn macvlan_only_service_cannot_publish_ports() {
         stack.networks.push(lan.clone());
         stack
     };
-    assert!(deploy_error(&mut world, shop(&["shop_lan"])).contains("cannot be published: on network shop_lan"));
-    world.up(shop(&["shop_lan", crate::test_fixture::NET])).unwrap();
+
+    for (networks, warns) in [(&["shop_lan"][..], true), (&["shop_lan", crate::test_fixture::NET], false)] {
+        let before = world.state.clone();
+        world.up(shop(networks)).unwrap();
+        let warnings = crate::warnings::between(&before, &world.state).join("\n");
+        assert_eq!(warnings.contains("reach no task: on network shop_lan"), warns, "{warnings}");
+    }
 }
 
 #[test]
