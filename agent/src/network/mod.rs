@@ -61,7 +61,7 @@ pub use attachments::HeldAddresses;
 pub use conflicts::{firewall_remedy, overlap_remedy};
 pub use doctor::{Diagnosis, Finding, check_conntrack};
 pub use drift::DriftReporter;
-use gateway::sort_by_preference;
+use gateway::{sort_by_preference, takes_default_route};
 pub use local::{NetworkView, mode_network};
 pub use names::dns_tables;
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, service_ports};
@@ -445,6 +445,7 @@ impl NetworkController {
                 link_local: spec.map(|spec| spec.link_local.clone()).unwrap_or_default(),
                 sysctls: spec.map(|spec| spec.sysctls.clone()).unwrap_or_default(),
                 interface,
+                takes_default_route: takes_default_route(attachment.network, &networks),
             })
         };
 

@@ -93,6 +93,8 @@ pub struct SandboxAttachment {
     pub link_local: Vec<IpAddr>,
     /// Kernel parameters to set on the interface.
     pub sysctls: BTreeMap<String, String>,
+    /// Whether the default route prefers this attachment to earlier ones.
+    pub takes_default_route: bool,
 }
 
 impl SandboxAttachment {
@@ -286,8 +288,11 @@ fn plan_mesh(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<MeshPlan> {
 
 pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, active: &Sandbox) {
     let known: Vec<_> = active.attachments.iter().filter(|on| plan.network(on.network).is_some()).collect();
-    let default_route =
-        |family| known.iter().position(|on| on.address(family).is_some() && !inputs.is_internal(on.network));
+    let default_route = |family| {
+        let has_egress = |on: &SandboxAttachment| on.address(family).is_some() && !inputs.is_internal(on.network);
+        let preferred = known.iter().position(|on| on.takes_default_route && has_egress(on));
+        preferred.or_else(|| known.iter().position(|on| has_egress(on)))
+    };
     let default_routes = Family::ALL.map(|family| (family, default_route(family)));
     for (index, on) in known.iter().enumerate() {
         plan.attachments.push(AttachmentPlan {

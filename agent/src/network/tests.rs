@@ -42,6 +42,7 @@ fn address(n: u8, last: u8) -> Ipv4Addr {
 pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
     let devices = interface_names(&vec![(None, None); networks.len()]);
     let attach = |((n, last), interface): (&(u8, u8), String)| SandboxAttachment {
+        takes_default_route: false,
         network: NetworkId::from_random((*n).into()),
         addresses: vec![address(*n, *last).into()],
         aliases: vec![format!("{name}-alias")],
@@ -175,6 +176,22 @@ fn container_is_hidden_only_from_peers_that_were_stale_when_it_got_its_address()
 
     let peers = [2, 3].map(NodeId::from_random).into();
     assert_eq!(hidden, [net::plan::HiddenAddresses { addresses: [address(1, 70).into()].into(), peers }]);
+}
+
+#[test]
+fn macvlan_takes_the_default_route_unless_the_overlay_has_a_higher_priority() {
+    let options = BTreeMap::from([("parent".to_owned(), "eth0".to_owned())]);
+    let lan = NetworkAssignment { driver: "macvlan".into(), options, ..network(2, false) };
+    let overlay = network(1, false);
+
+    for (gateway_priority, expected) in [(0, true), (1, false)] {
+        let networks = [
+            (model::AttachmentSpec { gateway_priority, ..Default::default() }, ResolvedNetwork::from(&overlay)),
+            (model::AttachmentSpec::default(), ResolvedNetwork::from(&lan)),
+        ];
+        assert_eq!(super::gateway::takes_default_route(lan.id, &networks), expected);
+        assert!(!super::gateway::takes_default_route(overlay.id, &networks));
+    }
 }
 
 #[test]

@@ -654,6 +654,11 @@ fn tasks_join_the_lan_with_the_settings_of_their_node() {
     let flags = "--mode global --network back --network lan --restart-delay 1s --stop-grace-period 0s";
     run(manager, &format!("service create -d --name web {flags} busybox httpd -f"));
     wait_for_task(&cluster, 1);
+    cluster.wait_for("the default route uses the LAN's router", || {
+        let container = run(manager, "ps -q --filter name=web");
+        let routes = manager.orca(&["exec", container.trim(), "ip", "route"]).stdout;
+        String::from_utf8_lossy(&routes).contains("default via 10.77.0.200")
+    });
 
     cluster.wait_for("the worker rejects its task", || {
         run(manager, "service ps --no-trunc web").contains("needs configuration network site")
