@@ -102,6 +102,11 @@ fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
 }
 
 #[test]
+fn network_that_nodes_configure_follows_its_tasks() {
+    assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::run(seed).err()), [""; 0]);
+}
+
+#[test]
 fn stalled_leader_marks_only_the_dead_node_down() {
     use chaos_tests::stalls::{Bug, run};
 

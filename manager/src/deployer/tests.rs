@@ -339,6 +339,52 @@ fn networks_cannot_use_host_interfaces_or_capture_addresses() {
 }
 
 #[test]
+fn networks_cannot_use_the_settings_of_nodes_or_claim_ingress() {
+    let cases: &[Case<NetworkSpec>] = &[
+        ("driver macvlan", |it| (it.driver, it.config_from) = ("macvlan".into(), Some("site".into()))),
+        ("driver ipvlan", |it| (it.driver, it.config_from) = ("ipvlan".into(), Some("site".into()))),
+        ("driver bridge", |it| it.driver = "bridge".into()),
+        ("an ingress network", |it| it.ingress = true),
+    ];
+    for (expected, change) in cases {
+        let labels = pair(STACK_LABEL, STACK);
+        let mut spec = NetworkSpec { name: "shop_lan".into(), driver: "overlay".into(), labels, ..Default::default() };
+        change(&mut spec);
+        let create = Command::CreateNetwork { spec: Box::new(spec), ids: IdSource::new(500) };
+        assert_denied(run(&mut cluster(), create), expected);
+    }
+
+    // The state machine rejects this network first, so only a direct call reaches the rule.
+    let overlay = NetworkSpec { config_from: Some("site".into()), ..Default::default() };
+    assert!(super::network::check_network(&overlay).unwrap_err().to_string().contains("config-only"));
+}
+
+#[test]
+fn service_joins_the_lan_only_if_an_admin_shares_it() {
+    let join = |label: &str| {
+        let spec = NetworkSpec {
+            name: "lan".into(),
+            driver: "macvlan".into(),
+            config_from: Some("site".into()),
+            labels: pair(label, STACK),
+            ..Default::default()
+        };
+        let mut world = cluster();
+        world.apply([Command::CreateNetwork { spec: Box::new(spec), ids: IdSource::new(500) }]);
+
+        let mut shop = stack([web(|_| ())]);
+        let on_lan = model::AttachmentSpec { network: "lan".into(), ..Default::default() };
+        shop.services[0].network = model::NetworkMode::Networks(vec![on_lan]);
+        shop.external_networks.push("lan".into());
+        deploy(&mut world, shop)
+    };
+
+    assert_denied(join("team"), "does not belong to stack");
+    assert_denied(join(STACK_LABEL), "driver macvlan");
+    join(model::confinement::SHARED_WITH_LABEL).unwrap();
+}
+
+#[test]
 fn other_stacks_cannot_be_changed_or_probed() {
     let mut world = cluster();
     let unchanged = world.apply_command(other_stack(), |_| ());
