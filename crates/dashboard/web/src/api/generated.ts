@@ -305,7 +305,7 @@ export type NetworkRow = { id: string, name: string, driver: string,
 /**
  * The stack or project.
  */
-stack: string | null, subnets: Array<string>, internal: boolean, attachable: boolean, services: Array<string>, containers: Array<Attached>, createdAt: number | null, };
+stack: string | null, subnets: Array<string>, internal: boolean, attachable: boolean, configFrom: string | null, services: Array<string>, containers: Array<Attached>, createdAt: number | null, };
 
 /**
  * The local changes and denied requests that nodes have recorded.

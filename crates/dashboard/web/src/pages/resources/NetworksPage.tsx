@@ -5,12 +5,17 @@ import { Badge, Card, type Column, EmptyState, Name, Page, Table, useQueryParam,
 import { NodeSelect } from "../nodes/NodeSelect";
 import { CREATED, NAME, STACK, serviceItem, Users } from "./cells";
 
-function Driver({ driver, internal, attachable }: NetworkRow) {
+function Driver({ driver, internal, attachable, configFrom }: NetworkRow) {
   return (
     <span class="row">
       <Name value={driver} />
       {internal && <Badge title="Containers have no external access through this network">Internal</Badge>}
       {attachable && <Badge title="Standalone containers can join this network">Attachable</Badge>}
+      {configFrom && (
+        <Badge title="The node's config-only network of this name has the subnets and options">
+          Config from <Name value={configFrom} />
+        </Badge>
+      )}
     </span>
   );
 }
