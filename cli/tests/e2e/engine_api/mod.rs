@@ -6,6 +6,7 @@ mod fuzz;
 mod http;
 mod images;
 mod protocol;
+mod read_back;
 mod roles;
 mod socket;
 mod streams;

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use model::access::Role;
+use model::confinement::CONFINED_LABEL;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use serde_json::{Value, json};
 
-use super::tests::{read, submit};
+use super::tests::{read, read_as, submit};
 use crate::container::{container_body, container_create, container_inspect};
 use crate::convert;
 use crate::json::from_value;
@@ -130,6 +132,16 @@ proptest! {
             prop_assert!(submit(with_defaults, Some(&stored)).unwrap().has_same_settings(&stored));
             current = Some(stored);
         }
+    }
+
+    #[test]
+    fn only_a_deployer_reads_its_service_without_the_confined_label(written in service()) {
+        let mut stored = submit(written.clone(), None).unwrap();
+        stored.labels.insert(CONFINED_LABEL.into(), "shop".into());
+        prop_assert_eq!(read_as(Role::Deployer, &stored), written);
+
+        let updated_by_admin = submit(read(&stored), Some(&stored)).unwrap();
+        prop_assert!(updated_by_admin.labels.contains_key(CONFINED_LABEL));
     }
 
     #[test]

@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn read_as(reader: Role, spec: &model::ServiceSpec) -> Value {
+pub fn read_as(reader: Role, spec: &model::ServiceSpec) -> Value {
     let service = model::Service::new(ServiceId::from_random(1), model::Meta::default(), spec.clone(), false);
     show(&service, &[], reader)["Spec"].take()
 }

@@ -61,6 +61,11 @@ pub fn restore(stored: &model::ServiceSpec, networks: &[Network], reader: Role) 
     if stands_for_pin(&image, stored, reader) {
         spec.task_template.container_spec.image = image;
     }
+
+    // The managers add this label to whatever a deployer writes. An admin must write it back to keep it.
+    if reader == Role::Deployer {
+        spec.labels.remove(CONFINED_LABEL);
+    }
     Some(normalize::document(&spec, &edited))
 }
 
