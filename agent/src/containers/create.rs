@@ -20,7 +20,7 @@ use super::links::resolve_links;
 use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
-use crate::mounts::{VolumeRecord, Volumes, image_volumes};
+use crate::mounts::{VolumeRecord, Volumes, image_volume_warnings, image_volumes};
 use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
 use crate::task::{ContainerState, DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
@@ -106,6 +106,7 @@ impl ContainerManagerInner {
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
         warnings.extend(mounts.iter().filter_map(|mount| self.executor.volumes().mount_warning(mount)));
         record.spec.mounts = mounts;
+        warnings.extend(image_volume_warnings(&record.spec, &image.config.config));
 
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
         self.executor.check_paths(&record.spec, image.clone()).await?;
@@ -347,7 +348,6 @@ fn required_volumes(
     }
 
     for target in image_volumes(&record.spec, run) {
-        check_image_volume(&record.spec.image, &target)?;
         let volume = anonymous(&target, &VolumeSpec::default())?;
         wanted.push((target, volume));
     }
@@ -361,15 +361,6 @@ fn required_volumes(
         }
     }
     Ok(wanted)
-}
-
-/// Rejects a `VOLUME` of `image` that would replace `/dev` or `/sys` with files from the image.
-fn check_image_volume(image: &str, target: &str) -> Result<()> {
-    if !matches!(model::clean_container_path(target).as_str(), "/dev" | "/sys") {
-        return Ok(());
-    }
-    let reason = format!("image {image} cannot declare a volume on /dev or /sys; remove the VOLUME from the image");
-    Err(Error::Spec { key: Setting::ImageVolume, value: target.into(), reason })
 }
 
 /// Creates all missing volumes, or none if one fails. Also returns the names of the new volumes.
@@ -587,13 +578,18 @@ mod tests {
     }
 
     #[test]
-    fn image_volume_on_dev_or_sys_is_rejected() {
+    fn image_volume_on_dev_or_sys_is_ignored() {
+        let volumes_and_warnings = |target: &str| {
+            let image: RunConfig = serde_json::from_value(serde_json::json!({"Volumes": {target: {}}})).unwrap();
+            let spec = ContainerSpec::default();
+            (image_volumes(&spec, &image).len(), image_volume_warnings(&spec, &image).len())
+        };
+
         for target in ["/dev", "/sys/", "dev", "//dev/.", "/data/../sys", "/../dev"] {
-            let error = check_image_volume("app:1", target).unwrap_err().to_string();
-            assert!(error.contains("image app:1 cannot declare a volume"), "{target}: {error}");
+            assert_eq!(volumes_and_warnings(target), (0, 1), "{target}");
         }
         for target in ["/devices", "/dev/shm", "/sys/fs/cgroup", "/data/dev"] {
-            check_image_volume("app:1", target).unwrap();
+            assert_eq!(volumes_and_warnings(target), (1, 0), "{target}");
         }
     }
 }

@@ -31,7 +31,7 @@ mod volume_snapshots;
 mod volumes;
 
 pub use init::{INIT, init};
-pub use populate::{VolumeCopy, image_volumes, volume_copies};
+pub use populate::{VolumeCopy, image_volume_warnings, image_volumes, volume_copies};
 pub use prepare::{Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads};
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};

@@ -30,8 +30,24 @@ pub struct VolumeCopy<'a> {
     pub durability: Durability,
 }
 
-/// Returns the cleaned paths of the image's `VOLUME`s that no mount of `spec` replaces.
+/// Returns the cleaned paths of the image's `VOLUME`s that get a volume.
 pub fn image_volumes(spec: &ContainerSpec, image: &RunConfig) -> BTreeSet<String> {
+    unmounted_volumes(spec, image).into_iter().filter(|target| !is_kernel_path(target)).collect()
+}
+
+/// Returns a warning for each `VOLUME` of the image that is ignored.
+pub fn image_volume_warnings(spec: &ContainerSpec, image: &RunConfig) -> Vec<String> {
+    let ignored = unmounted_volumes(spec, image).into_iter().filter(|target| is_kernel_path(target));
+    ignored.map(|target| format!("The image's VOLUME {target} is ignored; to mount it, use -v {target}")).collect()
+}
+
+/// Returns whether the runtime trusts the files at `target`, so that an image must not replace them.
+fn is_kernel_path(target: &str) -> bool {
+    matches!(target, "/dev" | "/sys")
+}
+
+/// Returns the cleaned paths of the image's `VOLUME`s that no mount of `spec` replaces.
+fn unmounted_volumes(spec: &ContainerSpec, image: &RunConfig) -> BTreeSet<String> {
     let mut targets: BTreeSet<String> = image.volumes.keys().map(|target| clean_container_path(target)).collect();
     for mount in &spec.mounts {
         targets.remove(&mount.target);

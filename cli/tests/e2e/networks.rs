@@ -91,7 +91,7 @@ fn exposed_ports_are_listed_and_published_with_publish_all() {
     node.wait_for_listener("published", 80);
     assert!(node.get("http://127.0.0.1:8085/passwd").is_some());
     assert_eq!(node.ok(&["port", "published"]).lines().filter(|line| line.contains("/udp")).count(), 2);
-    assert!(node.fails(125, &["run", "--rm", "--expose", "0", "busybox", "true"]).contains("--expose"));
+    assert!(node.fails(125, &["run", "--rm", "--expose", "65536", "busybox", "true"]).contains("--expose"));
 }
 
 #[test]

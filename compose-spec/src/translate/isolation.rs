@@ -72,7 +72,7 @@ pub fn check_platform(fields: &Fields, diagnostics: &mut Diagnostics) {
         fields.unsupported("isolation", Some(hint), diagnostics);
     }
     fields.ignore(&["cpu_count", "cpu_percent", "credential_spec"], WINDOWS_ONLY, diagnostics);
-    if fields.take("storage_opt").is_some() {
+    if fields.take("storage_opt").is_some_and(|node| node.as_map().is_none_or(|map| !map.is_empty())) {
         let reason = "the size of the writable layer cannot be limited; use read_only and a tmpfs with a size";
         fields.unsupported("storage_opt", Some(reason), diagnostics);
     }

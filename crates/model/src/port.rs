@@ -75,14 +75,14 @@ pub fn parse_mappings(text: &str) -> Result<Vec<Mapping<'_>>, ParseError> {
     Ok(mappings.collect())
 }
 
-/// Parses `PORT[-LAST][/PROTOCOL]` into one `PORT/PROTOCOL` per port.
+/// Parses `PORT[-LAST][/PROTOCOL]` into one `PORT/PROTOCOL` per port. Skips port 0, on which nothing can listen.
 ///
 /// # Errors
 /// Returns [`ParseError::Protocol`] or [`ParseError::ContainerPort`].
 pub fn parse_exposed(text: &str) -> Result<Vec<String>, ParseError> {
     let (range, protocol) = split_protocol(text)?;
-    let PortRange { first, last } = container_range(range)?;
-    Ok((first..=last).map(|port| format!("{port}/{protocol}")).collect())
+    let PortRange { first, last } = parse_range(range).ok_or_else(|| ParseError::ContainerPort(range.to_owned()))?;
+    Ok((first.max(1)..=last).map(|port| format!("{port}/{protocol}")).collect())
 }
 
 /// Parses `PORT/PROTOCOL`, the form in which a spec lists an exposed port.
@@ -134,6 +134,12 @@ mod tests {
             format!("{}|{host}|{}|{}", port.host_ip, port.target, port.protocol)
         };
         parse_mappings(text).unwrap().into_iter().map(show).collect()
+    }
+
+    #[test]
+    fn exposed_port_0_is_skipped() {
+        assert!(parse_exposed("0").unwrap().is_empty());
+        assert_eq!(parse_exposed("0-1/udp").unwrap(), ["1/udp"]);
     }
 
     #[test]

@@ -90,8 +90,6 @@ fn mount_targets_are_resolved_and_validated() {
         ("/proc/self/attr", RUNTIMES[0], "it is inside /proc"),
         ("/dev/null", RUNTIMES[0], "only the null device"),
         ("/dev/pts", RUNTIMES[1], "its source is not on devpts"),
-        ("/dev", RUNTIMES[1], "volume:4 cannot declare a volume on /dev or /sys"),
-        ("/sys", RUNTIMES[0], "volume:5 cannot declare a volume on /dev or /sys"),
     ]
     .into_iter()
     .enumerate()
@@ -100,6 +98,14 @@ fn mount_targets_are_resolved_and_validated() {
         load(&node, &image, &json!({"Volumes": {volume: {}}}), &fakes);
         assert_rejected(&node, 125, &["run", "--rm", runtime, &image, "true"], expected);
     }
+
+    // These volumes are ignored, so the files of the image stay hidden.
+    for (image, volume, runtime) in [("volume:4", "/dev", RUNTIMES[1]), ("volume:5", "/sys", RUNTIMES[0])] {
+        load(&node, image, &json!({"Volumes": {volume: {}}}), &fakes);
+        let is_real = "test -c /dev/null && test -d /sys/kernel && test ! -L /sys/firmware";
+        node.ok(&["run", "--rm", runtime, image, "sh", "-c", is_real]);
+    }
+
     // The user may ask for these volumes, but their contents are still validated.
     assert_rejected(
         &node,

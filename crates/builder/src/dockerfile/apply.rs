@@ -96,13 +96,7 @@ pub fn shell_form(config: &RunConfig, line: &str) -> Vec<String> {
 /// build check warns about it.
 fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
     let value = text.rsplit(':').next().unwrap_or_default();
-
-    // Nothing can listen on port 0, and a container cannot expose it.
-    if value.split('/').next() == Some("0") {
-        return Ok(Vec::new());
-    }
-    let value = value.strip_prefix("0-").map_or_else(|| value.to_owned(), |last| format!("1-{last}"));
-    model::port::parse_exposed(&value).map_err(|error| error.to_string())
+    model::port::parse_exposed(value).map_err(|error| error.to_string())
 }
 
 fn parse_signal(text: &str) -> Result<String, Reason> {

@@ -293,6 +293,8 @@ fn add_follows_image_symlinks_without_escaping_root() {
         ["usr/lib/a 755 1:2", "new/ 755 1:2", "new/b 755 1:2 -> usr/lib/a", "new/out 755 1:2 -> /../../etc"]
     );
 
+    assert_eq!(added(&archive(&[("lib/../b", Kind::File(0))])).unwrap(), ["b 755 1:2"]);
+    assert!(added(&archive(&[("a/../../x", Kind::File(0))])).is_err());
     let error = added(&archive(&[("../x", Kind::File(0))])).unwrap_err().to_string();
     assert!(error.contains("\"..\""), "{error}");
 

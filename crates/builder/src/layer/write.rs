@@ -340,7 +340,8 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         let decoder = decode_xz_or_bzip2(from.open(source)?).and_then(Decoder::detect).map_err(failed)?;
         let mut tar = TarReader::new(decoder, Limits::default());
         while let Some(entry) = tar.next_entry()? {
-            let parts = image::snapshot::components(&entry.path)?;
+            let cleaned = clean_entry_path(&entry.path);
+            let parts = image::snapshot::components(&cleaned)?;
             let Some(name) = parts.last() else { continue };
             // In a layer, such a name would delete a file of the base image.
             if name.starts_with(b".wh.") {
@@ -356,7 +357,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
 
             let mut kind = entry.kind.clone();
             if let Kind::HardLink(target) = &mut kind {
-                *target = self.entry_destination(base, &image::snapshot::components(target)?)?;
+                *target = self.entry_destination(base, &image::snapshot::components(&clean_entry_path(target))?)?;
             }
 
             let info = FileInfo {
@@ -396,4 +397,9 @@ fn is_archive(from: &dyn FileTree, source: &[u8]) -> Result<bool> {
     };
     let mut tar = TarReader::new(decoder, Limits::default());
     Ok(matches!(tar.next_entry(), Ok(Some(_))))
+}
+
+/// Turns `a/../b` into `b`, as Docker does. A leading `..` stays, so that the entry is rejected.
+fn clean_entry_path(path: &[u8]) -> Vec<u8> {
+    std::str::from_utf8(path).map_or_else(|_| path.to_vec(), |text| model::path::clean(text).into_bytes())
 }
