@@ -70,7 +70,9 @@ pub fn columns(args: &[String]) -> Result<Columns> {
 
         match arg {
             "--format" => parse_column_list(args.next().unwrap_or_default(), &mut listed)?,
-            long if long.starts_with("--") => return Err(option_error(long, "this option is not supported")),
+            long if long.starts_with("--") => {
+                return Err(option_error(long, "this option is not supported; use -ef, aux or -o with columns"));
+            }
             letters => {
                 let dash = letters.starts_with('-');
                 if let Some(rest) = parse_letters(letters.trim_start_matches('-'), dash, &mut found)? {

@@ -30,8 +30,8 @@ pub enum SupportStatus {
 /// A line of `refused.tsv`, which explains why some commands or flags are unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    commands: &'static str,
-    flags: &'static str,
+    pub(super) commands: &'static str,
+    pub(super) flags: &'static str,
     /// Whether support is planned, ruled out, or limited to one value.
     pub state: SupportStatus,
     /// The explanation, worded to follow a colon in the error message.

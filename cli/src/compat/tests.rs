@@ -128,12 +128,12 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
         let error = parse_error(&root, line).unwrap();
         (error.unsupported.unwrap_or_default(), error.code)
     };
-    let (words, code) = error_of("run -d --name x --cpu-count=2 busybox");
-    assert!(words.starts_with("`orca run --cpu-count` is not supported: "), "{words}");
+    let (words, code) = error_of("run -d --name x --io-maxiops=2 busybox");
+    assert!(words.starts_with("`orca run --io-maxiops` is not supported: "), "{words}");
     assert!(code == 125, "{words}");
 
-    let (words, code) = error_of("swarm init --max-snapshots 3");
-    assert!(words.starts_with("`orca swarm init --max-snapshots` is not supported: "), "{words} {code}");
+    let (words, code) = error_of("swarm ca --ca-key x");
+    assert!(words.starts_with("`orca swarm ca --ca-key` is not supported: "), "{words} {code}");
     assert!(code == 125, "{words} {code}");
     let (words, code) = error_of("plugin frobnicate");
     assert!(words.starts_with("`orca plugin` is not supported: "), "{words}");
@@ -166,6 +166,8 @@ fn noop_flags_accept_only_their_fixed_value() {
         "buildx build --provenance=false --sbom false --builder default .",
         "compose build --provenance=false",
         "images --all=false",
+        "run --kernel-memory 10m --cpu-count 2 x",
+        "swarm init --max-snapshots 3 --snapshot-interval 5000",
         "run --isolation=default --disable-content-trust=true x",
         "network connect --gw-priority -1 a b",
         "network create --scope local --ipam-driver default a",
@@ -229,6 +231,32 @@ fn docker_md_is_up_to_date() {
         text == written,
         "docs/reference/docker-commands.md is out of date; run with ORCA_BLESS=1 to regenerate it: {differs:?}"
     );
+}
+
+#[test]
+fn every_refusal_names_an_alternative_and_is_documented() {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let subjects = Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next()));
+    let has_row = |name: &str| {
+        let mut spans = subjects.iter().flat_map(|subject| subject.split('`').skip(1).step_by(2));
+        spans.any(|span| format!(" {} ", span.replace('=', " ")).contains(&format!(" {name} ")))
+    };
+
+    for rule in tables::rules() {
+        let is_accepted = matches!(rule.state, SupportStatus::Ignored | SupportStatus::Only("true or false"));
+        if is_accepted || rule.state == SupportStatus::Planned {
+            continue;
+        }
+
+        let is_advice = |clause: &str| ["use ", "pass ", "remove "].iter().any(|verb| clause.starts_with(verb));
+        assert!(rule.reason.split("; ").any(is_advice), "line {} of refused.tsv names no alternative", rule.line);
+
+        let names = if rule.flags == "*" { rule.commands } else { rule.flags };
+        for name in names.split(',') {
+            assert!(has_row(name.trim_end_matches('*')), "docs/compatibility.md has no row for `{name}`");
+        }
+    }
 }
 
 /// Checks that every rule in `refused.tsv` matches at least one command or flag. The final catch-all rule is exempt.

@@ -111,8 +111,7 @@ fn check_errors(node: &Node) {
     let error = node.fails(1, &["inspect", "no-such-thing"]);
     assert!(error.contains("No such object: no-such-thing"), "{error}");
 
-    let error = node.fails(125, &["images", "--tree"]);
-    assert!(error.contains("`orca images --tree` is not supported: "), "{error}");
+    assert_eq!(node.ok(&["images", "-q", "--tree"]), node.ok(&["images", "-q"]));
 }
 
 #[test]

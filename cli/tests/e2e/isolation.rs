@@ -227,12 +227,10 @@ fn only_granted_devices_are_accessible() {
 fn unsupported_run_flags_fail_with_specific_errors() {
     let node = Node::start().with_busybox();
     for (flags, expected) in [
-        (&["--kernel-memory", "10m"][..], "--kernel-memory"),
-        (&["--storage-opt", "size=1g"], "has no limit"),
+        (&["--storage-opt", "size=1g"][..], "has no limit"),
         (&["--gpus", "all"], "no device of kind nvidia.com/gpu"),
         (&["--device", "v.test/c=x"], "v.test/c"),
         (&["--isolation", "hyperv"], "isolation"),
-        (&["--cpu-count", "2"], "Windows"),
         (&["--io-maxbandwidth", "2"], "Windows"),
         (&["--runtime", "kata"], "--add-runtime"),
         (&["--pid", "container"], "container:NAME"),

@@ -103,7 +103,8 @@ fn log_details_long_lines_and_driver_options_work() {
     node.ok(&["run", "--name", "small", "--log-driver", "local", "busybox", "echo", "hello"]);
     assert_eq!(node.ok(&["logs", "small"]), "hello\n");
     for (args, text) in [
-        (["--log-driver", "splunk"], "no log driver named 'splunk'"),
+        (["--log-driver", "splunk"], "use json-file"),
+        (["--log-driver", "odd"], "no log driver named 'odd'"),
         (["--log-opt", "compress=true"], "requires max-size"),
         (["--log-opt", "tag={{.Nonsense}}"], ".Nonsense"),
         (["--log-opt", "fluentd-address=x"], "fluentd-address"),

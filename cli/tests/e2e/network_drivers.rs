@@ -217,11 +217,12 @@ services:
             "invalid interface sysctl",
         ),
         ("--label-file", "/nowhere", "/nowhere"),
-        ("--use-api-socket", "--rm", "root on the host"),
     ] {
         let error = node.fails(125, &["run", "--rm", flag, value, "busybox", "true"]);
         assert!(error.contains(expected), "{flag} {value}: {error}");
     }
+
+    node.ok(&["run", "--rm", "--use-api-socket", "busybox", "test", "-S", "/var/run/docker.sock"]);
 
     // As in Docker, a start that fails with "no such file or directory" exits with 127.
     let unknown = "name=front,driver-opt=com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.no_such=1";

@@ -56,6 +56,9 @@ pub struct CreateArgs {
     /// Volume driver for the container (only "local" is supported)
     #[arg(long, value_name = "DRIVER")]
     pub volume_driver: Option<String>,
+    /// Mount the API socket at /var/run/docker.sock, which gives the container root access to the host
+    #[arg(long)]
+    pub use_api_socket: bool,
     /// Publish a container's port to the host: [IP:][PUBLISHED:]TARGET[/udp]
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
@@ -200,6 +203,11 @@ impl CreateArgs {
     pub fn request(mut self, detached: bool) -> Result<CreateContainerRequest> {
         let name = self.name.take();
         let mut warnings = Vec::new();
+        if self.use_api_socket {
+            self.volume.push(format!("{0}:{0}", model::api_socket::DOCKER_SOCKET));
+            warnings.push("--use-api-socket copies no registry logins; log in inside the container".to_owned());
+        }
+
         let request = container_create(self.body(detached)?, &mut warnings)?;
 
         warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));

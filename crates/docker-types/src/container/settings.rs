@@ -284,6 +284,8 @@ fn check_volume_driver(driver: &str, all: &[Mount], warnings: &mut Vec<String>) 
 fn log(LogConfig { kind, config }: LogConfig) -> Result<model::LogConfig, ValueError> {
     let driver = match kind.as_str() {
         "" => LogDriver::Default,
+        // Docker has these drivers, so the error lists the alternatives.
+        name @ ("awslogs" | "gcplogs" | "splunk") => LogDriver::parse(name).map_err(|error| error.to_string())?,
         // Clients compare the whole message.
         name => LogDriver::parse(name).map_err(|_| format!("logger: no log driver named '{name}' is registered"))?,
     };
