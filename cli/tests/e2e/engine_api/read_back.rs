@@ -72,7 +72,13 @@ fn networks_and_volumes_read_back() {
         api.call_json("POST /networks/create", &written).json(201);
         let inspect = || api.call(&format!("GET /networks/net{number}")).json(200);
         node.wait_for("the subnet is allocated", || inspect()["IPAM"]["Config"][0].is_object());
-        assert_same_fields(&inspect(), &written);
+
+        // A node that is on a swarm network also shows the gateway that it has chosen.
+        let mut shown = inspect();
+        if written["Scope"] == "swarm" && written["IPAM"]["Config"][0]["Gateway"].is_null() {
+            shown["IPAM"]["Config"][0].as_object_mut().unwrap().remove("Gateway");
+        }
+        assert_same_fields(&shown, &written);
 
         let written = volume(number).new_tree(&mut runner).unwrap().current();
         api.call_json("POST /volumes/create", &written).json(201);

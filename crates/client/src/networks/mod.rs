@@ -83,11 +83,18 @@ pub fn id(network: &Network) -> &str {
     network.network.as_ref().map_or("", |network| &network.id)
 }
 
-/// Fills in the fields of a cluster network that only managers store: creation time, labels and stack.
+/// Fills in the fields of a cluster network that only managers store, such as its labels and IP ranges.
 fn add_manager_fields(network: &mut Network, cluster_networks: &[Network]) {
     let Some(from_manager) = cluster_networks.iter().find(|other| id(other) == id(network)) else { return };
     if let (Some(local), Some(from_manager)) = (&mut network.network, &from_manager.network) {
         (local.created_at, local.labels) = (from_manager.created_at, from_manager.labels.clone());
+        local.ipam_options.clone_from(&from_manager.ipam_options);
+
+        for pool in &mut local.pools {
+            let Some(stored) = from_manager.pools.iter().find(|stored| stored.subnet == pool.subnet) else { continue };
+            pool.range.clone_from(&stored.range);
+            pool.auxiliary.clone_from(&stored.auxiliary);
+        }
     }
     network.stack.clone_from(&from_manager.stack);
     network.ingress = from_manager.ingress;
