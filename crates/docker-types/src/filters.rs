@@ -22,7 +22,7 @@ type Result<T> = std::result::Result<T, InvalidFilter>;
 #[serde(untagged)]
 enum Values {
     List(Vec<String>),
-    Set(BTreeMap<String, bool>),
+    Set(BTreeMap<String, Option<bool>>),
 }
 
 /// The maximum number of values that are compiled as patterns. Further values are matched as literal text.

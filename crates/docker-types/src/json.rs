@@ -13,6 +13,44 @@ use serde_json::{Error, Value};
 /// A value of the wrong type. The message starts with its path, such as `HostConfig.Memory`.
 pub type InvalidField = serde_path_to_error::Error<Error>;
 
+/// Parses the body of a request. Invalid UTF-8 and unpaired surrogates become U+FFFD. A closing bracket after the value
+/// ends the input, because dockerd looks for further content with Go's `Decoder.More`.
+///
+/// # Errors
+/// Fails on any other syntax error.
+pub fn parse(bytes: &[u8]) -> Result<Value, Error> {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    replace_unpaired_surrogates(&mut text);
+
+    serde_json::from_str(&text).or_else(|error| {
+        let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+        let first = values.next().and_then(Result::ok);
+        let rest = text.get(values.byte_offset()..).unwrap_or_default();
+        first.filter(|_| rest.trim_start().starts_with(['}', ']'])).ok_or(error)
+    })
+}
+
+fn replace_unpaired_surrogates(json: &mut String) {
+    let mut at = 0;
+    while let Some(distance) = json.get(at..).and_then(|rest| rest.find('\\')) {
+        at += distance;
+        match (escaped_unit(json, at), escaped_unit(json, at + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
+            (Some(0xd800..=0xdfff), _) => json.replace_range(at..at + 6, r"\ufffd"),
+            _ => at += 2,
+        }
+    }
+}
+
+/// Reads the escape `\uXXXX` at the offset `at`.
+fn escaped_unit(json: &str, at: usize) -> Option<u16> {
+    u16::from_str_radix(json.get(at..at + 6)?.strip_prefix(r"\u")?, 16).ok()
+}
+
 /// Converts parsed JSON to `T`.
 ///
 /// # Errors
@@ -119,6 +157,13 @@ mod tests {
             from_value::<Sample>(&value).unwrap(),
             Sample { memory: 2, labels, children: vec![Sample::default()] }
         );
+    }
+
+    #[test]
+    fn truncated_escapes_are_errors() {
+        for text in [r#""\"#, r#""\é""#, r#""\ud80é""#, r#""\ud800\u"#, "}"] {
+            assert!(parse(text.as_bytes()).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -18,7 +18,8 @@ fn versions_and_errors_have_dockers_format() {
     assert!(api.call("GET /v1.23/info").error(400).contains("too old. Minimum supported API version is 1.24"));
     assert!(api.call("GET /v1.48/info").error(400).contains("too new. Maximum supported API version is 1.47"));
     assert_eq!(api.call("GET /nothing").error(404), "page not found");
-    for request in ["GET /plugins", "DELETE /containers/a/checkpoints/b"] {
+    assert_eq!(api.call("GET /_ping/../volumes?a=b").headers["Location"], "/volumes?a=b");
+    for request in ["POST /plugins/pull", "DELETE /containers/a/checkpoints/b"] {
         assert!(api.call(request).error(501).contains("not supported"));
     }
 

@@ -70,6 +70,7 @@ fn viewer_reads_state_and_logs_but_no_values() {
     for path in words("/containers/db/export /images/snapshot/get /swarm/unlockkey /containers/db/attach/ws") {
         assert_fails(curl(&node, &viewer, path, &[]), "403");
     }
+    assert_fails(curl(&node, &viewer, "/images/busybox/tag", &["-d", "repo=copy"]), "403");
 }
 
 #[test]

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The maximum size in bytes of a body that is read into memory. A config of 1 MB fits, in base64.
-const BODY_MAX: usize = 2 << 20;
+pub(super) const BODY_MAX: usize = 2 << 20;
 /// The size in bytes at which a chunk of a JSON array is sent.
 const CHUNK_BYTES: usize = 128 << 10;
 /// How long a client may take to send such a body.
@@ -36,7 +36,7 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
 
 async fn read_json(request: Request) -> Result<Value> {
     let media_type = media_type(&request);
-    let bytes = read(request.into_body()).await?;
+    let bytes = read(request.into_body(), BODY_MAX).await?;
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
@@ -47,7 +47,7 @@ async fn read_json(request: Request) -> Result<Value> {
             "unsupported Content-Type header ({media_type}): must be 'application/json'"
         )));
     }
-    serde_json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
+    docker_types::json::parse(&bytes).map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
 }
 
 /// Returns the `Content-Type` in lower case, without parameters.
@@ -56,14 +56,14 @@ pub(super) fn media_type(request: &Request) -> String {
     header.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// Reads a whole body, within [`BODY_MAX`] and [`BODY_TIMEOUT`].
-pub(super) async fn read(body: Body) -> Result<Bytes> {
+/// Reads a whole body, within `max_bytes` and [`BODY_TIMEOUT`].
+pub(super) async fn read(body: Body, max_bytes: usize) -> Result<Bytes> {
     let too_large =
-        || ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request body exceeds {BODY_MAX} bytes"));
-    if body.size_hint().lower() > BODY_MAX as u64 {
+        || ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request body exceeds {max_bytes} bytes"));
+    if body.size_hint().lower() > max_bytes as u64 {
         return Err(too_large());
     }
-    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await {
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, max_bytes).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
         Ok(Err(error)) => Err(unreadable(error)),

@@ -67,9 +67,18 @@ impl Query {
         Ok(Filters::from_json(self.get("filters").unwrap_or_default(), keys)?)
     }
 
-    /// Adds the parameters of a form body, which take precedence over those of the URL.
-    pub(super) fn prepend_form(&mut self, form: &[u8]) {
-        self.0.splice(..0, url::form_urlencoded::parse(form).into_owned());
+    /// Adds the parameters of a URL or a form, which take precedence over the present ones. Rejects what Go's
+    /// `url.ParseQuery` rejects, because a request that lost its filters would affect too many objects.
+    pub(super) fn prepend(&mut self, encoded: &[u8]) -> Result<()> {
+        let is_escape = |rest: &[u8]| rest.get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+        if encoded.contains(&b';') || !encoded.split(|byte| *byte == b'%').skip(1).all(is_escape) {
+            return Err(ApiError::bad_request(
+                "invalid parameters: separate them with &, and write ; as %3B and % as %25",
+            ));
+        }
+
+        self.0.splice(..0, url::form_urlencoded::parse(encoded).into_owned());
+        Ok(())
     }
 }
 

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use axum::body::HttpBody;
 use axum::extract::{FromRequestParts, Request};
 use axum::handler::Handler;
+use axum::http::header::LOCATION;
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderValue};
+use axum::http::{Extensions, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use client::http_error::{ApiError, Result};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use model::access::Role;
 
 use super::body;
 use super::engine::Caller;
@@ -22,6 +24,8 @@ use super::version::ApiVersion;
 
 const PARAMETER: &str = "{name}";
 const SERVER: &str = concat!("Orca/", env!("CARGO_PKG_VERSION"), " (linux)");
+/// The maximum size in bytes of the form of a viewer or deployer, which is read before their other limits apply.
+const LIMITED_FORM_MAX: usize = 64 << 10;
 
 type BoxHandler = Box<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
 
@@ -71,14 +75,19 @@ impl Routes {
         let matching =
             self.handlers.iter().filter_map(|(route, handler)| Some((*route, handler, capture(route, &line)?)));
         let best = matching.min_by_key(|(_, _, name)| name.len());
-        let (route, handler, name) = best.ok_or_else(|| ApiError::not_found("page not found"))?;
+        let Some((route, handler, name)) = best else { return without_route(&request) };
         caller.authorize(route, name)?;
 
-        let mut query = Query::parse(request.uri().query().unwrap_or_default());
-        // Docker also reads parameters from a form. A prune that ignored those filters would delete too much.
-        if route.ends_with("/prune") && body::media_type(&request) == "application/x-www-form-urlencoded" {
-            query.prepend_form(&body::read(std::mem::take(request.body_mut())).await?);
+        let mut query = Query::default();
+        query.prepend(request.uri().query().unwrap_or_default().as_bytes())?;
+        if has_form(route, &request, &query) {
+            let max_bytes = if caller.principal().role == Role::Admin { body::BODY_MAX } else { LIMITED_FORM_MAX };
+            let form = body::read(std::mem::take(request.body_mut()), max_bytes).await?;
+            query.prepend(&form)?;
+            // A handler that expects JSON must reject this body, and not take it for an empty one.
+            *request.body_mut() = form.into();
         }
+
         let extensions = request.extensions_mut();
         extensions.extend(self.state.clone());
         extensions.insert(Name(name.to_owned()));
@@ -88,6 +97,33 @@ impl Routes {
         let body_bytes = request.body().size_hint().exact();
         Ok(caller.limit(route, body_bytes, handler(request)).await)
     }
+}
+
+/// Returns whether the body has parameters. curl also gives archives the media type of a form by default.
+fn has_form(route: &str, request: &Request, query: &Query) -> bool {
+    let is_upload = match route {
+        "POST /build" | "POST /images/load" => true,
+        "POST /images/create" => query.get("fromSrc") == Some("-"),
+        _ => false,
+    };
+    route.starts_with("POST ") && !is_upload && body::media_type(request) == "application/x-www-form-urlencoded"
+}
+
+/// Answers a request that matches no route. A path with `//` or `..` is redirected and not served, so that it cannot
+/// get past a proxy that allows only some paths.
+fn without_route(request: &Request) -> Result<Response> {
+    if request.method() == Method::OPTIONS {
+        return Ok(StatusCode::OK.into_response());
+    }
+
+    let path = request.uri().path();
+    let clean = model::clean_container_path(path);
+    if clean.trim_end_matches('/') == path.trim_end_matches('/') {
+        return Err(ApiError::not_found("page not found"));
+    }
+
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    Ok((StatusCode::MOVED_PERMANENTLY, [(LOCATION, format!("{clean}{query}"))]).into_response())
 }
 
 /// Matches `METHOD PATH` against a route, and returns the text of its first parameter, or `""` if it has none.

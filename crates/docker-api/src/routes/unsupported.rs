@@ -1,11 +1,9 @@
 //! The routes for features that Orca does not have.
 
-use crate::http::{ApiError, Routes};
+use crate::http::{ApiError, Json, Name, Query, Result, Routes};
 
-const PLUGINS: [&str; 11] = [
-    "GET /plugins",
+const PLUGINS: [&str; 9] = [
     "GET /plugins/privileges",
-    "GET /plugins/{name}/json",
     "POST /plugins/create",
     "POST /plugins/pull",
     "POST /plugins/{name}/enable",
@@ -22,11 +20,20 @@ const CHECKPOINTS: [&str; 3] = [
 ];
 
 pub fn routes(routes: Routes) -> Routes {
+    let routes = routes.route("GET /plugins", list_plugins).route("GET /plugins/{name}/json", inspect_plugin);
     let routes = PLUGINS.into_iter().fold(routes, |routes, route| routes.route(route, plugins));
     CHECKPOINTS.into_iter().fold(routes, |routes, route| routes.route(route, checkpoints))
 }
 
-/// `docker inspect NAME` tries every kind of object, and skips a kind only if its error contains "not supported".
+async fn list_plugins(query: Query) -> Result<Json<Vec<()>>> {
+    query.filters(&["capability", "enabled"])?;
+    Ok(Json(Vec::new()))
+}
+
+async fn inspect_plugin(Name(name): Name) -> ApiError {
+    ApiError::not_found(format!("plugin {name:?} not found: Orca does not support plugins"))
+}
+
 async fn plugins() -> ApiError {
     ApiError::not_implemented("plugins are not supported: use Orca's built-in volume, network and logging drivers")
 }

@@ -65,7 +65,9 @@ pub fn published(bindings: &PortMap) -> Result<Vec<PortSpec>, ValueError> {
     let any = vec![Default::default()];
     for (port, bindings) in &bindings.0 {
         for binding in bindings.as_ref().filter(|bindings| !bindings.is_empty()).unwrap_or(&any) {
-            let text = format!("[{}]:{}:{port}", binding.host_ip, binding.host_port);
+            // Docker ignores a protocol after the host port.
+            let host_port = binding.host_port.split('/').next().unwrap_or_default();
+            let text = format!("[{}]:{host_port}:{port}", binding.host_ip);
             ports.extend(values::ports(&text).map_err(invalid("port specification"))?);
             model::check_port_count(ports.len()).map_err(invalid("PortBindings"))?;
         }
