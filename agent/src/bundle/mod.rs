@@ -369,8 +369,8 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
         .cgroups_path(cgroup)
         .resources(resources::resources(spec, &rules, input.host, input.block_devices)?)
         .devices(devices)
-        .masked_paths(masked)
-        .readonly_paths(read_only);
+        .masked_paths(spec.security.masked_paths.clone().unwrap_or(masked))
+        .readonly_paths(spec.security.read_only_paths.clone().unwrap_or(read_only));
 
     if input.mounts.iter().any(mounts::needs_propagation) {
         // The built-in runtime applies the OCI mode `slave` recursively. Other runtimes need mount(8)'s name `rslave`

@@ -103,6 +103,10 @@ pub struct SecurityOptions {
     pub systempaths_unconfined: bool,
     /// Let the container create child cgroups, as systemd and nested container engines do (cgroup v2).
     pub writable_cgroups: bool,
+    /// Replaces [`MASKED_PATHS`], even in a privileged container.
+    pub masked_paths: Option<Vec<String>>,
+    /// Replaces [`READ_ONLY_PATHS`], even in a privileged container.
+    pub read_only_paths: Option<Vec<String>>,
 }
 
 /// The seccomp profile of a container.
@@ -350,6 +354,7 @@ mod tests {
             labels: vec!["type:svirt_t".into()],
             systempaths_unconfined: true,
             writable_cgroups: true,
+            ..SecurityOptions::default()
         };
         assert_eq!(all, Ok(expected));
         assert_eq!(add(&["no-new-privileges=true", "no-new-privileges:false"]), Ok(SecurityOptions::default()));

@@ -95,13 +95,22 @@ fn is_privileged(Hook { privileged, command: _, user: _, working_dir: _, env: _ 
 }
 
 fn check_security(options: &SecurityOptions) -> Verdict {
-    let SecurityOptions { seccomp, apparmor, labels, systempaths_unconfined, writable_cgroups, no_new_privileges: _ } =
-        options;
+    let SecurityOptions {
+        seccomp,
+        apparmor,
+        labels,
+        systempaths_unconfined,
+        writable_cgroups,
+        masked_paths,
+        read_only_paths,
+        no_new_privileges: _,
+    } = options;
     forbid([
         (*seccomp != SeccompProfile::Default, "security_opt", "the security option seccomp"),
         (apparmor.is_some(), "security_opt", "the security option apparmor"),
         (!labels.is_empty(), "security_opt", "the security option label"),
         (*systempaths_unconfined, "security_opt", "the security option systempaths"),
+        (masked_paths.is_some() || read_only_paths.is_some(), "security_opt", "a list of masked or read-only paths"),
         (*writable_cgroups, "security_opt", "the security option writable-cgroups"),
     ])
 }

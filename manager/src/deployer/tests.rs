@@ -168,6 +168,8 @@ fn container_settings_that_reach_the_host_are_denied() {
         ("apparmor", |it| it.security.apparmor = Some("unconfined".into())),
         ("option label", |it| it.security.labels = vec!["disable".into()]),
         ("systempaths", |it| it.security.systempaths_unconfined = true),
+        ("masked", |it| it.security.masked_paths = Some(Vec::new())),
+        ("read-only paths", |it| it.security.read_only_paths = Some(Vec::new())),
         ("writable-cgroups", |it| it.security.writable_cgroups = true),
         ("logging driver", |it| it.log.driver = LogDriver::Syslog),
         ("logging option", |it| it.log.options = pair("syslog-address", "unix:///run/orca/orca.sock")),
@@ -351,7 +353,7 @@ fn networks_cannot_use_the_settings_of_nodes_or_claim_ingress() {
         let mut spec = NetworkSpec { name: "shop_lan".into(), driver: "overlay".into(), labels, ..Default::default() };
         change(&mut spec);
         let create = Command::CreateNetwork { spec: Box::new(spec), ids: IdSource::new(500) };
-        assert_denied(run(&mut cluster(), create), expected);
+        assert_denied(run(&mut TestCluster::joined(), create), expected);
     }
 
     // The state machine rejects this network first, so only a direct call reaches the rule.
@@ -369,7 +371,7 @@ fn service_joins_the_lan_only_if_an_admin_shares_it() {
             labels: pair(label, STACK),
             ..Default::default()
         };
-        let mut world = cluster();
+        let mut world = TestCluster::joined();
         world.apply([Command::CreateNetwork { spec: Box::new(spec), ids: IdSource::new(500) }]);
 
         let mut shop = stack([web(|_| ())]);

@@ -11,6 +11,8 @@ impl From<model::SecurityOptions> for types::SecurityOptions {
             labels,
             systempaths_unconfined,
             writable_cgroups,
+            masked_paths,
+            read_only_paths,
         } = security;
 
         let (seccomp, seccomp_profile) = match seccomp {
@@ -27,6 +29,8 @@ impl From<model::SecurityOptions> for types::SecurityOptions {
             labels,
             systempaths_unconfined,
             writable_cgroups,
+            masked_paths: masked_paths.map(|values| types::StringList { values }),
+            read_only_paths: read_only_paths.map(|values| types::StringList { values }),
         }
     }
 }
@@ -43,6 +47,8 @@ impl TryFrom<types::SecurityOptions> for model::SecurityOptions {
             labels,
             systempaths_unconfined,
             writable_cgroups,
+            masked_paths,
+            read_only_paths,
         } = security;
 
         let known =
@@ -52,6 +58,15 @@ impl TryFrom<types::SecurityOptions> for model::SecurityOptions {
             (types::SeccompProfile::Default, None) => model::SeccompProfile::Default,
             (types::SeccompProfile::Unconfined, None) => model::SeccompProfile::Unconfined,
         };
-        Ok(Self { seccomp, no_new_privileges, apparmor, labels, systempaths_unconfined, writable_cgroups })
+        Ok(Self {
+            seccomp,
+            no_new_privileges,
+            apparmor,
+            labels,
+            systempaths_unconfined,
+            writable_cgroups,
+            masked_paths: masked_paths.map(|list| list.values),
+            read_only_paths: read_only_paths.map(|list| list.values),
+        })
     }
 }

@@ -201,7 +201,7 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
     // Docker ignores Podman's modes, such as `keep-id`.
     let userns = optional("user namespace mode", &host.userns_mode);
     warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty()), ("UsernsMode", userns.is_err())]));
-    let security = security(&host, warnings)?;
+    let security = security(&host)?;
     let given = host.resources;
     let reservations = Reservations { memory: given.memory_reservation, ..Reservations::default() };
     let extra_hosts = host.extra_hosts.iter().flatten().map(|entry| extra_host(entry));
@@ -292,7 +292,7 @@ fn log(LogConfig { kind, config }: LogConfig) -> Result<model::LogConfig, ValueE
     Ok(model::LogConfig { driver, options: if driver == LogDriver::None { Default::default() } else { config } })
 }
 
-fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOptions, ValueError> {
+fn security(host: &HostConfig) -> Result<SecurityOptions, ValueError> {
     let mut security = SecurityOptions::default();
     for option in host.security_opt.iter().flatten() {
         // The client has replaced the path of a seccomp profile with its content.
@@ -300,26 +300,22 @@ fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOpt
         security.add(option, profile).map_err(invalid(&format!("SecurityOpt {option:.100}")))?;
     }
 
-    let lists = [
-        ("MaskedPaths", &host.masked_paths, &model::MASKED_PATHS[..]),
-        ("ReadonlyPaths", &host.readonly_paths, &model::READ_ONLY_PATHS[..]),
-    ];
-
     // Clients send `systempaths=unconfined` as two empty lists.
-    if lists.iter().all(|(_, given, _)| given.as_ref().is_some_and(Vec::is_empty)) {
+    if [&host.masked_paths, &host.readonly_paths].iter().all(|given| given.as_ref().is_some_and(Vec::is_empty)) {
         return Ok(SecurityOptions { systempaths_unconfined: true, ..security });
     }
 
-    for (field, given, defaults) in lists {
-        let Some(given) = given else { continue };
-        if let Some(path) = given.iter().find(|path| !defaults.contains(&path.as_str())) {
-            return Err(format!("{field} cannot add {path} to the default paths: use a read-only mount").into());
-        }
-        if given.len() < defaults.len() {
-            warnings.push(format!("{field} cannot omit individual paths, so all default paths apply"));
-        }
-    }
+    security.masked_paths = own_paths("MaskedPaths", host.masked_paths.as_deref(), &model::MASKED_PATHS)?;
+    security.read_only_paths = own_paths("ReadonlyPaths", host.readonly_paths.as_deref(), &model::READ_ONLY_PATHS)?;
     Ok(security)
+}
+
+/// Returns `None` for the default paths, so that a recreated container also gets those that its node adds.
+fn own_paths(field: &str, given: Option<&[String]>, defaults: &[&str]) -> Result<Option<Vec<String>>, ValueError> {
+    if let Some(path) = given.into_iter().flatten().find(|path| !path.starts_with('/')) {
+        return Err(format!("invalid {field}: {path:?} is not an absolute path").into());
+    }
+    Ok(given.filter(|paths| *paths != defaults).map(<[String]>::to_vec))
 }
 
 /// Returns the mounts of `host`, and an anonymous volume for each of `volumes` at which nothing else is mounted.
@@ -450,6 +446,7 @@ fn merged_environment(spec: &ContainerSpec, image_config: &Value) -> Vec<String>
 /// Builds the `HostConfig` section of `container inspect`. `spec` is the container's decoded spec.
 pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
     let restricts_paths = !(spec.privileged || spec.security.systempaths_unconfined);
+    let default_paths = |paths: &[&str]| restricts_paths.then(|| strings(paths));
     HostConfig {
         binds: non_empty(binds(spec)),
         container_id_file: container.attach_config.as_ref().map(|attach| attach.id_file.clone()).unwrap_or_default(),
@@ -491,8 +488,8 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
         mounts: spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(show_mount).collect(),
         init: spec.init.then_some(true),
         systemd: String::new(),
-        masked_paths: restricts_paths.then(|| strings(&model::MASKED_PATHS)),
-        readonly_paths: restricts_paths.then(|| strings(&model::READ_ONLY_PATHS)),
+        masked_paths: spec.security.masked_paths.clone().or_else(|| default_paths(&model::MASKED_PATHS)),
+        readonly_paths: spec.security.read_only_paths.clone().or_else(|| default_paths(&model::READ_ONLY_PATHS)),
     }
 }
 

@@ -77,7 +77,7 @@ fn unsupported_settings_are_rejected_or_reported() {
     for (host, expected) in [
         (json!({"StorageOpt": {"size": "1G"}}), "StorageOpt"),
         (json!({"VolumeDriver": "nfs", "Binds": ["data:/a"]}), "plugin"),
-        (json!({"MaskedPaths": ["/secret"]}), "/secret"),
+        (json!({"MaskedPaths": ["secret"]}), "absolute path"),
         (json!({"NanoCpus": -1}), "range of CPUs"),
         (json!({"Binds": ["./etc:/a"]}), "absolute path"),
         (json!({"Binds": ["/x:/a/"], "Tmpfs": {"/a": ""}}), "Duplicate mount point"),

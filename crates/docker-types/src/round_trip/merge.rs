@@ -70,7 +70,7 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
     );
     merge_fields!(SecurityOptions, stored.security, unchanged.security, given.security;
         take: labels, seccomp, apparmor, no_new_privileges;
-        keep: systempaths_unconfined, writable_cgroups;
+        keep: systempaths_unconfined, writable_cgroups, masked_paths, read_only_paths;
     );
 
     merge_fields!(Resources, stored.resources, unchanged.resources, given.resources;

@@ -44,8 +44,13 @@ prop_compose! {
         labels in texts(),
         systempaths_unconfined in any::<bool>(),
         writable_cgroups in any::<bool>(),
+        masked_paths in maybe(texts()),
+        read_only_paths in maybe(texts()),
     ) -> SecurityOptions {
-        SecurityOptions { seccomp, no_new_privileges, apparmor, labels, systempaths_unconfined, writable_cgroups }
+        SecurityOptions {
+            seccomp, no_new_privileges, apparmor, labels, systempaths_unconfined, writable_cgroups, masked_paths,
+            read_only_paths,
+        }
     }
 }
 
