@@ -242,6 +242,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
         container: _,
         args,
         env,
+        unset_env,
         user,
         working_dir,
         tty,
@@ -259,7 +260,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
 
     Ok(ExecRequest {
         args,
-        env: env.into_iter().map(|(name, value)| format!("{name}={value}")).collect(),
+        env: env.into_iter().map(|(name, value)| format!("{name}={value}")).chain(unset_env).collect(),
         cwd: working_dir.filter(|dir| !dir.is_empty()),
         user: user.filter(|user| !user.is_empty()),
         additional_gids: Vec::new(),

@@ -100,8 +100,8 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     let mut entries = flags::env_entries(&[], &exec.process.env, |key| std::env::var(key).ok());
     // As in Docker, a bare name does not cancel a value that precedes it.
-    entries.retain(|entry| entry.contains('='));
-    let (env, _) = docker_types::parse::environment(&entries)?;
+    entries.sort_by_key(|entry| entry.contains('='));
+    let (env, unset_env) = docker_types::parse::environment(&entries)?;
 
     let detach = Some(stdio::detach_keys(exec.keys.detach_keys.as_deref())?);
     let offer = if exec.tty || exec.detach { None } else { client.exec_pipes().await };
@@ -109,6 +109,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         container: exec.container,
         args: exec.command,
         env,
+        unset_env,
         user: exec.process.user,
         working_dir: exec.process.workdir,
         tty: exec.tty,

@@ -67,7 +67,7 @@ pub enum Request {
 pub struct ExecRequest {
     /// The command and its arguments. Must not be empty.
     pub args: Vec<String>,
-    /// `NAME=value` entries, merged over the container's environment.
+    /// `NAME=value` entries, merged over the container's environment. A bare name unsets its variable.
     #[serde(default)]
     pub env: Vec<String>,
     /// The working directory. `None` uses that of the container.

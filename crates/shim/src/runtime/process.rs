@@ -104,7 +104,7 @@ impl ExecTemplate {
         for entry in &request.env {
             let name = entry.split_once('=').map_or(entry.as_str(), |(name, _)| name);
             env.retain(|old| old.split_once('=').map_or(old.as_str(), |(old, _)| old) != name);
-            env.push(entry.clone());
+            env.extend(entry.contains('=').then(|| entry.clone()));
         }
         env
     }

@@ -50,11 +50,13 @@ fn request(container: String, config: &ExecConfig) -> Result<ExecStart> {
     // As in Docker, a bare name does not cancel a value that precedes it.
     let mut env = config.env.clone();
     env.sort_by_key(|entry| entry.contains('='));
+    let (env, unset_env) = docker_types::parse::environment(&env).map_err(ApiError::bad_request)?;
 
     Ok(ExecStart {
         container,
         args: config.cmd.clone(),
-        env: docker_types::parse::environment(&env).map_err(ApiError::bad_request)?.0,
+        env,
+        unset_env,
         user: Some(config.user.clone()).filter(|user| !user.is_empty()),
         working_dir: Some(config.working_dir.clone()),
         tty: config.tty,

@@ -32,8 +32,8 @@ pub struct Exec {
 
 impl Exec {
     pub fn new(owner: Principal, request: ExecStart, state: ExecInspect, detach_keys: DetachKeys) -> Self {
-        let ExecStart { args, env, user, working_dir, .. } = &request;
-        let strings = args.iter().chain(env.keys()).chain(env.values()).chain(user).chain(working_dir);
+        let ExecStart { args, env, unset_env, user, working_dir, .. } = &request;
+        let strings = args.iter().chain(env.keys()).chain(env.values()).chain(unset_env).chain(user).chain(working_dir);
         // `state` has a copy of the command.
         let bytes: usize = strings.map(|text| 2 * (size_of::<String>() + text.len())).sum();
         Self {
