@@ -34,7 +34,8 @@ pub fn resolve_build_devices(wanted: &str, directories: &[PathBuf]) -> Vec<Strin
     registry(directories).resolve_build_devices(wanted)
 }
 
-fn registry(directories: &[PathBuf]) -> Registry {
+/// Loads the CDI files that are currently on disk.
+pub fn registry(directories: &[PathBuf]) -> Registry {
     let mut registry = Registry::default();
     for (number, directory) in directories.iter().enumerate() {
         read_directory(number, directory, &mut registry);

@@ -8,6 +8,7 @@ use tonic::Status;
 
 use super::{NodeService, blocking};
 use crate::bundle::HostInfo;
+use crate::executor::cdi;
 use crate::record::BUILD_LABEL;
 
 pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<wire::GetNodeResponse, Status> {
@@ -17,6 +18,9 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let store = parts.node.images.clone();
     let visible = service.image_access.visible();
     let images = blocking("listing images", move || Ok(visible.among(store.list()?).len())).await?;
+    let directories = parts.node.host.cdi.clone();
+    let devices = blocking("listing CDI devices", move || Ok(cdi::registry(&directories).all_devices())).await?;
+
     let runtime = |(name, path): (&String, &PathBuf)| (name.clone(), path.display().to_string());
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -49,6 +53,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
         open_files: count(std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)),
         running_tasks: count(tokio::runtime::Handle::current().metrics().num_alive_tasks()),
         cdi_dirs: parts.node.host.cdi.iter().map(|dir| dir.display().to_string()).collect(),
+        cdi_devices: devices.into_iter().collect(),
         cgroup_driver: if cgroup::scope::daemon_unit().is_some() { "systemd" } else { "cgroupfs" }.into(),
         cgroup_version: if parts.node.host.unified_cgroups { "2" } else { "1" }.into(),
     })

@@ -10,6 +10,7 @@
 pub mod clock;
 mod conflict;
 pub mod containers;
+pub mod disk_usage;
 mod error;
 pub mod grants;
 pub mod http_error;

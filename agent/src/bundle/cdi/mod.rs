@@ -8,7 +8,7 @@
 
 mod document;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{CDI, DeviceRequest, Setting};
 
@@ -94,6 +94,14 @@ impl Registry {
             }
         }
         Ok(edits)
+    }
+
+    /// Returns the qualified names of all devices.
+    pub fn all_devices(&self) -> BTreeSet<String> {
+        let documents = self.documents.iter().map(|loaded| &loaded.document);
+        documents
+            .flat_map(|own| own.devices.iter().map(move |device| format!("{}={}", own.kind, device.name)))
+            .collect()
     }
 
     /// Resolves a `RUN --device` argument to qualified device names.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use api::image::BuildCacheEntry;
 use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
 use clap::Args;
+use client::disk_usage;
 use client::layers::Layers;
-use docker_types::convert::summary;
+use docker_types::types::UsageTotals;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -76,7 +77,8 @@ pub async fn usage(host: &DaemonTarget, args: UsageArgs) -> Result<()> {
 }
 
 fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
-    let row = |kind: &str, total: usize, active: usize, size: u64, free: u64| {
+    let row = |kind: &str, totals: UsageTotals| {
+        let UsageTotals { total_count: total, active_count: active, total_size: size, reclaimable: free } = totals;
         let percent = (free * 100).checked_div(size).unwrap_or(0);
         let reclaimable =
             if size == 0 { human::total_size(free) } else { format!("{} ({percent}%)", human::total_size(free)) };
@@ -89,31 +91,11 @@ fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
         })
     };
 
-    let layers = Layers::from_images(&disk_usage.images);
-    let used = disk_usage.images.iter().filter(|image| image.containers > 0).count();
-    let size_rw = |container: &&Container| container.size_rw.unwrap_or(0);
-    let stopped = disk_usage.containers.iter().filter(|container| !summary::is_up(container));
-    let bytes = |volume: &&Volume| volume.size.unwrap_or(0);
-    let unused = disk_usage.volumes.iter().filter(|volume| volume.used_by.is_empty());
-    let active = disk_usage.containers.iter().filter(|container| summary::is_up(container)).count();
-
     vec![
-        row("Images", disk_usage.images.len(), used, layers.size(), layers.unused_size()),
-        row(
-            "Containers",
-            disk_usage.containers.len(),
-            active,
-            disk_usage.containers.iter().map(|container| size_rw(&container)).sum(),
-            stopped.map(|container| size_rw(&container)).sum(),
-        ),
-        row(
-            "Local Volumes",
-            disk_usage.volumes.len(),
-            disk_usage.volumes.iter().filter(|volume| !volume.used_by.is_empty()).count(),
-            disk_usage.volumes.iter().map(|volume| bytes(&volume)).sum(),
-            unused.map(|volume| bytes(&volume)).sum(),
-        ),
-        row("Build Cache", disk_usage.cache.len(), 0, cache_size(disk_usage), cache_size(disk_usage)),
+        row("Images", disk_usage::images(&disk_usage.images)),
+        row("Containers", disk_usage::containers(&disk_usage.containers)),
+        row("Local Volumes", disk_usage::volumes(&disk_usage.volumes)),
+        row("Build Cache", disk_usage::build_cache(&disk_usage.cache)),
     ]
 }
 
@@ -149,10 +131,6 @@ fn details(disk_usage: &DiskUsage, no_trunc: bool) -> Json {
         "Volumes": volume_rows(disk_usage),
         "BuildCache": cache_rows(disk_usage, now, no_trunc),
     })
-}
-
-fn cache_size(disk_usage: &DiskUsage) -> u64 {
-    disk_usage.cache.iter().map(|entry| entry.size).sum()
 }
 
 fn cache_rows(disk_usage: &DiskUsage, now: Timestamp, no_trunc: bool) -> Vec<Json> {
@@ -220,7 +198,7 @@ fn verbose(disk_usage: &DiskUsage) -> Result<String> {
         table(images, "Images")?,
         table(containers, "Containers")?,
         table(volumes, "Volumes")?,
-        human::total_size(cache_size(disk_usage)),
+        human::total_size(disk_usage::build_cache(&disk_usage.cache).total_size),
         table(cache, "BuildCache")?
     ))
 }

@@ -11,12 +11,12 @@ use crate::support::Node;
 fn versions_and_errors_have_dockers_format() {
     let node = Node::start();
     let api = Api::of(&node);
-    for prefix in ["", "/v1.24", "/v1.47"] {
-        assert_eq!(api.call(&format!("GET {prefix}/volumes")).headers["Api-Version"], "1.47");
+    for prefix in ["", "/v1.24", "/v1.54"] {
+        assert_eq!(api.call(&format!("GET {prefix}/volumes")).headers["Api-Version"], "1.54");
         assert_eq!(api.call(&format!("GET {prefix}/containers/json")).json(200), json!([]));
     }
     assert!(api.call("GET /v1.23/info").error(400).contains("too old. Minimum supported API version is 1.24"));
-    assert!(api.call("GET /v1.48/info").error(400).contains("too new. Maximum supported API version is 1.47"));
+    assert!(api.call("GET /v1.55/info").error(400).contains("too new. Maximum supported API version is 1.54"));
     assert_eq!(api.call("GET /nothing").error(404), "page not found");
     assert_eq!(api.call("GET /_ping/../volumes?a=b").headers["Location"], "/volumes?a=b");
     for request in ["POST /plugins/pull", "DELETE /containers/a/checkpoints/b"] {
@@ -37,6 +37,35 @@ fn versions_and_errors_have_dockers_format() {
     let stream = api.raw(b"GET /volumes/db HTTP/1.0\r\n\r\n");
     stream.shutdown(Shutdown::Write).unwrap();
     assert_eq!(Reply::read(stream).json(200)["Name"], "db");
+}
+
+#[test]
+fn newer_versions_add_to_responses() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    node.ok(&["create", "--name=box", "busybox", "true"]);
+    node.ok(&["network", "create", "--subnet=10.77.0.0/24", "net"]);
+
+    for (path, pointer, expected) in [
+        ("containers/json?all=1", "/0/Health/Status", json!("none")),
+        ("containers/box/stats?stream=0", "/os_type", json!("linux")),
+        ("networks/net", "/Status/IPAM/Subnets/10.77.0.0~124/DynamicIPsAvailable", json!(253)),
+        ("system/df", "/ImageUsage/ActiveCount", json!(1)),
+        ("system/df?verbose=1", "/ContainerUsage/Items/0/Names/0", json!("/box")),
+    ] {
+        assert_eq!(api.call(&format!("GET /v1.52/{path}")).json(200).pointer(pointer), Some(&expected), "{path}");
+        assert_eq!(api.call(&format!("GET /v1.51/{path}")).json(200).pointer(pointer), None, "{path}");
+    }
+
+    let mut events = api.send("GET /events?since=1", &["Accept: application/jsonl;q=0.5, application/json-seq"], b"");
+    assert_eq!(events.headers["Content-Type"], "application/json-seq");
+    assert!(events.chunk().unwrap().starts_with(b"\x1e{"));
+
+    let other = "{%22os%22:%22linux%22,%22architecture%22:%22s390x%22}";
+    node.ok(&["tag", "busybox", "copy"]);
+    api.call(&format!("GET /images/copy/json?platform={other}")).error(404);
+    assert_ne!(api.call(&format!("DELETE /images/copy?platforms={other}")).status, 200);
+    api.call("GET /images/copy/json?platform=linux").json(200);
 }
 
 #[test]

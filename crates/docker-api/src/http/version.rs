@@ -10,9 +10,24 @@ use client::http_error::{ApiError, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiVersion(pub u32);
 
+/// The versions after 1.47 that add to a response. New parameters work in every version. The fields that Docker has
+/// removed since then stay, because scripts read them and other clients ignore them.
+///
+/// Source: `api/docs/CHANGELOG.md` in moby.
+impl ApiVersion {
+    pub(crate) const VOLUME_DRIVER_WARNING: Self = Self(48);
+    pub(crate) const DISCOVERED_DEVICES: Self = Self(50);
+    pub(crate) const DISK_USAGE_TOTALS: Self = Self(52);
+    pub(crate) const EVENT_MEDIA_TYPES: Self = Self(52);
+    pub(crate) const HEALTH_IN_LIST: Self = Self(52);
+    pub(crate) const NETWORK_STATUS: Self = Self(52);
+    pub(crate) const SERVICE_SWAP: Self = Self(52);
+    pub(crate) const STATS_OS_TYPE: Self = Self(52);
+}
+
 impl ApiVersion {
     /// The newest version, which also applies to paths without a version.
-    pub const CURRENT: Self = Self(47);
+    pub const CURRENT: Self = Self(54);
     /// The oldest version that is accepted.
     pub const MIN: Self = Self(24);
 

@@ -8,8 +8,9 @@ use model::{ContainerSpec, Timestamp};
 use super::inspect::mount_point;
 use super::network::{attachment_specs, network_settings};
 use super::settings::network_mode;
+use crate::convert::fields::non_empty;
 use crate::convert::{human, summary};
-use crate::types::{ContainerSummary, HostConfigSummary, NetworkSettingsSummary, PortMap, PortSummary};
+use crate::types::{ContainerSummary, HealthSummary, HostConfigSummary, NetworkSettingsSummary, PortMap, PortSummary};
 
 /// Builds the entries of a list, including the names that the listed containers have through links to each other.
 pub fn container_summaries(containers: Vec<Container>, now: Timestamp) -> Vec<ContainerSummary> {
@@ -54,6 +55,10 @@ pub fn container_summary(container: Container, now: Timestamp) -> ContainerSumma
         state: summary::state(&status).into(),
         status: human::status(&status, now),
         host_config: HostConfigSummary { network_mode, annotations: spec.annotations },
+        health: Some(HealthSummary {
+            status: non_empty(summary::health(&status)).unwrap_or("none").into(),
+            failing_streak: container.failing_streak,
+        }),
         network_settings: NetworkSettingsSummary { networks: settings.networks },
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::settings::flag_list;
 use crate::convert::fields::{non_empty, ulimits};
 use crate::parse::ValueError;
-use crate::parse::fields::non_zero;
+use crate::parse::fields::{non_zero, swappiness};
 use crate::types::{DeviceMapping, DeviceRequest, RestartPolicy, ThrottleDevice, Ulimit, WeightDevice};
 
 /// The cgroup settings and ulimits of a container. Memory is in bytes, CPU periods and quotas are in microseconds, and
@@ -84,11 +84,7 @@ pub fn limits(given: &Resources, warnings: &mut Vec<String>) -> Result<Limits, V
         cpu_rt_period: non_zero(given.cpu_realtime_period),
         cpu_rt_runtime: non_zero(given.cpu_realtime_runtime),
         cpuset_mems: non_zero(given.cpuset_mems.clone()),
-        memory_swappiness: match given.memory_swappiness {
-            None | Some(-1) => None,
-            Some(value @ 0..=100) => Some(value.unsigned_abs()),
-            Some(value) => return Err(format!("invalid value: {value}, valid memory swappiness range is 0-100").into()),
-        },
+        memory_swappiness: swappiness(given.memory_swappiness)?,
         oom_kill_disable: given.oom_kill_disable,
         block_io: block_io(given),
     })

@@ -37,6 +37,7 @@ pub fn network(network: &Network) -> Option<types::Network> {
         labels: local.labels.clone(),
         peers: network.peers.iter().map(|(node, ip)| NetworkPeer { name: node.clone(), ip: ip.clone() }).collect(),
         services: None,
+        status: None,
     })
 }
 

@@ -12,8 +12,8 @@ use model::Timestamp;
 use super::fields::{DEFAULT_RUNTIME, STORAGE_DRIVER, generic_resources, key_values, non_empty, strings};
 use super::swarm::cluster_info;
 use crate::types::{
-    Commit, ComponentVersion, FirewallInfo, IndexInfo, PeerNode, PlatformInfo, PluginsInfo, RegistryServiceConfig,
-    Runtime, SwarmInfo, SystemInfo, SystemVersion,
+    Commit, ComponentVersion, DeviceInfo, FirewallInfo, IndexInfo, PeerNode, PlatformInfo, PluginsInfo,
+    RegistryServiceConfig, Runtime, SwarmInfo, SystemInfo, SystemVersion,
 };
 
 /// Builds the output of `info` for a node, with `now` as the system time. The client section is left unset.
@@ -80,6 +80,11 @@ pub fn system_info(
         security_options: node.security_options.clone(),
         firewall_backend: FirewallInfo { driver: "nftables".into() },
         cdi_spec_dirs: node.cdi_dirs.clone(),
+        discovered_devices: node
+            .cdi_devices
+            .iter()
+            .map(|id| DeviceInfo { source: model::CDI.into(), id: id.clone() })
+            .collect(),
         warnings: non_empty(node.config_warnings.iter().map(|text| format!("WARNING: {text}")).collect::<Vec<_>>()),
         client_info: None,
         swarm,

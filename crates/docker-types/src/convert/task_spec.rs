@@ -102,6 +102,12 @@ fn resources(model::Resources { limits, reservations }: &model::Resources) -> Re
             memory_bytes: non_empty(reservations.memory),
             generic_resources: generic_resources(&reservations.generic),
         },
+        swap_bytes: match (limits.memory.and_then(non_empty), limits.memory_swap) {
+            (Some(_), Some(-1)) => Some(-1),
+            (Some(memory), Some(total)) => total.checked_sub_unsigned(memory).filter(|swap| *swap >= 0),
+            _ => None,
+        },
+        memory_swappiness: limits.memory_swappiness.map(u64::cast_signed),
     }
 }
 

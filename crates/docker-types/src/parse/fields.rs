@@ -45,6 +45,18 @@ pub fn environment(entries: &[String]) -> Result<(BTreeMap<String, String>, Vec<
     Ok((set, unset.into_iter().collect()))
 }
 
+/// Converts `MemorySwappiness`, in which -1 selects the default.
+///
+/// # Errors
+/// Fails if the value is out of range.
+pub fn swappiness(given: Option<i64>) -> Result<Option<u64>, ValueError> {
+    match given {
+        None | Some(-1) => Ok(None),
+        Some(value @ 0..=100) => Ok(Some(value.unsigned_abs())),
+        Some(value) => Err(format!("invalid value: {value}, valid memory swappiness range is 0-100").into()),
+    }
+}
+
 /// Converts a health check. Returns `None` if it inherits every setting from the image.
 ///
 /// # Errors

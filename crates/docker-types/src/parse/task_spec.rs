@@ -9,7 +9,7 @@ use model::{
     SeccompProfile, SecretFile, SecurityOptions,
 };
 
-use super::fields::{endpoint, environment, healthcheck, non_zero, ulimits};
+use super::fields::{endpoint, environment, healthcheck, non_zero, swappiness, ulimits};
 use super::value_error::{ValueError, invalid};
 use super::values::extra_host;
 use crate::types::{
@@ -86,7 +86,7 @@ pub(super) fn container(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<m
         cap_drop: capability_drop,
         ulimits: ulimits(limits),
         oom_score_adj: oom_score_adj.and_then(non_zero),
-        resources: resources(&task.resources, warnings),
+        resources: resources(&task.resources, warnings)?,
         restart: restart_policy(&task.restart_policy)?,
         log: log(task.log_driver.clone().unwrap_or_default())?,
         // Docker's services lack the other settings.
@@ -180,19 +180,21 @@ fn log(Driver { name, options }: Driver) -> Result<LogConfig> {
     Ok(LogConfig { driver: driver.map_err(invalid("LogDriver"))?, options })
 }
 
-fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> model::Resources {
-    let ResourceRequirements { limits, reservations } = given;
+fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> Result<model::Resources> {
+    let ResourceRequirements { limits, reservations, swap_bytes, memory_swappiness } = given;
     let generic = || reservations.generic_resources.iter();
     if generic().any(|resource| resource.named_resource_spec.is_some()) {
         warnings.push("NamedResourceSpec has no effect: generic resources are reserved by count".into());
     }
 
     let counts = generic().filter_map(|resource| resource.discrete_resource_spec.as_ref());
-    model::Resources {
+    Ok(model::Resources {
         limits: model::Limits {
             nano_cpus: limits.nano_cpus.and_then(non_zero),
             memory: limits.memory_bytes.and_then(non_zero),
             pids: limits.pids.filter(|limit| *limit > 0),
+            memory_swap: memory_and_swap(limits.memory_bytes.and_then(non_zero), *swap_bytes)?,
+            memory_swappiness: swappiness(*memory_swappiness)?,
             ..model::Limits::default()
         },
         reservations: model::Reservations {
@@ -200,6 +202,17 @@ fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> model:
             memory: reservations.memory_bytes.unwrap_or(0),
             generic: counts.map(|count| (count.kind.clone(), count.value)).collect(),
         },
+    })
+}
+
+/// Returns the limit for memory and swap together, as containers have it.
+fn memory_and_swap(memory: Option<u64>, swap: Option<i64>) -> Result<Option<i64>> {
+    match (memory, swap) {
+        (_, None) => Ok(None),
+        (None, Some(_)) => Err("a swap limit needs a memory limit: set one, or remove the swap limit".into()),
+        (Some(_), Some(-1)) => Ok(Some(-1)),
+        (Some(memory), Some(swap @ 0..)) => Ok(Some(swap.saturating_add_unsigned(memory))),
+        (Some(_), Some(swap)) => Err(format!("invalid SwapBytes {swap}: expected a size, or -1 for no limit").into()),
     }
 }
 

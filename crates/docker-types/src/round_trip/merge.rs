@@ -78,9 +78,9 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
         custom: limits;
     );
     merge_fields!(Limits, stored.resources.limits, unchanged.resources.limits, given.resources.limits;
-        take: nano_cpus, memory, pids;
-        keep: cpu_shares, cpuset, memory_swap, cpu_period, cpu_quota, cpu_rt_period, cpu_rt_runtime, cpuset_mems,
-            memory_swappiness, oom_kill_disable, block_io;
+        take: nano_cpus, memory, pids, memory_swap, memory_swappiness;
+        keep: cpu_shares, cpuset, cpu_period, cpu_quota, cpu_rt_period, cpu_rt_runtime, cpuset_mems, oom_kill_disable,
+            block_io;
     );
 
     // Docker's CLI sorts these lists, and normalizes capabilities, even if they do not change.

@@ -124,6 +124,16 @@ pub fn keep_pin(spec: &mut model::ServiceSpec, current: &model::ServiceSpec, wri
     }
 }
 
+/// Adds the swap settings of `current` to the spec of a client whose API version has no fields for them.
+pub fn keep_swap(given: &mut ServiceSpec, current: &model::ServiceSpec) {
+    let stored = convert::service_spec(current, &[]).task_template.resources;
+    let resources = &mut given.task_template.resources;
+    resources.memory_swappiness = resources.memory_swappiness.or(stored.memory_swappiness);
+    if resources.limits.memory_bytes.is_some_and(|bytes| bytes > 0) {
+        resources.swap_bytes = resources.swap_bytes.or(stored.swap_bytes);
+    }
+}
+
 /// Returns the spec to store when a client submits `given`, for a new service or in place of `current`.
 ///
 /// # Errors

@@ -80,7 +80,8 @@ fn docker_spec() -> Value {
 
     let task = json!({
         "ContainerSpec": container, "ForceUpdate": 1, "Runtime": "container", "LogDriver": {"Name": "none"},
-        "Resources": {"Limits": {"NanoCPUs": 1, "MemoryBytes": 2, "Pids": 3}, "Reservations": {"NanoCPUs": 4}},
+        "Resources": {"Limits": {"NanoCPUs": 1, "MemoryBytes": 2, "Pids": 3}, "Reservations": {"NanoCPUs": 4},
+            "SwapBytes": 0, "MemorySwappiness": 0},
         "RestartPolicy": {"Condition": "on-failure", "Delay": 1, "MaxAttempts": 2, "Window": 0},
         "Placement": {"Constraints": ["node.role == manager"], "MaxReplicas": 1,
             "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.a"}}],
@@ -125,6 +126,19 @@ fn every_submitted_field_is_returned_after_create_and_update() {
         assert_eq!(read(&stored), docker_spec());
         assert_eq!(submit(docker_spec(), Some(&stored)).unwrap(), stored);
     }
+}
+
+#[test]
+fn swap_is_added_to_memory_and_survives_an_old_client() {
+    let spec = |resources: Value| json!({"TaskTemplate": {"ContainerSpec": {"Image": "db"}, "Resources": resources}});
+    let stored = submit(spec(json!({"Limits": {"MemoryBytes": 10}, "SwapBytes": 5})), None).unwrap();
+    assert_eq!(stored.container.resources.limits.memory_swap, Some(15));
+    assert!(submit(spec(json!({"SwapBytes": 5})), None).is_err());
+
+    let mut given: ServiceSpec = serde_json::from_value(spec(json!({"Limits": {"MemoryBytes": 20}}))).unwrap();
+    assert_eq!(submit(json!(given), Some(&stored)).unwrap().container.resources.limits.memory_swap, None);
+    keep_swap(&mut given, &stored);
+    assert_eq!(submit(json!(given), Some(&stored)).unwrap().container.resources.limits.memory_swap, Some(25));
 }
 
 #[test]

@@ -29,8 +29,20 @@ pub struct ContainerSummary {
     /// A text such as `Up 5 minutes`.
     pub status: String,
     pub host_config: HostConfigSummary,
+    /// Since version 1.52.
+    #[serde(skip_serializing_if = "is_default")]
+    pub health: Option<HealthSummary>,
     pub network_settings: NetworkSettingsSummary,
     pub mounts: Vec<MountPoint>,
+}
+
+/// The part of a container's health that lists show.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HealthSummary {
+    /// `none`, `starting`, `healthy` or `unhealthy`.
+    pub status: String,
+    pub failing_streak: u32,
 }
 
 /// An exposed port, and one host address that it is published on.

@@ -76,11 +76,22 @@ pub struct SystemInfo {
     pub firewall_backend: FirewallInfo,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub discovered_devices: Vec<DeviceInfo>,
     pub warnings: Option<Vec<String>>,
     /// The client section. It is not part of the Engine API; the CLI fills it in.
     #[serde(skip_serializing_if = "is_default")]
     pub client_info: Option<ClientInfo>,
     pub swarm: SwarmInfo,
+}
+
+/// A device that containers can request, and the driver that found it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DeviceInfo {
+    pub source: String,
+    #[serde(rename = "ID")]
+    pub id: String,
 }
 
 /// The available drivers of each kind.

@@ -36,6 +36,9 @@ pub struct Network {
     /// Services by name. Set only in verbose output.
     #[serde(skip_serializing_if = "is_default")]
     pub services: Option<OrderedMap<ServiceInfo>>,
+    /// Set only by inspect, since version 1.52.
+    #[serde(skip_serializing_if = "is_default")]
+    pub status: Option<NetworkStatus>,
 }
 
 /// A node on an overlay network.
@@ -54,6 +57,33 @@ pub struct Ipam {
     pub driver: String,
     pub options: BTreeMap<String, String>,
     pub config: Vec<IpamConfig>,
+}
+
+/// The current state of a network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkStatus {
+    #[serde(rename = "IPAM")]
+    pub ipam: IpamStatus,
+}
+
+/// The address usage of a network, by subnet.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct IpamStatus {
+    #[serde(skip_serializing_if = "is_default")]
+    pub subnets: BTreeMap<String, SubnetStatus>,
+}
+
+/// The address usage of a subnet. The counts saturate.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SubnetStatus {
+    /// Includes reserved addresses.
+    #[serde(rename = "IPsInUse")]
+    pub ips_in_use: u64,
+    #[serde(rename = "DynamicIPsAvailable")]
+    pub dynamic_ips_available: u64,
 }
 
 /// One subnet of a network.

@@ -142,6 +142,11 @@ pub struct ResourceRequirements {
     pub limits: Limit,
     #[serde(skip_serializing_if = "is_default")]
     pub reservations: ResourceObject,
+    /// The swap in addition to the memory limit, or -1 for unlimited swap.
+    #[serde(skip_serializing_if = "is_default")]
+    pub swap_bytes: Option<i64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_swappiness: Option<i64>,
 }
 
 /// The maximum resources that a task may use.

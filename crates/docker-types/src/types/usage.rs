@@ -11,6 +11,9 @@ use super::is_default;
 pub struct ContainerStats {
     pub name: String,
     pub id: String,
+    /// Since version 1.52.
+    #[serde(skip_serializing_if = "is_default")]
+    pub os_type: Option<String>,
     pub read: String,
     pub preread: String,
     pub pids_stats: PidsStats,

@@ -41,6 +41,11 @@ pub async fn create(
     }
 
     let mut warnings = Vec::new();
+    let has_volume_mounts = body.host_config.mounts.iter().any(|mount| mount.kind == "volume");
+    if version >= ApiVersion::VOLUME_DRIVER_WARNING && has_volume_mounts && !body.host_config.volume_driver.is_empty() {
+        warnings.push("VolumeDriver does not apply to the volumes in Mounts: set the driver of each mount".to_owned());
+    }
+
     let mut request = container_create(body, &mut warnings)?;
     request.name = Some(query.get("name").unwrap_or_default().to_owned());
     let created = uninterrupted(async move {
@@ -76,7 +81,7 @@ async fn find_image(engine: &mut Engine, name: &str) -> Result<Image> {
 }
 
 /// Returns status 404 if the image is for another platform, so that the client pulls the right one.
-fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
+pub fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
     let wanted: oci::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
     if wanted.os == image.os && wanted.architecture == image.architecture {
         return Ok(());

@@ -18,6 +18,9 @@ pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Resu
     if version < ApiVersion(46) {
         entries.iter_mut().for_each(|entry| entry.host_config.annotations.clear());
     }
+    if version < ApiVersion::HEALTH_IN_LIST {
+        entries.iter_mut().for_each(|entry| entry.health = None);
+    }
     Ok(Json(entries))
 }
 

@@ -22,7 +22,7 @@ pub async fn save_many(engine: Engine, query: Query) -> Result<Response> {
 }
 
 async fn save(mut engine: Engine, images: Vec<String>, query: &Query) -> Result<Response> {
-    let request = SaveRequest { images, platform: reference::platform(query)? };
+    let request = SaveRequest { images, platform: reference::single_platform(query)? };
     let mut rest = engine.images.save(request).await?.into_inner();
     // A missing image is reported in place of the first chunk.
     let first = rest.message().await?;
@@ -31,7 +31,7 @@ async fn save(mut engine: Engine, images: Vec<String>, query: &Query) -> Result<
 }
 
 pub async fn load(engine: Engine, query: Query, body: Body) -> Result<Response> {
-    let header = LoadHeader { platform: reference::platform(&query)? };
+    let header = LoadHeader { platform: reference::single_platform(&query)? };
     let messages = match upload::load_images(&engine, header, body.into_data_stream()).await.reply {
         Ok(names) => names.iter().map(|name| JsonMessage::stream(upload::loaded_line(name))).collect(),
         // As in Docker, an invalid archive is reported in the stream.

@@ -25,6 +25,23 @@ pub fn platform(query: &Query) -> Result<Option<String>> {
     })
 }
 
+/// Returns the platform of a save or load. As in Docker with `overlay2`, there can be only one.
+pub fn single_platform(query: &Query) -> Result<Option<String>> {
+    if query.all("platform").count() > 1 {
+        return Err(ApiError::bad_request("a node stores one platform of an image: name at most one platform"));
+    }
+    platform(query)
+}
+
+/// Returns the values of the parameter `platforms`, which are JSON objects, as `OS/ARCHITECTURE[/VARIANT]`.
+pub fn platforms(query: &Query) -> Result<Vec<String>> {
+    let parse = |text: &str| match serde_json::from_str::<Platform>(text) {
+        Ok(platform) => Ok(platform.to_string()),
+        Err(error) => Err(ApiError::bad_request(format!("invalid JSON in platforms: {error}"))),
+    };
+    query.all("platforms").filter(|text| !text.is_empty()).map(parse).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

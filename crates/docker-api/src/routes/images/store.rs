@@ -8,11 +8,24 @@ use docker_types::types::{HistoryResponseItem, ImageDeleteResponseItem, ImageIns
 use serde_json::{Value, json};
 
 use super::reference;
-use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
+use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::routes::containers::check_platform;
 use crate::routes::prune_filters;
 
-pub async fn inspect(mut engine: Engine, version: ApiVersion, Name(image): Name) -> Result<Json<ImageInspect>> {
-    let image = engine.node.inspect_image(InspectImageRequest { image }).await?.into_inner();
+pub async fn inspect(
+    mut engine: Engine,
+    version: ApiVersion,
+    Name(name): Name,
+    query: Query,
+) -> Result<Json<ImageInspect>> {
+    let image = engine.node.inspect_image(InspectImageRequest { image: name.clone() }).await?.into_inner();
+    if let Some(platform) = reference::platform(&query)? {
+        if query.flag("manifests") {
+            return Err(ApiError::bad_request("conflicting options: set either manifests or platform"));
+        }
+        check_platform(&name, &image, &platform)?;
+    }
+
     let object = convert::image_inspect(&image);
     Ok(Json(ImageInspect {
         config: with_zero_values(&object.config),
@@ -50,7 +63,8 @@ pub async fn tag(engine: Engine, Name(source): Name, query: Query) -> Result<Sta
 
 /// Ignores `noprune`, because images have no parents.
 pub async fn remove(engine: Engine, Name(image): Name, query: Query) -> Result<Json<Vec<ImageDeleteResponseItem>>> {
-    let reply = client::images::remove(&engine, &image, query.flag("force"), &[]).await?;
+    let platforms = reference::platforms(&query)?;
+    let reply = client::images::remove(&engine, &image, query.flag("force"), &platforms).await?;
     Ok(Json(removals(reply.untagged, reply.deleted)))
 }
 

@@ -61,7 +61,7 @@ async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<J
     Ok(Json(found.iter().filter_map(convert::network).collect()))
 }
 
-async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Network>> {
+async fn inspect(mut engine: Engine, version: ApiVersion, Name(name): Name, query: Query) -> Result<Json<Network>> {
     let mut network = find(&mut engine, &name).await?;
     // Services can use the predefined networks, which Docker's CLI looks up in the swarm scope.
     let is_predefined = networks::PREDEFINED.contains(&networks::name(&network));
@@ -74,6 +74,7 @@ async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<J
     }
 
     let mut object = convert::network(&network).ok_or_else(|| not_found(&name))?;
+    object.status = convert::network_status(&network).filter(|_| version >= ApiVersion::NETWORK_STATUS);
     if query.flag("verbose") && network.stack.is_some() {
         networks::add_services(&mut engine, &mut network).await?;
         object.services = Some(convert::network_services(&network));

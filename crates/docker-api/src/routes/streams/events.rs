@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use api::node::{Event, EventsRequest};
 use axum::Extension;
+use axum::http::HeaderMap;
+use axum::http::header::ACCEPT;
 use axum::response::Response;
 use bytes::Bytes;
 use client::clock;
-use futures::stream::{self, StreamExt};
+use futures::stream::{self, StreamExt, TryStreamExt};
 use model::Timestamp;
 use model::event::{Filters, NodeEvent};
 use serde_json::Value;
@@ -16,12 +18,20 @@ use tonic::Streaming;
 
 use super::event_feed::{EncodedEvent, Feeds, Subscription, read_swarm};
 use super::params;
-use crate::http::{ApiError, Engine, Query, Result, streaming};
+use crate::http::{ApiError, ApiVersion, Engine, Query, Result, streaming};
 
 /// How long to wait for past swarm events. The node's events must be available while the cluster has no leader.
 const SWARM_TIMEOUT: Duration = Duration::from_secs(5);
+/// The media type in which a record separator precedes each value (RFC 7464).
+const JSON_SEQUENCE: &str = "application/json-seq";
 
-pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, query: Query) -> Result<Response> {
+pub async fn events(
+    mut engine: Engine,
+    Extension(feeds): Extension<Feeds>,
+    version: ApiVersion,
+    headers: HeaderMap,
+    query: Query,
+) -> Result<Response> {
     let since = params::time(&query, "since")?;
     let until = params::time(&query, "until")?;
     if since.zip(until).is_some_and(|(since, until)| since > until) {
@@ -40,7 +50,27 @@ pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, quer
     let until = until.map(Timestamp);
     let reader = Reader { past, subscription, filters, opened_at: now, last_swarm_event: Timestamp::NEVER, until };
     let lines = stream::unfold(Box::new(reader), |mut reader| async move { Some((reader.next().await?, reader)) });
-    Ok(streaming("application/json", lines))
+
+    Ok(match preferred_media_type(&headers).filter(|_| version >= ApiVersion::EVENT_MEDIA_TYPES) {
+        Some(JSON_SEQUENCE) => {
+            streaming(JSON_SEQUENCE, lines.map_ok(|line: Bytes| Bytes::from([&b"\x1e"[..], &line[..]].concat())))
+        }
+        other => streaming(other.unwrap_or("application/json"), lines),
+    })
+}
+
+/// Returns the first of the stream formats with the highest weight in `Accept`.
+fn preferred_media_type(headers: &HeaderMap) -> Option<&'static str> {
+    let weigh = |entry: &str| {
+        let mut parts = entry.split(';').map(str::trim);
+        let name = parts.next()?;
+        let offer = ["application/jsonl", "application/x-ndjson", JSON_SEQUENCE].into_iter().find(|it| *it == name)?;
+        let weight: f32 = parts.find_map(|part| part.strip_prefix("q=")).unwrap_or("1").parse().ok()?;
+        (weight > 0.0).then_some((offer, weight))
+    };
+
+    let entries = headers.get_all(ACCEPT).iter().flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    entries.filter_map(weigh).min_by(|a, b| b.1.total_cmp(&a.1)).map(|(offer, _)| offer)
 }
 
 /// Ignores unknown keys, as Docker does on this route only.

@@ -23,7 +23,8 @@ pub async fn stats(engine: Engine, Name(name): Name, version: ApiVersion, query:
     let samples = engine.node.stats(request).await?.into_inner().map(move |sample| -> Result<_> {
         let mut host = sample?;
         let usage = host.containers.pop().ok_or_else(|| ApiError::not_found(format!("No such container: {name}")))?;
-        let stats = container_stats(usage, &host, previous.take());
+        let mut stats = container_stats(usage, &host, previous.take());
+        stats.os_type = (version >= ApiVersion::STATS_OS_TYPE).then(|| "linux".to_owned());
         previous = Some(stats.clone());
         Ok(stats)
     });

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::image::{credentials_to_store, prepare_image};
 use super::state::{self, find_service, rejected};
-use crate::http::{ApiError, Engine, Json, Name, Query, Result, json_array};
+use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, json_array};
 use crate::registry_auth;
 
 /// How long the creation of a service waits for its VIPs and ports.
@@ -114,13 +114,18 @@ async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
 
 pub async fn update(
     mut engine: Engine,
+    version: ApiVersion,
     Name(name): Name,
     query: Query,
     headers: HeaderMap,
     Json(sent): Json<Value>,
 ) -> Result<Json<ServiceUpdateResponse>> {
-    let given: ServiceSpec = from_value(&sent)?;
+    let mut given: ServiceSpec = from_value(&sent)?;
     let current = find_service(&mut engine, &name).await?;
+    if version < ApiVersion::SERVICE_SWAP {
+        round_trip::keep_swap(&mut given, &current.spec);
+    }
+
     let expected_version = state::expected_version(&query, "service")?;
     if expected_version != current.meta.version {
         return Err(state::out_of_sequence());

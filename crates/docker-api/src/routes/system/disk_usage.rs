@@ -2,11 +2,11 @@
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 use api::node::{ListContainersRequest, ListImagesRequest, ListVolumesRequest};
-use client::clock;
 use client::layers::Layers;
+use client::{clock, disk_usage};
 use docker_types::container::container_summary;
 use docker_types::convert;
-use docker_types::types::{BuildCache, DiskUsage, Volume, VolumeUsageData};
+use docker_types::types::{BuildCache, ContainerSummary, DiskUsage, KindUsage, UsageTotals, Volume, VolumeUsageData};
 use model::rfc3339;
 
 use super::unless_denied;
@@ -22,32 +22,57 @@ pub async fn disk_usage(mut engine: Engine, version: ApiVersion, query: Query) -
     }
 
     let wants = |kind| kinds.is_empty() || kinds.contains(&kind);
+    let shape = Shape { has_totals: version >= ApiVersion::DISK_USAGE_TOTALS, is_verbose: query.flag("verbose") };
     let mut usage = DiskUsage::default();
     if wants("image") {
         let all = engine.node.list_images(ListImagesRequest::default()).await?.into_inner().images;
         let layers = Layers::from_images(&all);
         usage.layers_size = layers.size();
-        usage.images = Some(all.into_iter().map(|image| images::summary(image, Some(&layers), version)).collect());
+        let totals = disk_usage::images(&all);
+        let items = all.into_iter().map(|image| images::summary(image, Some(&layers), version));
+        (usage.images, usage.image_usage) = shape.arrange(totals, items.collect());
     }
 
     if wants("container") {
         let request = ListContainersRequest { all: true, size: true, ..Default::default() };
         let all = engine.node.containers(request).await?;
         let now = clock::now();
-        usage.containers = Some(all.into_iter().map(|container| container_summary(container, now)).collect());
+        let totals = disk_usage::containers(&all);
+        let items = all.into_iter().map(|it| ContainerSummary { health: None, ..container_summary(it, now) });
+        (usage.containers, usage.container_usage) = shape.arrange(totals, items.collect());
     }
 
     if wants("volume") {
         let request = ListVolumesRequest { size: true, ..Default::default() };
         let all = engine.node.list_volumes(request).await?.into_inner().volumes;
-        usage.volumes = Some(all.iter().map(volume).collect());
+        let totals = disk_usage::volumes(&all);
+        (usage.volumes, usage.volume_usage) = shape.arrange(totals, all.iter().map(volume).collect());
     }
 
     if wants("build-cache") {
         let all = unless_denied(engine.builder.list_build_cache(ListBuildCacheRequest {}).await)?.entries;
-        usage.build_cache = Some(all.into_iter().map(cache_entry).collect());
+        let totals = disk_usage::build_cache(&all);
+        let items = all.into_iter().map(cache_entry);
+        (usage.build_cache, usage.build_cache_usage) = shape.arrange(totals, items.collect());
     }
     Ok(Json(usage))
+}
+
+/// What a client expects in the response.
+struct Shape {
+    has_totals: bool,
+    is_verbose: bool,
+}
+
+impl Shape {
+    /// Returns the top-level list and the usage object of one kind. The items are in only one of them.
+    fn arrange<T>(&self, totals: UsageTotals, items: Vec<T>) -> (Option<Vec<T>>, Option<KindUsage<T>>) {
+        match (self.has_totals, self.is_verbose) {
+            (false, _) => (Some(items), None),
+            (true, false) => (Some(items), Some(KindUsage { totals, items: Vec::new() })),
+            (true, true) => (None, Some(KindUsage { totals, items })),
+        }
+    }
 }
 
 fn volume(volume: &api::node::Volume) -> Volume {

@@ -14,9 +14,9 @@ use tonic::{Code, Response, Status};
 
 use crate::http::{ApiVersion, Engine, Json, Result, Routes};
 
-/// The Docker release that has API 1.47, with Orca's version as build metadata. Clients compare it with Docker's
+/// The Docker release that has API 1.54, with Orca's version as build metadata. Clients compare it with Docker's
 /// versions, and some reject a daemon that seems too old.
-const ENGINE_VERSION: &str = concat!("27.5.1+orca.", env!("CARGO_PKG_VERSION"));
+const ENGINE_VERSION: &str = concat!("29.5.2+orca.", env!("CARGO_PKG_VERSION"));
 
 pub fn routes(routes: Routes) -> Routes {
     routes
@@ -92,7 +92,7 @@ fn components(version: &SystemVersion) -> Vec<ComponentVersion> {
     ]
 }
 
-async fn info(mut engine: Engine) -> Result<Json<SystemInfo>> {
+async fn info(mut engine: Engine, version: ApiVersion) -> Result<Json<SystemInfo>> {
     let node = unless_denied(engine.node.get_node(GetNodeRequest {}).await)?;
     let registries = unless_denied(engine.images.get_registries(GetRegistriesRequest {}).await)?;
     let swarm = client::system::swarm_info(&mut engine).await?;
@@ -100,5 +100,8 @@ async fn info(mut engine: Engine) -> Result<Json<SystemInfo>> {
     info.server_version = ENGINE_VERSION.into();
     // Unlike `/version`, this uses the kernel's name for the architecture.
     info.architecture = std::env::consts::ARCH.into();
+    if version < ApiVersion::DISCOVERED_DEVICES {
+        info.discovered_devices.clear();
+    }
     Ok(Json(info))
 }
