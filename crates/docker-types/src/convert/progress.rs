@@ -4,6 +4,7 @@ use api::image::progress::Event;
 use api::image::{LayerProgress, LayerState, Progress, PullStarted, TransferDone};
 use serde_json::json;
 
+use super::human::total_size;
 use crate::types::{JsonMessage, ProgressDetail};
 
 /// Returns the messages for one event of a pull, or of a push if `push` is set.
@@ -53,9 +54,17 @@ pub fn layer_message(layer: &LayerProgress, push: bool) -> JsonMessage {
     };
     JsonMessage {
         id: layer.digest.trim_start_matches("sha256:").chars().take(12).collect(),
+        progress: bar(&detail),
         progress_detail: Some(detail),
         ..JsonMessage::status(layer_status(layer, push))
     }
+}
+
+/// Draws Docker's progress bar, which is empty if the total is unknown.
+fn bar(&ProgressDetail { current, total }: &ProgressDetail) -> String {
+    let Some(filled) = current.min(total).saturating_mul(50).checked_div(total) else { return String::new() };
+    let arrow = format!("{}>", "=".repeat(filled as usize));
+    format!("[{arrow:<51}] {:>8}/{}", total_size(current), total_size(total))
 }
 
 /// Returns Docker's status text for a layer.
@@ -89,8 +98,9 @@ mod tests {
         let digest = "sha256:0123456789abcdef".into();
         let state = LayerState::Downloading.into();
         let layer = Event::Layer(LayerProgress { digest, state, current: 1, total: 2, detail: None });
-        let expected =
+        let mut expected =
             json!({"status": "Downloading", "progressDetail": {"current": 1, "total": 2}, "id": "0123456789ab"});
+        expected["progress"] = format!("[{}>{}]       1B/2B", "=".repeat(25), " ".repeat(25)).into();
         assert_eq!(messages(layer, false)[0], expected);
 
         let done = TransferDone {

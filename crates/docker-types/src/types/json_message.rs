@@ -17,6 +17,9 @@ pub struct JsonMessage {
     /// If set, the message replaces the previous message with the same `id`.
     #[serde(skip_serializing_if = "is_default")]
     pub progress_detail: Option<ProgressDetail>,
+    /// `progress_detail` as a bar, which scripts print.
+    #[serde(skip_serializing_if = "is_default")]
+    pub progress: String,
     /// The layer or tag that `status` describes.
     #[serde(skip_serializing_if = "is_default")]
     pub id: String,
