@@ -25,7 +25,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let default = model::LogConfig::default().with_defaults(&parts.node.default_log);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let proxy_ports = parts.node.networks.assignments().proxy_ports;
-    let data_dir = std::path::absolute(&parts.data_dir).unwrap_or_else(|_| parts.data_dir.clone());
+    let data_dir = sys::path::absolute(&parts.data_dir).unwrap_or_else(|_| parts.data_dir.clone());
 
     let mut config_warnings = parts.node.config_warnings.lock().clone();
     config_warnings.extend(parts.node.listener_warnings.lock().values().cloned());

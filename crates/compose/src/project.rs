@@ -46,7 +46,7 @@ impl Files for LocalFiles {
         let is_link = |part: &&Path| part.symlink_metadata().is_ok_and(|metadata| metadata.is_symlink());
         // As in the reference implementation, resolve only the first symlink and keep the rest of the path unchanged.
         let link = path.ancestors().collect::<Vec<_>>().into_iter().rev().find(is_link)?;
-        Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?))
+        Some(link.canonicalize().ok()?.join(path.strip_prefix(link).ok()?).components().collect())
     }
 
     fn fetch_remote(&self, path: &str) -> Option<Result<PathBuf, FileError>> {
@@ -97,11 +97,11 @@ impl LoadedProject {
         warn_once(frontend, loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
 
-        let env_files = options.env_files.iter().filter_map(|path| std::path::absolute(path).ok());
+        let env_files = options.env_files.iter().filter_map(|path| sys::path::absolute(path).ok());
         Ok(Self {
             project: loaded.project,
             all_resources: options.keep_unused,
-            env_files: env_files.map(|path| path.display().to_string()).collect(),
+            env_files: env_files.map(|path| model::path::clean(&path.to_string_lossy())).collect(),
             is_daemon_remote: false,
             proxies: Vec::new(),
             variables_read: loaded.variables,

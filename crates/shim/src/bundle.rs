@@ -24,7 +24,7 @@ pub struct Bundle {
 impl Bundle {
     /// Opens the bundle directory at `path`, which is made absolute.
     pub fn open(path: &Path) -> Result<Self> {
-        let path = std::path::absolute(path).map_err(ShimError::io("resolve", path))?;
+        let path = sys::path::absolute(path).map_err(ShimError::io("resolve", path))?;
         let dir = rustix::fs::open(&path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             .map_err(ShimError::io("open bundle", &path))?;
         Ok(Self { dir, path })

@@ -9,6 +9,7 @@ pub mod crash;
 pub mod descriptors;
 pub mod fs;
 pub mod git;
+pub mod path;
 pub mod redact;
 pub mod tls;
 pub mod watchdog;

@@ -24,7 +24,7 @@ fn main() -> ExitCode {
 }
 
 fn serve(rootfs: &Path) -> io::Result<()> {
-    let mut guest = Guest::boot(&std::path::absolute(rootfs)?);
+    let mut guest = Guest::boot(&rootfs.canonicalize()?);
     let mut stdout = io::stdout();
 
     for request in io::stdin().lock().split(0) {

@@ -185,7 +185,7 @@ impl ProjectArgs {
     }
 
     fn options(&self, mode: LoadMode) -> Result<LoadOptions> {
-        let cwd = std::env::current_dir();
+        let cwd = sys::path::working_dir();
         let working_dir = cwd.map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
         let variable = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
             Some((key.into_string().ok()?, value.into_string().ok()?))

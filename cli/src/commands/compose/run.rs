@@ -251,7 +251,7 @@ fn apply_overrides(
         spec.command = (!args.command.is_empty()).then(|| args.command.clone());
     }
 
-    let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+    let cwd = sys::path::working_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
     for text in &args.volume {
         let mount = mounts::volume(text, &cwd).map_err(invalid("--volume", text))?;
         spec.mounts.retain(|other| other.target != mount.target);

@@ -14,7 +14,7 @@ use docker_types::types::{DeviceRequest, Empty, HealthConfig, LogConfig, PortBin
 use super::limits::LimitArgs;
 use super::run;
 use super::security_flags::IsolationArgs;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::opts::attachment::NetworkArgs;
 use crate::opts::flags::{self, DeviceFlag, capabilities, list};
 use crate::opts::{invalid, mounts};
@@ -258,7 +258,7 @@ impl CreateArgs {
     }
 
     fn host_config(self) -> Result<HostConfig> {
-        let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+        let cwd = sys::path::working_dir().unwrap_or_default();
         let mounts = self.mount.iter().map(|value| parse::mount_flag(value, &cwd).map_err(invalid("--mount", value)));
         let tmpfs = self.tmpfs.iter().map(|value| value.split_once(':').unwrap_or((value, "")));
         let log_config = self.log_config()?;

@@ -113,7 +113,7 @@ fn escape(text: &str) -> String {
 /// Replaces a file atomically. An existing file keeps its permissions, and a symbolic link is followed.
 fn write(path: &Path, text: &str) -> Result<()> {
     let failed = |source: std::io::Error| Error::File { action: "write", path: path.into(), source };
-    let target = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(failed)?;
+    let target = path.canonicalize().or_else(|_| sys::path::absolute(path)).map_err(failed)?;
     let mode = match target.metadata() {
         Ok(existing) if existing.is_file() => existing.permissions().mode() & 0o777,
         // A masked unit is a link to /dev/null.

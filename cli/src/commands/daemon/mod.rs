@@ -261,7 +261,7 @@ fn parse_cgroup_parent(text: &str) -> Result<String, String> {
 
 /// Makes a path absolute for use by a systemd service, whose working directory is `/`.
 fn absolute(path: &Path) -> String {
-    std::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string()
+    sys::path::absolute(path).unwrap_or_else(|_| path.into()).display().to_string()
 }
 
 /// Runs the daemon until it is stopped, validates its configuration, or installs it as a systemd service.

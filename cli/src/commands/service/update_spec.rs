@@ -447,7 +447,7 @@ impl UpdateArgs {
         container.configs.retain(|it| !self.config_rm.contains(&it.config_name));
         replace_by(&mut container.configs, &self.config_add, |it| Path::new("/").join(&it.file.name));
 
-        let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+        let cwd = sys::path::working_dir().unwrap_or_default();
         let flag = if self.is_new { "--mount" } else { "--mount-add" };
         let added = self.mount_add.iter().map(|text| parse::mount_flag(text, &cwd).map_err(invalid(flag, text)));
         let added = added.collect::<Result<Vec<_>>>()?;

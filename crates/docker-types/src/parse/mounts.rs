@@ -38,10 +38,14 @@ pub(crate) fn checked_target(target: &str) -> Result<String, ValueError> {
     Ok(target.into())
 }
 
-/// Resolves a host path against the client's working directory, without reading the file system.
+/// Resolves a host path against the client's working directory, without reading the file system. An empty directory
+/// means that the client has none.
 pub fn absolute(working_directory: &Path, path: &str) -> Result<String, ValueError> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
+    }
+    if working_directory.as_os_str().is_empty() {
+        return Err("the working directory no longer exists: use an absolute path".into());
     }
     Ok(model::clean_container_path(working_directory.join(path).to_str().ok_or("the path is not UTF-8")?))
 }

@@ -25,7 +25,7 @@ fn to_utf8(path: PathBuf) -> Result<String> {
 
 /// Converts a path to an absolute path, using the current directory.
 pub fn absolute(path: &str) -> Result<String> {
-    let cwd = std::env::current_dir().map_err(file_error("find", "."))?;
+    let cwd = sys::path::working_dir().map_err(file_error("find", "."))?;
     Ok(paths::absolute(&to_utf8(cwd)?, path))
 }
 
