@@ -140,7 +140,11 @@ impl DockerConfig {
     }
 
     fn parse(text: &[u8]) -> serde_json::Result<Self> {
-        if text.trim_ascii().is_empty() { Ok(Self::default()) } else { serde_json::from_slice(text) }
+        if text.trim_ascii().is_empty() {
+            Ok(Self::default())
+        } else {
+            serde_json::from_str(&model::text::decode(text))
+        }
     }
 
     /// Returns the file's prune filters, except those that `given` duplicates, contradicts or overrides.

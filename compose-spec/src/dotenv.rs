@@ -5,6 +5,7 @@
 //! literal. Double-quoted values support escapes and are interpolated. Quoted values may span lines.
 
 use indexmap::IndexMap;
+use model::text::{LineError, decode, literal_entries, strip_bom};
 
 use crate::budget::Budget;
 use crate::error::{Error, Warning};
@@ -26,9 +27,8 @@ pub fn parse(
     into: &mut Variables,
     warnings: &mut Vec<Warning>,
 ) -> Result<(), Error> {
-    let text = String::from_utf8_lossy(bytes);
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let mut parser = Parser { rest: text, line: 1, lookup, into, unset: None, budget: Budget::default() };
+    let text = decode(strip_bom(bytes).map_err(|error| in_file(file, error))?);
+    let mut parser = Parser { rest: &text, line: 1, lookup, into, unset: None, budget: Budget::default() };
     loop {
         let statement = parser.statement();
         if let Some(UnsetVariable { line, key, name }) = parser.unset.take() {
@@ -47,17 +47,21 @@ pub fn parse(
     }
 }
 
-/// Parses `KEY=VALUE` lines without quoting or interpolation (`format: raw`).
-pub fn parse_raw(bytes: &[u8], into: &mut Variables) {
-    for line in String::from_utf8_lossy(bytes).lines() {
-        let trimmed = line.trim_start();
-        if trimmed.is_empty() || trimmed.starts_with('#') {
-            continue;
-        }
-        if let Some((key, value)) = line.split_once('=') {
-            into.insert(key.trim().to_owned(), value.to_owned());
-        }
-    }
+/// Parses `KEY=VALUE` lines without quoting or interpolation (`format: raw`). A bare `KEY` is looked up.
+///
+/// # Errors
+/// Returns [`Error::EnvFile`] with `file` and the line number.
+pub fn parse_raw(bytes: &[u8], file: &str, lookup: &Lookup) -> Result<Variables, Error> {
+    let entries = literal_entries(bytes).map_err(|error| in_file(file, error))?;
+    let variable = |entry: &str| match entry.split_once('=') {
+        Some((key, value)) => Some((key.to_owned(), value.to_owned())),
+        None => Some((entry.to_owned(), lookup(entry)?)),
+    };
+    Ok(entries.into_iter().filter_map(variable).collect())
+}
+
+fn in_file(file: &str, error: LineError) -> Error {
+    Error::EnvFile { file: file.to_owned(), line: error.line, reason: error.reason }
 }
 
 struct Parser<'a> {

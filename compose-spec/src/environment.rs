@@ -84,7 +84,7 @@ fn env_file(
 
     match file.get("format").and_then(Node::as_str) {
         None | Some("") if options.is_stack => {
-            let literal = literal_variables(&bytes, lookup);
+            let literal = dotenv::parse_raw(&bytes, path, lookup)?;
             let mut interpreted = Variables::new();
             if dotenv::parse(&bytes, path, lookup, &mut interpreted, &mut Vec::new()).is_err() || interpreted != literal
             {
@@ -98,23 +98,13 @@ fn env_file(
         }
         None | Some("") => dotenv::parse(&bytes, path, lookup, into, warnings),
         Some("raw") => {
-            dotenv::parse_raw(&bytes, into);
+            into.extend(dotenv::parse_raw(&bytes, path, lookup)?);
             Ok(())
         }
         Some(other) => {
             Err(Error::invalid(file.span, "env_file.format", format!("unsupported env_file format {other:?}")))
         }
     }
-}
-
-/// Reads `NAME=VALUE` lines without interpreting the values. A name alone takes its value from the environment.
-fn literal_variables(bytes: &[u8], lookup: &dyn Fn(&str) -> Option<String>) -> Variables {
-    let text = String::from_utf8_lossy(bytes);
-    let text = text.trim_start_matches('\u{feff}');
-    let names = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.contains(['=', '#']));
-    let mut variables: Variables = names.filter_map(|name| Some((name.to_owned(), lookup(name)?))).collect();
-    dotenv::parse_raw(text.as_bytes(), &mut variables);
-    variables
 }
 
 fn read(

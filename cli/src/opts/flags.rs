@@ -1,9 +1,11 @@
 //! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
-//! env and label files.
+//! the environment, env files and label files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::time::Duration;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 pub use docker_types::parse::{bytes, exposed, extra_host, ports, ulimit};
 use docker_types::types::{DeviceMapping, DeviceRequest, RestartPolicy};
 use model::PortSpec;
@@ -83,23 +85,24 @@ pub fn env_entries(from_files: &[String], items: &[String], lookup: impl Fn(&str
     from_files.iter().filter_map(resolve).chain(given).collect()
 }
 
-/// Parses the contents of an `--env-file`. As in Docker, `KEY=VALUE` lines are taken literally, `#` starts a comment
-/// line, and there is no quoting.
-pub fn env_file(text: &str) -> Result<Vec<String>, ValueError> {
-    let mut items = Vec::new();
-    // Windows editors put a byte order mark before the first line.
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let line = line.trim_start();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let key = line.split_once('=').map_or(line, |(key, _)| key);
-        if key.is_empty() || key.contains(char::is_whitespace) {
-            return Err(format!("line {}: invalid variable name {key:?}", index + 1).into());
-        }
-        items.push(line.to_owned());
-    }
-    Ok(items)
+/// Returns an environment variable of this process as Docker's CLI would send it, even if it is not UTF-8.
+pub fn variable(name: &str) -> Option<String> {
+    std::env::var_os(name).map(decode)
+}
+
+/// Returns a parser for free text, such as a container's command, that need not be UTF-8.
+pub fn any_text() -> impl TypedValueParser<Value = String> {
+    OsStringValueParser::new().map(decode)
+}
+
+/// Returns a parser for a [`label`] that need not be UTF-8.
+pub fn any_label() -> impl TypedValueParser<Value = String> {
+    any_text().try_map(|text: String| label(&text))
+}
+
+/// Decodes an argument or a variable with [`model::text::decode`].
+pub fn decode(value: OsString) -> String {
+    model::text::decode(value.as_encoded_bytes())
 }
 
 /// Reads and parses several `--env-file` files, and returns their entries in order.
@@ -110,14 +113,13 @@ pub fn env_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
 fn read_entries(flag: &'static str, paths: &[std::path::PathBuf]) -> Result<Vec<String>, Error> {
     let mut items = Vec::new();
     for path in paths {
-        let read = std::fs::read_to_string(path);
-        let text = read.map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
-        let lines = env_file(&text);
-        items.extend(lines.map_err(|error| Error::Flag {
+        let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let entries = model::text::literal_entries(&bytes).map_err(|error| Error::Flag {
             flag,
             value: path.display().to_string(),
             reason: error.to_string(),
-        })?);
+        })?;
+        items.extend(entries.into_iter().map(str::to_owned));
     }
     Ok(items)
 }

@@ -6,7 +6,7 @@ use super::LoadOptions;
 use crate::dotenv::{self, Variables};
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
-use crate::files::{Files, join, path_string};
+use crate::files::{Files, clean, path_string};
 use crate::node::Span;
 
 /// Default Compose file names, in order of preference.
@@ -74,11 +74,11 @@ pub fn initial_environment(
 }
 
 fn given_directory(options: &LoadOptions) -> Option<PathBuf> {
-    options.project_directory.as_ref().map(|path| join(&options.working_dir, &path_string(path)))
+    options.project_directory.as_ref().map(|path| clean(&options.working_dir.join(path)))
 }
 
 fn absolute(base: &Path, path: &Path) -> PathBuf {
-    if path == Path::new("-") { path.to_path_buf() } else { join(base, &path_string(path)) }
+    if path == Path::new("-") { path.to_path_buf() } else { clean(&base.join(path)) }
 }
 
 fn directory_of(files: &[PathBuf], base: &Path) -> Option<PathBuf> {

@@ -23,6 +23,8 @@ pub struct LocalFiles(pub &'static dyn Frontend);
 
 impl Files for LocalFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
+        let restored = restore_bytes(path);
+        let path = restored.as_deref().unwrap_or(path);
         let error = |reason: String| FileError { is_directory: path.is_dir(), reason };
         let file = match std::fs::File::open(path) {
             Ok(file) => file,
@@ -60,6 +62,14 @@ impl Files for LocalFiles {
         }
         self.0.confirm_reference(from, variables).map_err(|error| error.to_string())
     }
+}
+
+/// Returns the real form of a path that shares a name with the working directory, if that name is not UTF-8. The loader
+/// keeps paths as text, in which such bytes are replaced.
+fn restore_bytes(path: &Path) -> Option<PathBuf> {
+    let working_dir = sys::path::working_dir().ok()?;
+    let mut affected = working_dir.ancestors().filter(|directory| directory.to_str().is_none());
+    affected.find_map(|directory| Some(directory.join(path.strip_prefix(directory.display().to_string()).ok()?)))
 }
 
 /// A project loaded from its Compose files.

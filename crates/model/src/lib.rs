@@ -93,6 +93,7 @@ mod task;
 mod task_counts;
 mod templating;
 pub mod tenant;
+pub mod text;
 mod time;
 pub mod time_spec;
 mod unlock_key;

@@ -349,7 +349,7 @@ fn parse_build_args(items: &[String]) -> Result<BTreeMap<String, String>> {
         match item.split_once('=') {
             Some((key, value)) => drop(args.insert(key.to_owned(), value.to_owned())),
             None => {
-                if let Ok(value) = std::env::var(item) {
+                if let Some(value) = flags::variable(item) {
                     args.insert(item.clone(), value);
                 }
             }

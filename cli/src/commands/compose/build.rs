@@ -84,7 +84,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
 
     let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
     let request = BuildOptions {
-        args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())
+        args: flags::environment(&args.build_arg, flags::variable)
             .map_err(|error| Error::Flag {
                 flag: "--build-arg",
                 value: args.build_arg.join(" "),

@@ -9,6 +9,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach::DetachKeysArgs;
 use crate::commands::container::exec::{Exec, ProcessArgs, run};
 use crate::error::Result;
+use crate::opts::flags;
 use crate::output::{dry_run, terminal};
 
 /// Arguments of `orca compose exec`.
@@ -34,7 +35,7 @@ pub struct ExecArgs {
     /// Service name
     service: String,
     /// Command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_parser = flags::any_text())]
     command: Vec<String>,
 }
 

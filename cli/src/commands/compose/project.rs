@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::client::DaemonTarget;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
+use crate::opts::flags;
 use crate::output::options::OutputArgs;
 use crate::output::reporter::StderrReporter;
 
@@ -187,10 +188,8 @@ impl ProjectArgs {
     fn options(&self, mode: LoadMode) -> Result<LoadOptions> {
         let cwd = sys::path::working_dir();
         let working_dir = cwd.map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
-        let variable = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
-            Some((key.into_string().ok()?, value.into_string().ok()?))
-        };
-        let mut env: BTreeMap<String, String> = std::env::vars_os().filter_map(variable).collect();
+        let mut env: BTreeMap<String, String> =
+            std::env::vars_os().map(|(key, value)| (flags::decode(key), flags::decode(value))).collect();
         env.entry("PWD".to_owned()).or_insert_with(|| working_dir.to_string_lossy().into_owned());
 
         let profiles = if mode.all_profiles { vec!["*".into()] } else { self.profile.clone() };

@@ -38,7 +38,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
     /// Set environment variables
-    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     env: Vec<String>,
     /// Set environment variables from a file
     #[arg(long, value_name = "FILE")]
@@ -50,7 +50,7 @@ pub struct RunArgs {
     #[arg(short, long, value_name = "DIR")]
     workdir: Option<String>,
     /// Add or override a label
-    #[arg(short, long, alias = "labels", value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(short, long, alias = "labels", value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     label: Vec<String>,
     /// Mount a volume or a host path
     #[arg(short, long, alias = "volumes", value_name = "[SOURCE:]TARGET[:OPTIONS]")]
@@ -103,7 +103,7 @@ pub struct RunArgs {
     /// Service name
     service: String,
     /// Command and its arguments
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_parser = flags::any_text())]
     command: Vec<String>,
 }
 

@@ -34,7 +34,7 @@ pub struct ExecArgs {
     /// Container name or ID
     container: String,
     /// Command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_parser = flags::any_text())]
     command: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ pub struct ExecArgs {
 #[derive(Debug, Clone, Args)]
 pub struct ProcessArgs {
     /// Set environment variables
-    #[arg(short, long, value_name = "KEY=VALUE")]
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = flags::any_text())]
     pub env: Vec<String>,
     /// User name or UID, and optionally group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
@@ -98,7 +98,7 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
 /// Runs a process in a container and attaches to it, unless it is detached. The command exits with the process's exit
 /// code.
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
-    let mut entries = flags::env_entries(&[], &exec.process.env, |key| std::env::var(key).ok());
+    let mut entries = flags::env_entries(&[], &exec.process.env, flags::variable);
     // As in Docker, a bare name does not cancel a value that precedes it.
     entries.sort_by_key(|entry| entry.contains('='));
     let (env, unset_env) = docker_types::parse::environment(&entries)?;

@@ -36,7 +36,7 @@ pub struct CreateArgs {
     pub interactive: bool,
     /// Set an environment variable; KEY alone takes its value from the local environment, or unsets the variable if it
     /// has none
-    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     pub env: Vec<String>,
     /// Read environment variables from a file
     #[arg(long, value_name = "FILE")]
@@ -94,7 +94,7 @@ pub struct CreateArgs {
     #[arg(long)]
     pub domainname: Option<String>,
     /// Set metadata on the container
-    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     pub label: Vec<String>,
     /// Read labels from a file, one KEY=VALUE per line
     #[arg(long, value_name = "FILE")]
@@ -194,7 +194,7 @@ pub struct CreateArgs {
     #[arg(long, action = clap::ArgAction::Help)]
     pub help: Option<bool>,
     /// Image, followed by the command and its arguments
-    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
+    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE", value_parser = flags::any_text())]
     pub image_and_command: Vec<String>,
 }
 
@@ -229,7 +229,7 @@ impl CreateArgs {
             image: self.image_and_command.first().cloned().unwrap_or_default(),
             cmd: list(self.image_and_command.iter().skip(1).cloned().collect()),
             entrypoint: self.entrypoint.clone().map(|program| vec![program]),
-            env: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, |key| std::env::var(key).ok()),
+            env: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, flags::variable),
             hostname: self.hostname.clone().unwrap_or_default(),
             domainname: self.domainname.clone().unwrap_or_default(),
             user: self.user.clone().unwrap_or_default(),

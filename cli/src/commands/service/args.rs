@@ -206,7 +206,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "CONSTRAINT")]
     pub constraint: Vec<model::Constraint>,
     /// Container labels
-    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     pub container_label: Vec<String>,
     /// Set custom DNS servers
     #[arg(long, value_name = "ADDRESS")]
@@ -218,7 +218,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "DOMAIN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub dns_search: Vec<String>,
     /// Set environment variables; a KEY without a value is taken from the current environment
-    #[arg(short, long, value_name = "KEY[=VALUE]")]
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     pub env: Vec<String>,
     /// Read in a file of environment variables
     #[arg(long, value_name = "FILE")]
@@ -233,7 +233,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
     pub host: Vec<HostEntry>,
     /// Service labels
-    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(short, long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     pub label: Vec<String>,
     /// Service mode: replicated, global, replicated-job or global-job
     #[arg(long, default_value = "replicated")]
@@ -267,7 +267,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     pub ulimit: Vec<(String, Ulimit)>,
     /// Image, followed by an optional command and its arguments
-    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
+    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE", value_parser = flags::any_text())]
     pub image_and_command: Vec<String>,
 }
 

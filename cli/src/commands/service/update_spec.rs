@@ -41,7 +41,7 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<Constraint>,
     /// Add or update a container label
-    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     container_label_add: Vec<String>,
     /// Remove a container label by its key
     #[arg(long, value_name = "KEY")]
@@ -65,7 +65,7 @@ pub struct UpdateArgs {
     #[arg(long, value_name = "DOMAIN")]
     dns_search_rm: Vec<String>,
     /// Add or update an environment variable
-    #[arg(long, value_name = "KEY[=VALUE]")]
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_text())]
     env_add: Vec<String>,
     /// Remove an environment variable
     #[arg(long, value_name = "KEY")]
@@ -95,7 +95,7 @@ pub struct UpdateArgs {
     #[arg(long)]
     pub(super) image: Option<String>,
     /// Add or update a service label
-    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
+    #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::any_label())]
     label_add: Vec<String>,
     /// Remove a service label by its key
     #[arg(long, value_name = "KEY")]
@@ -212,7 +212,7 @@ impl CreateArgs {
             args: Some(argv.collect()),
             cap_add: self.cap_add,
             cap_drop: self.cap_drop,
-            env_add: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, |key| std::env::var(key).ok()),
+            env_add: flags::env_entries(&flags::env_files(&self.env_file)?, &self.env, flags::variable),
             config_add: self.config,
             constraint_add: self.constraint,
             container_label_add: self.container_label,
@@ -405,7 +405,7 @@ impl UpdateArgs {
 
         // In these lists, the last entry for a name applies.
         container.env.retain(|entry| !self.env_rm.contains(&parse::key_value(entry).0));
-        container.env.extend(flags::env_entries(&[], &self.env_add, |key| std::env::var(key).ok()));
+        container.env.extend(flags::env_entries(&[], &self.env_add, flags::variable));
         container.ulimits.retain(|limit| !self.ulimit_rm.contains(&limit.name));
         container.ulimits.extend(convert::ulimits(&self.ulimit_add.iter().cloned().collect()));
 

@@ -80,7 +80,7 @@ impl DockerConfig {
         if bytes.trim_ascii().is_empty() {
             return Ok(DockerConfig::default());
         }
-        match serde_json::from_slice(bytes) {
+        match serde_json::from_str(&model::text::decode(bytes)) {
             Ok(Value::Object(document)) => Ok(DockerConfig { document }),
             Ok(_) => Err(invalid("expected a JSON object".to_owned())),
             Err(error) => Err(invalid(error.to_string())),

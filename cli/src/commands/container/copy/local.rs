@@ -16,27 +16,35 @@ fn file_error(action: &'static str, path: &str) -> impl FnOnce(io::Error) -> Err
     move |source| Error::File { action, path, source }
 }
 
+/// Converts a path to text. If only the working directory's part is not UTF-8, the result is relative.
 fn to_utf8(path: PathBuf) -> Result<String> {
+    if path.to_str().is_none()
+        && let Ok(working_dir) = fs::canonicalize(".")
+        && let Some(relative) = path.strip_prefix(working_dir).ok().and_then(Path::to_str)
+    {
+        return Ok(format!("./{relative}"));
+    }
+
     path.into_os_string().into_string().map_err(|path| Error::Unsupported {
         what: format!("the path {}", Path::new(&path).display()),
         instead: "its name is not valid UTF-8; rename it, or copy its parent directory".into(),
     })
 }
 
-/// Converts a path to an absolute path, using the current directory.
-pub fn absolute(path: &str) -> Result<String> {
-    let cwd = sys::path::working_dir().map_err(file_error("find", "."))?;
-    Ok(paths::absolute(&to_utf8(cwd)?, path))
+/// Converts a path to an absolute path. It stays relative if the working directory has no name in UTF-8.
+fn absolute(path: &str) -> String {
+    let working_dir = sys::path::working_dir().ok();
+    paths::absolute(working_dir.as_deref().and_then(Path::to_str).unwrap_or("."), path)
 }
 
 /// Resolves the source of a copy. A final symlink is followed only if `follow` is set or the path ends with a slash.
 pub fn source(path: &str, follow: bool) -> Result<CopyInfo> {
-    let path = absolute(path)?;
+    let path = absolute(path);
     let (resolved, name) = if follow {
         let resolved = to_utf8(fs::canonicalize(&path).map_err(file_error("open", &path))?)?;
         paths::rebase_resolved(&path, &resolved)
     } else {
-        let (directory, base) = path.rsplit_once('/').unwrap_or(("", &path));
+        let (directory, base) = path.rsplit_once('/').unwrap_or((".", &path));
         let directory = if directory.is_empty() { "/" } else { directory };
         let directory = to_utf8(fs::canonicalize(directory).map_err(file_error("open", &path))?)?;
         let resolved = format!("{}/{base}", directory.trim_end_matches('/'));
@@ -51,7 +59,7 @@ pub fn source(path: &str, follow: bool) -> Result<CopyInfo> {
 
 /// Resolves the destination of a copy, following symlinks. Its parent directory must exist.
 pub fn target(path: &str) -> Result<CopyInfo> {
-    let mut path = absolute(path)?;
+    let mut path = absolute(path);
     for _ in 0..=MAX_SYMLINKS {
         match fs::symlink_metadata(&path) {
             Ok(found) if found.file_type().is_symlink() => {
