@@ -23,14 +23,14 @@ pub(crate) async fn services_to_build(
         return Ok(BTreeSet::new());
     }
 
-    let rebuild = options.rebuilds || options.policy == Some("build");
+    let rebuild = options.policy == Some("build");
     let mut to_build = BTreeSet::new();
     for service in loaded
         .project
         .services()
         .filter(|candidate| keys.contains(candidate.name) && candidate.node.get("build").is_some())
     {
-        let always = rebuild || service.text("pull_policy") == Some("build");
+        let always = rebuild || options.forces_build(&service) || service.text("pull_policy") == Some("build");
         let image = loaded.project.image_name(service);
         if always || find_image(client, &image).await?.is_none() {
             to_build.insert(service.name.to_owned());

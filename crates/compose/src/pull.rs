@@ -67,6 +67,8 @@ pub struct ImageOptions {
     pub policy: Option<&'static str>,
     /// Whether `--build` was given.
     pub rebuilds: bool,
+    /// Whether to build the services that have a `develop` section, as `watch` does before it starts them.
+    pub rebuilds_watched: bool,
     /// Whether not even missing images are built.
     pub no_build: bool,
     pub quiet_pull: bool,
@@ -74,6 +76,11 @@ pub struct ImageOptions {
 }
 
 impl ImageOptions {
+    /// Returns whether the command asks for a build of the service, even if its image exists.
+    pub(crate) fn forces_build(self, service: &Service<'_>) -> bool {
+        self.rebuilds || (self.rebuilds_watched && service.node.get("develop").is_some())
+    }
+
     /// Returns the pull policy of a service's own image, and of the other images that it needs. As in Compose, an image
     /// that can be built is pulled first, unless a build was requested.
     fn policies(self, service: &Service<'_>) -> (PullPolicy, PullPolicy) {
@@ -81,7 +88,10 @@ impl ImageOptions {
         let builds = declared == Some("build");
         let policy =
             if builds { PullPolicy::Missing } else { PullPolicy::parse(declared, service.text("pull_refresh_after")) };
-        (if (builds || self.rebuilds) && is_buildable(service) { PullPolicy::Never } else { policy }, policy)
+        (
+            if (builds || self.forces_build(service)) && is_buildable(service) { PullPolicy::Never } else { policy },
+            policy,
+        )
     }
 
     pub(crate) fn required_images(self, loaded: &LoadedProject, keys: &BTreeSet<&str>) -> Vec<RequiredImage> {

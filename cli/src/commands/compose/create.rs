@@ -100,6 +100,7 @@ impl CreateFlags {
             images: ImageOptions {
                 policy: self.pull.policy(),
                 rebuilds: self.build,
+                rebuilds_watched: false,
                 no_build: self.no_build,
                 quiet_pull: self.quiet_pull,
                 quiet_build: self.quiet_build,

@@ -121,6 +121,7 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
         images: ImageOptions {
             policy: args.pull.policy(),
             rebuilds: args.build,
+            rebuilds_watched: false,
             no_build: false,
             quiet_pull: args.quiet_pull || args.quiet,
             quiet_build: args.quiet_build || args.quiet,

@@ -48,7 +48,7 @@ pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) 
     let mut terminations = signal(SignalKind::terminate()).map_err(error)?;
     let work = async {
         if !args.no_up {
-            let images = ImageOptions { quiet_build: args.quiet, ..ImageOptions::default() };
+            let images = ImageOptions { rebuilds_watched: true, quiet_build: args.quiet, ..ImageOptions::default() };
             let options = CreateOptions { services: &args.services, images, ..CreateOptions::default() };
             compose::up::start(&mut client, &loaded, &options, host.dry_run).await?;
         }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use api::node::{Container, ExecStart};
 use client::projects::containers;
@@ -62,7 +61,7 @@ pub struct WatchOptions {
 
 /// A project's watch rules and the file watcher for their paths.
 pub struct WatchSession {
-    rules: Arc<Vec<Rule>>,
+    rules: Vec<Rule>,
     watcher: FileWatcher,
     options: WatchOptions,
 }
@@ -70,9 +69,9 @@ pub struct WatchSession {
 impl WatchSession {
     /// Starts watching the paths in the `develop.watch` sections of the project's services.
     pub fn new(loaded: &LoadedProject, options: WatchOptions) -> Result<Self> {
-        let rules = Arc::new(load_rules(loaded)?);
+        let rules = load_rules(loaded)?;
         let roots = rules.iter().map(|rule| rule.trigger.path.clone()).collect();
-        let filter_rules = Arc::clone(&rules);
+        let filter_rules = rules.clone();
         let watcher =
             FileWatcher::new(roots, Box::new(move |dir| filter_rules.iter().any(|rule| !rule.excludes_dir(dir))))?;
         Ok(Self { rules, watcher, options })
@@ -80,7 +79,7 @@ impl WatchSession {
 
     /// Applies changes as they occur. Returns only on error.
     pub async fn run<H: WatchHooks>(self, hooks: &mut H, loaded: &LoadedProject) -> Result<(), H::Error> {
-        let Self { rules, watcher, options } = self;
+        let Self { mut rules, watcher, options } = self;
         let first = initial_plan(&rules, watcher.known_paths());
         let (sender, mut changes) = mpsc::channel(QUEUE_CAPACITY);
 
@@ -98,12 +97,22 @@ impl WatchSession {
                 Some(paths) = changes.recv() => batch.add(paths?, started_at.elapsed()),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                     let paths = batch.take();
+                    update_file_types(&mut rules);
                     if let Err(error) = apply_plan(hooks, loaded, &rules, plan(&rules, &paths), options).await {
                         loaded.frontend.message(&format!("orca: {error}; will retry on the next change"));
                         batch.requeue(paths);
                     }
                 }
             }
+        }
+    }
+}
+
+/// Records which of the watched paths are files. A path may have been created or replaced since watching started.
+fn update_file_types(rules: &mut [Rule]) {
+    for rule in rules {
+        if let Ok(found) = rule.trigger.path.metadata() {
+            rule.is_file = found.is_file();
         }
     }
 }
@@ -127,7 +136,7 @@ async fn apply_plan<H: WatchHooks>(
     hooks: &mut H,
     loaded: &LoadedProject,
     rules: &[Rule],
-    plan: Plan,
+    mut plan: Plan,
     options: WatchOptions,
 ) -> Result<(), H::Error> {
     let session = hooks.session();
@@ -139,8 +148,14 @@ async fn apply_plan<H: WatchHooks>(
     let project = loaded.name();
     if !plan.rebuild.is_empty() {
         hooks.announce(&format!("Rebuilding service(s) {} after changes were detected...", quoted(&plan.rebuild)));
-        rebuild(hooks, loaded, &plan.rebuild, options).await?;
-        hooks.announce(&format!("service(s) {} successfully built", quoted(&plan.rebuild)));
+        match rebuild(hooks, loaded, &plan.rebuild, options).await {
+            Ok(()) => hooks.announce(&format!("service(s) {} successfully built", quoted(&plan.rebuild))),
+            // A retry with each later change would hold up every other rule until the build is repaired.
+            Err(error) => {
+                loaded.frontend.message(&format!("Build failed. Error: {error}"));
+                plan.rebuild.clear();
+            }
+        }
     }
 
     for (service, copies) in &plan.sync {

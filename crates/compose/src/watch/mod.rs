@@ -36,9 +36,12 @@ fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
         loaded.project.services().map(|service| (service.name, service)).collect();
     let mut contexts = BTreeMap::new();
     let mut rules = Vec::new();
-    for trigger in triggers {
+    for mut trigger in triggers {
         let Some(service) = services.get(trigger.service.as_str()) else { continue };
-        if trigger.action.syncs() && is_bind_mounted(service, &trigger.path) {
+        trigger.path = real_path(&trigger.path);
+        let binds = bind_mounts(service);
+        let is_mounted = binds.iter().any(|(source, _)| trigger.path.starts_with(source));
+        if is_mounted && matches!(trigger.action, Action::Sync | Action::SyncRestart) {
             let path = trigger.path.display();
             loaded.frontend.message(&format!(
                 "WARNING: {path} is already bind-mounted in service {:?} and will not be watched",
@@ -52,7 +55,7 @@ fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
         }
 
         let context = contexts.get(service.name).cloned().flatten();
-        rules.push(rule(trigger, context)?);
+        rules.push(rule(trigger, context)?.with_binds(binds));
     }
     Ok(rules)
 }
@@ -64,11 +67,18 @@ fn rule(trigger: Trigger, context: Option<Arc<Context>>) -> Result<Rule> {
         .map_err(|error| Error::Compose(format!("{key_path}: invalid ignore pattern: {error}")))
 }
 
-/// Returns whether `path` is inside one of the service's bind mounts.
-fn is_bind_mounted(service: &Service<'_>, path: &Path) -> bool {
+/// Resolves the symlinks in the part of `path` that exists, so that paths can be compared.
+fn real_path(path: &Path) -> PathBuf {
+    let through = |base: &Path| Some(base.canonicalize().ok()?.join(path.strip_prefix(base).ok()?));
+    path.ancestors().find_map(through).map_or_else(|| path.to_owned(), |real| real.components().collect())
+}
+
+/// Returns the source and the target of each of the service's bind mounts.
+fn bind_mounts(service: &Service<'_>) -> Vec<(PathBuf, PathBuf)> {
+    let path = |mount: &Node, key: &str| mount.get(key).and_then(Node::as_str).map(PathBuf::from);
     let binds = service.list(&["volumes"]).iter();
     let binds = binds.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
-    binds.filter_map(|mount| mount.get("source")?.as_str()).any(|source| path.starts_with(source))
+    binds.filter_map(|mount| Some((real_path(&path(mount, "source")?), path(mount, "target")?))).collect()
 }
 
 /// Returns the service's build context and its ignore rules, if the context is a local directory that has an ignore
@@ -85,10 +95,16 @@ fn load_ignore_context(files: &LocalFiles, service: &Service<'_>) -> Result<Opti
     for path in [PathBuf::from(specific), directory.join(".dockerignore")] {
         let read = files.read(&path);
         let read = read.map_err(|error| Error::Compose(format!("{}: {}", path.display(), error.reason)))?;
-        if let Some(text) = read {
-            let read = IgnoreRules::parse(&String::from_utf8_lossy(&text));
+        if let Some(bytes) = read {
+            // As in Compose, a file that starts from `*` and lists what the build needs does not limit what is watched.
+            let text = String::from_utf8_lossy(&bytes);
+            if text.lines().any(|line| line.trim() == "*") {
+                return Ok(None);
+            }
+
+            let read = IgnoreRules::parse(&text);
             let ignored = read.map_err(|error| Error::Compose(format!("{}: {error}", path.display())))?;
-            return Ok(Some(Context { directory, ignored }));
+            return Ok(Some(Context { directory: real_path(&directory), ignored }));
         }
     }
     Ok(None)

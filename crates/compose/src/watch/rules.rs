@@ -39,12 +39,14 @@ pub struct Context {
 pub struct Rule {
     /// The entry as written in the Compose file.
     pub trigger: Trigger,
-    /// Whether the watched path was a file when watching started. If so, the target is a file too.
+    /// Whether the watched path was a file when it last existed. If so, the target is a file too.
     pub is_file: bool,
     always_ignored: IgnoreRules,
     ignored: IgnoreRules,
     included: IgnoreRules,
     context: Option<Arc<Context>>,
+    /// The source and the target of each bind mount of the service.
+    binds: Vec<(PathBuf, PathBuf)>,
 }
 
 /// The files to sync, as a map from container path to local path.
@@ -73,7 +75,13 @@ impl Rule {
             trigger,
             is_file,
             context,
+            binds: Vec::new(),
         })
+    }
+
+    /// Sets the sources and targets of the service's bind mounts.
+    pub(super) fn with_binds(self, binds: Vec<(PathBuf, PathBuf)>) -> Self {
+        Self { binds, ..self }
     }
 
     /// Returns whether a change to `path` triggers this rule.
@@ -110,11 +118,18 @@ impl Rule {
         Some((&context.ignored, relative.as_os_str().as_encoded_bytes()))
     }
 
-    /// Returns the container path for a local `path` that matches this rule.
+    /// Returns the container path for a local `path` that matches this rule, unless the file is mounted there. Copying
+    /// a file onto itself would cause another change, without end.
     fn target(&self, path: &Path) -> Option<Vec<u8>> {
         let target = self.trigger.target.as_deref()?;
         let relative = path.strip_prefix(&self.trigger.path).ok()?;
-        Some(Path::new(target).join(relative).components().collect::<PathBuf>().into_os_string().into_encoded_bytes())
+        let target: PathBuf = Path::new(target).join(relative).components().collect();
+
+        let mut mounted = self.binds.iter().filter_map(|(from, to)| Some(to.join(path.strip_prefix(from).ok()?)));
+        if mounted.any(|mounted| mounted == target) {
+            return None;
+        }
+        Some(target.into_os_string().into_encoded_bytes())
     }
 }
 

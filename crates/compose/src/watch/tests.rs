@@ -55,6 +55,25 @@ fn local_paths_map_to_container_paths() {
 }
 
 #[test]
+fn mounted_file_is_not_copied_onto_itself() {
+    let mounted = |at: &str| rule(Action::Sync, &[], &[]).with_binds(vec![("/p/src/data".into(), at.into())]);
+    assert!(targets(mounted("/app/data"), "/p/src/data").is_empty());
+    assert!(targets(mounted("/app/data"), "/p/src/data/a").is_empty());
+    assert_eq!(targets(mounted("/app/data"), "/p/src/a"), ["/app/a"]);
+    assert_eq!(targets(mounted("/other"), "/p/src/data/a"), ["/app/data/a"]);
+}
+
+#[test]
+fn symlinks_are_resolved_in_a_path_that_does_not_exist_yet() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().canonicalize().unwrap();
+    fs::create_dir(root.join("release")).unwrap();
+    std::os::unix::fs::symlink("release", root.join("current")).unwrap();
+
+    assert_eq!(super::real_path(&root.join("current/later/file")), root.join("release/later/file"));
+}
+
+#[test]
 fn dockerignore_is_relative_to_build_context() {
     let context = Context { directory: "/p".into(), ignored: IgnoreRules::parse("src/gen\n*.log").unwrap() };
     let with = |path: &str| {

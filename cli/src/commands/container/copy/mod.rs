@@ -226,7 +226,7 @@ pub async fn to_container(
 const MAX_REMOVE_BYTES: usize = 64 << 10;
 
 /// Deletes the paths in `remove` from a container, then copies each local file, symlink or directory in `files` to its
-/// container path.
+/// container path. The copies belong to the container's user if it has one, and otherwise keep their owners.
 pub async fn sync(
     client: &mut Client,
     container: &str,
@@ -236,11 +236,11 @@ pub async fn sync(
     let header = |remove: &[Vec<u8>]| CopyToHeader {
         container: container.into(),
         path: b"/".to_vec(),
-        keep_owners: false,
+        keep_owners: true,
         replace: true,
         remove: remove.to_vec(),
         keep_directories: true,
-        chown_to_user: false,
+        chown_to_user: true,
     };
 
     let mut rest = remove;
