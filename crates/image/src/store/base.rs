@@ -14,16 +14,13 @@ fn layer_key(blob: &Digest) -> CacheKey {
 }
 
 impl Store {
-    /// Records a pulled image in the build cache as `key`. `now` is in seconds since the Unix epoch.
-    pub fn cache_base(&self, key: &CacheKey, pulled: &PulledImage<'_>, now: i64) -> Result<()> {
+    /// Records a pulled image in the build cache as `key`. `now` is in seconds since the Unix epoch. `served` is
+    /// the registry's manifest, which differs from the image's if the catalog already had the image.
+    pub fn cache_base(&self, key: &CacheKey, pulled: &PulledImage<'_>, served: Digest, now: i64) -> Result<()> {
         let _shared = self.gc_lock.read();
         let id = pulled.image.id;
         let description = format!("pulled from {}", pulled.name);
-
-        // A pull neither downloads nor verifies the layers of an image that the catalog has under another manifest.
-        let stored = self.catalog.lock().get(&id).map(|record| record.manifest.clone());
-        let manifest = stored.as_ref().unwrap_or(pulled.manifest);
-        let blobs = self.read_manifest(&id, manifest)?.layers;
+        let blobs = pulled.image.manifest.layers.clone();
         let diff_ids = &pulled.image.config.rootfs.diff_ids;
 
         for ((descriptor, size), (diff_id, chain)) in
@@ -35,7 +32,7 @@ impl Store {
         }
 
         let mut record = CacheRecord::new(description, None, None, now);
-        record.documents = vec![manifest.digest, id, pulled.manifest.digest, pulled.digest];
+        record.documents = vec![pulled.manifest.digest, id, served, pulled.digest];
         self.cache_put(key, &record)
     }
 

@@ -45,7 +45,7 @@ pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
 pub use lease::Lease;
 pub use load::LoadedImage;
 pub use multi_platform::ManifestNode;
-pub use pull::{LayerInfo, PulledImage, TagInfo};
+pub use pull::{LayerInfo, PulledImage, TagInfo, VerifiedImage};
 pub use remove::PruneReport;
 
 use oci::manifest::{

@@ -4,11 +4,11 @@
 use std::io::Read;
 use std::sync::Arc;
 
-use oci::Digest;
 use oci::manifest::{DOCUMENT_LIMIT, Descriptor, Manifest, Platform, platforms};
 use oci::reference::Reference;
+use oci::{Digest, chain_ids};
 
-use super::{Image, Store};
+use super::{Image, Lease, Store};
 use crate::archive::LimitedReader;
 use crate::catalog::{ImageRecord, Writer};
 use crate::content::{ContentStore, compute_diff, ingest};
@@ -37,9 +37,18 @@ pub struct TagInfo {
     pub writer: Writer,
 }
 
+/// An image whose layers are stored, and are known to match its config.
+pub struct VerifiedImage {
+    pub image: Image,
+    pub manifest: Descriptor,
+    /// Uncompressed size of each layer in bytes, bottom first.
+    pub sizes: Vec<u64>,
+}
+
 /// A fully downloaded image that is ready to be added to the catalog.
 pub struct PulledImage<'a> {
     pub image: &'a Image,
+    /// The manifest of `image`. Its layers must have been verified.
     pub manifest: &'a Descriptor,
     /// Uncompressed size of each layer in bytes, bottom first.
     pub sizes: Vec<u64>,
@@ -148,9 +157,16 @@ impl Store {
         self.content.put(bytes)
     }
 
-    /// Returns the uncompressed size of each layer of the image `id`, or `None` if there is no such image.
-    pub fn sizes_of(&self, id: &Digest) -> Option<Vec<u64>> {
-        self.catalog.lock().get(id).map(|record| record.layer_sizes.clone())
+    /// Returns the image `id` of the catalog, with a lease that keeps its content even if the image is removed.
+    pub fn lease_image(&self, id: &Digest) -> Option<(VerifiedImage, Lease)> {
+        let record = self.catalog.lock().get(id)?.clone();
+        let image = self.read_image(*id, &record).ok()?;
+        let blobs = image.manifest.layers.iter().map(|layer| layer.digest).chain([*id, record.manifest.digest]);
+        let lease = self.lease(blobs.chain(chain_ids(&image.config.rootfs.diff_ids)));
+
+        // The image may have been removed before the lease began.
+        let is_stored = self.catalog.lock().get(id)?.manifest.digest == record.manifest.digest;
+        is_stored.then_some((VerifiedImage { image, manifest: record.manifest, sizes: record.layer_sizes }, lease))
     }
 
     /// Resolves an image name to an image ID.

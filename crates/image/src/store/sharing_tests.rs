@@ -28,6 +28,28 @@ fn pull(store: &Store, source: &str, name: &Reference, digest: Digest) {
 }
 
 #[test]
+fn pull_records_the_verified_layers_of_an_image_that_is_removed_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let tag = name("base/os:latest");
+    let (layer, _) = store.add_layer([0_u8; 1024].as_slice()).unwrap();
+    let blob = layer.descriptor.digest;
+    let config = serde_json::json!({
+        "os": "linux", "architecture": "amd64", "rootfs": {"type": "layers", "diff_ids": [layer.diff_id]},
+    });
+    let config: ImageConfig = serde_json::from_value(config).unwrap();
+    let (id, digest) = store.finish_build(Writer::Admin, &config, &[layer], &[name("base/os")], 1).unwrap();
+
+    let (VerifiedImage { image, manifest, sizes }, _lease) = store.lease_image(&id).unwrap();
+    store.remove("base/os", false, ImageUsers::new).unwrap();
+    assert!(store.lease_image(&id).is_none());
+    store.add_pulled(PulledImage { image: &image, manifest: &manifest, sizes, name: &tag, digest }, 2).unwrap();
+
+    assert_eq!(store.get("base/os").unwrap().manifest.layers[0].digest, blob);
+    assert!(store.has_blob(&blob));
+}
+
+#[test]
 fn pull_by_digest_changes_no_tag() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use futures::stream::{FuturesOrdered, TryStreamExt};
 use image::snapshot::Unpacker;
-use image::store::{Image, PulledImage, Store};
+use image::store::{Image, Lease, PulledImage, Store, VerifiedImage};
 use oci::manifest::{Descriptor, Platform};
 use oci::reference::Reference;
 use oci::{Digest, chain_ids};
@@ -165,10 +165,39 @@ impl Pull<'_> {
         let leased: Vec<Digest> = leased.collect();
         let _lease = blocking("acquiring a lease", move || Ok(store.lease(leased))).await?;
         let image = Image { id, manifest, config };
-        let sizes = self.layers(&image).await?;
-        let done = self.finish(name, digest, document, config_bytes, image, sizes).await?;
+        let (stored, _stored_lease) = self.stored(&image).await?.unzip();
+        let verified = match stored {
+            Some(stored) => stored,
+            None => {
+                let sizes = self.layers(&image).await?;
+                VerifiedImage { image, manifest: document.descriptor.clone(), sizes }
+            }
+        };
+
+        let done = self.finish(name, digest, document, config_bytes, verified).await?;
         self.reporter.emit(Event::Done(done)).await;
         Ok(())
+    }
+
+    /// Unpacks and returns the stored image that has the ID of `image`. The pull must then record that one, because the
+    /// registry's manifest may list other blobs, which nothing has verified.
+    async fn stored(&self, image: &Image) -> Result<Option<(VerifiedImage, Lease)>> {
+        let store = Arc::clone(self.store);
+        let unpacker = self.unpacker.clone();
+        let id = image.id;
+        let found = blocking("unpacking an image", move || {
+            let Some((stored, lease)) = store.lease_image(&id) else { return Ok(None) };
+            store.prepare(&stored.image, &unpacker)?;
+            Ok(Some((stored, lease)))
+        })
+        .await?;
+
+        if found.is_some() {
+            for layer in &image.manifest.layers {
+                self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
+            }
+        }
+        Ok(found)
     }
 
     /// Downloads and unpacks the missing layers. Returns the uncompressed size of each layer.
@@ -176,16 +205,6 @@ impl Pull<'_> {
         let store = Arc::clone(self.store);
         let unpacker = self.unpacker.clone();
         let layers = &image.manifest.layers;
-        if let Some(sizes) = store.sizes_of(&image.id) {
-            for layer in layers {
-                self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
-            }
-            // Use the stored image, whose layer blobs may differ from those in this manifest.
-            let id = image.id.to_string();
-            blocking("unpacking an image", move || Ok(store.prepare(&store.get(&id)?, &unpacker)?)).await?;
-            return Ok(sizes);
-        }
-
         for layer in layers {
             self.reporter.layer(layer.digest, LayerState::Waiting, layer.size).await;
         }
@@ -242,8 +261,7 @@ impl Pull<'_> {
         digest: Digest,
         document: Document,
         config_bytes: Vec<u8>,
-        image: Image,
-        sizes: Vec<u64>,
+        verified: VerifiedImage,
     ) -> Result<TransferResult> {
         let store = Arc::clone(self.store);
         let name = name.clone();
@@ -258,13 +276,14 @@ impl Pull<'_> {
         blocking("tagging an image", move || {
             store.put_document(&document.bytes)?;
             store.put_document(&config_bytes)?;
-            let manifest = &document.descriptor;
-            let pulled = PulledImage { image: &image, manifest, sizes, name: &name, digest };
+            let served = &document.descriptor;
+            let VerifiedImage { image, manifest, sizes } = verified;
+            let pulled = PulledImage { image: &image, manifest: &manifest, sizes, name: &name, digest };
             let changed = match build_cache_key {
-                Some(key) => store.cache_base(&key, &pulled, now).map(|()| false)?,
+                Some(key) => store.cache_base(&key, &pulled, served.digest, now).map(|()| false)?,
                 None => store.add_pulled(PulledImage { digest: recorded, ..pulled }, now)?,
             };
-            Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: manifest.size })
+            Ok(TransferResult { reference: name.to_string(), digest, changed, id: image.id, size: served.size })
         })
         .await
     }
