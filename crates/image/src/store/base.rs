@@ -8,6 +8,9 @@ use oci::{Digest, chain_ids};
 use super::{BuiltLayer, CacheKey, CacheRecord, Image, Lease, PulledImage, Store};
 use crate::error::Result;
 
+/// The maximum number of repositories that are recorded for a layer.
+const REPOSITORIES_MAX: usize = 8;
+
 /// Returns the key of a layer's record. It is not the digest itself, because the image's author chooses that.
 fn layer_key(blob: &Digest) -> CacheKey {
     Digest::sha256(format!("layer of a base image {blob}").as_bytes())
@@ -20,15 +23,23 @@ impl Store {
         let _shared = self.gc_lock.read();
         let id = pulled.image.id;
         let description = format!("pulled from {}", pulled.name);
+        let repository = format!("{}/{}", pulled.name.domain(), pulled.name.path());
         let blobs = pulled.image.manifest.layers.clone();
         let diff_ids = &pulled.image.config.rootfs.diff_ids;
 
         for ((descriptor, size), (diff_id, chain)) in
             blobs.into_iter().zip(&pulled.sizes).zip(diff_ids.iter().zip(chain_ids(diff_ids)))
         {
+            let mut repositories = self.base_repositories(&descriptor.digest);
+            repositories.retain(|known| *known != repository);
+            repositories.insert(0, repository.clone());
+            repositories.truncate(REPOSITORIES_MAX);
+
             let key = layer_key(&descriptor.digest);
             let layer = BuiltLayer { descriptor, diff_id: *diff_id, size: *size };
-            self.cache_put(&key, &CacheRecord::new(description.clone(), Some(layer), Some(chain), now))?;
+            let mut record = CacheRecord::new(description.clone(), Some(layer), Some(chain), now);
+            record.repositories = repositories;
+            self.cache_put(&key, &record)?;
         }
 
         let mut record = CacheRecord::new(description, None, None, now);
@@ -48,6 +59,11 @@ impl Store {
         let lease = self.lease(blobs.iter().copied().chain(chain_ids(&config.rootfs.diff_ids)));
         let is_complete = blobs.iter().all(|blob| self.base_layer(blob).is_some() && self.has_blob(blob));
         is_complete.then_some((Image { id, manifest, config }, lease))
+    }
+
+    /// Returns the repositories, as `DOMAIN/PATH`, from which builds have pulled the layer `blob`.
+    pub(super) fn base_repositories(&self, blob: &Digest) -> Vec<String> {
+        self.touch_record(&layer_key(blob)).map(|record| record.repositories).unwrap_or_default()
     }
 
     /// Looks up a layer of a base image, and marks it as used.

@@ -50,12 +50,24 @@ pub struct CacheRecord {
     /// In the record of a base image, its manifest, followed by the other documents that a pull would request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) documents: Vec<Digest>,
+    /// In the record of a base image's layer, the repositories that it was pulled from, the latest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) repositories: Vec<String>,
 }
 
 impl CacheRecord {
     /// Creates a record for a build step.
     pub fn new(description: String, layer: Option<BuiltLayer>, chain: Option<Digest>, created: i64) -> CacheRecord {
-        CacheRecord { version: VERSION, description, layer, chain, created, same: None, documents: Vec::new() }
+        CacheRecord {
+            version: VERSION,
+            description,
+            layer,
+            chain,
+            created,
+            same: None,
+            documents: Vec::new(),
+            repositories: Vec::new(),
+        }
     }
 
     /// Returns an alias record that points to the record with the key `same`.

@@ -305,6 +305,10 @@ impl Store {
             }
         }
 
+        let cached = self.base_repositories(blob);
+        let paths = cached.iter().filter_map(|name| name.strip_prefix(domain)?.strip_prefix('/'));
+        found.extend(paths.filter(|path| *path != except).map(str::to_owned));
+
         found.sort();
         found.dedup();
         found
