@@ -313,6 +313,12 @@ pub(super) fn global_scope(file: &Dockerfile, options: &Options) -> Result<Scope
     Ok(global)
 }
 
+/// Returns the value of an `ARG SOURCE_DATE_EPOCH` before the first FROM, if it is a number. [`Graph::plan`] reports
+/// invalid arguments.
+pub fn declared_epoch(file: &Dockerfile, options: &Options) -> Option<i64> {
+    global_scope(file, options).ok()?.value(&RunConfig::default(), "SOURCE_DATE_EPOCH")?.parse().ok()
+}
+
 /// Returns the `--from` values of an instruction.
 fn sources(kind: &Kind) -> Vec<String> {
     match kind {

@@ -34,7 +34,7 @@ pub use apply::{apply, set_working_dir, shell_form};
 pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;
-pub use graph::{Base, FromSource, Graph, Options, PlannedStage};
+pub use graph::{Base, FromSource, Graph, Options, PlannedStage, declared_epoch};
 pub use instruction::{Arg, Command, Copy, Instruction, Kind, Run, parse_trigger};
 pub use lexer::{Directives, Heredoc, SIZE_LIMIT};
 pub use lint::{Finding, LintConfig, LintInput, lint};

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::error::{BuildError, Result};
-use super::job::BuildJob;
+use super::job::{BuildJob, plan_options};
 use super::state::StageState;
 use crate::dockerfile::{Graph, Instruction, Options, PlannedStage};
 
@@ -72,13 +72,7 @@ impl Builder {
     fn new(job: Arc<BuildJob>, platform: Platform) -> Result<Arc<Builder>> {
         let file = &job.file;
         let start = &job.start;
-        let options = Options {
-            target: Some(start.target.clone()),
-            args: start.args.clone(),
-            contexts: start.contexts.keys().map(|name| name.to_ascii_lowercase()).collect(),
-            platform,
-            host: Platform::host(),
-        };
+        let options = plan_options(start, platform);
 
         let mut graph = Graph::plan(file, &options)?;
         // In lint-only mode (`--check`) without a target, all stages are checked.

@@ -31,7 +31,7 @@ use super::error::{BuildError, Result};
 use super::remote_cache::ImportedCache;
 use super::session::{BuildSession, Origin};
 use super::state::StageState;
-use crate::dockerfile::{Dockerfile, LintConfig};
+use crate::dockerfile::{Dockerfile, LintConfig, Options, declared_epoch};
 use crate::layer::{Context, KeyWriter};
 
 /// A value computed once, by the first task that needs it.
@@ -89,6 +89,10 @@ impl BuildJob {
             Some(text) => LintConfig::parse(text).map_err(BuildError::invalid)?,
             None => file.directives.check.clone().unwrap_or_default(),
         };
+        if start.source_date_epoch.is_none() {
+            start.source_date_epoch = declared_epoch(&file, &plan_options(&start, Platform::host()));
+        }
+
         let template = start.container.take().map(TryInto::try_into).transpose();
         let template =
             template.map_err(|error: api::Error| BuildError::invalid(error.to_string()))?.unwrap_or_default();
@@ -396,6 +400,17 @@ impl BuildJob {
         let id = held.id().to_string();
         self.held_images.lock().push(held);
         id
+    }
+}
+
+/// Returns the options with which the Dockerfile is planned for one platform.
+pub(super) fn plan_options(start: &wire::BuildStart, platform: Platform) -> Options {
+    Options {
+        target: Some(start.target.clone()),
+        args: start.args.clone(),
+        contexts: start.contexts.keys().map(|name| name.to_ascii_lowercase()).collect(),
+        platform,
+        host: Platform::host(),
     }
 }
 

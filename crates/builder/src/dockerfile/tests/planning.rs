@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use oci::manifest::{Platform, RunConfig};
 use proptest::prelude::*;
 
-use super::super::{Base, Dockerfile, Graph, Options, parse_trigger};
+use super::super::{Base, Dockerfile, Graph, Options, declared_epoch, parse_trigger};
 
 fn options(target: Option<&str>, args: &[(&str, &str)], contexts: &[&str]) -> Options {
     let platform = || Platform { os: "linux".into(), architecture: "amd64".into(), variant: None };
@@ -130,6 +130,18 @@ fn duplicate_stage_name_resolves_to_last_definition() {
     assert_eq!((graph.order, graph.stages[2].as_ref().unwrap().base.clone()), (vec![0, 1, 2], Base::Stage(1)));
     let target = plan("FROM a AS x\nFROM b AS x\nFROM c\n", &options(Some("x"), &[], &[])).unwrap();
     assert_eq!(target.target, 1);
+}
+
+#[test]
+fn global_arg_sets_the_epoch_unless_the_caller_clears_it() {
+    let epoch = |text: &str, args: &[(&str, &str)]| {
+        declared_epoch(&Dockerfile::parse(text).unwrap(), &options(None, args, &[]))
+    };
+
+    assert_eq!(epoch("ARG T=7\nARG SOURCE_DATE_EPOCH=$T\nFROM a", &[]), Some(7));
+    assert_eq!(epoch("ARG SOURCE_DATE_EPOCH=7\nFROM a", &[("SOURCE_DATE_EPOCH", "")]), None);
+    assert_eq!(epoch("ARG SOURCE_DATE_EPOCH=context\nFROM a", &[]), None);
+    assert_eq!(epoch("FROM a\nARG SOURCE_DATE_EPOCH=7", &[]), None);
 }
 
 #[test]
