@@ -14,6 +14,7 @@ mod chmod;
 mod context;
 mod files;
 pub mod inline_cache;
+mod repeats;
 mod select;
 #[cfg(test)]
 mod tests;
@@ -24,5 +25,6 @@ pub use cache_key::{KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
 pub use context::{Context, ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
+pub use repeats::remove_repeats;
 pub use select::{Selection, SourceItem, select, select_path};
 pub use write::{CopyOptions, InlineFile, create_dirs, locate_destination, pack_trees, write};

@@ -63,7 +63,10 @@ fn entries(layer: &[u8]) -> Vec<String> {
 
 fn layer(from: &Context, selection: &Selection, base: &Context, to: &CopyOptions) -> Result<Vec<String>, image::Error> {
     let mut out = Vec::new();
-    write(from, selection, &[], base, to, &mut out)?;
+    if write(from, selection, &[], base, to, &mut out)? {
+        let draft = std::mem::take(&mut out);
+        remove_repeats(|| Ok(draft.as_slice()), &mut out)?;
+    }
     Ok(entries(&out))
 }
 
@@ -295,6 +298,21 @@ fn add_follows_image_symlinks_without_escaping_root() {
 
     assert_eq!(added(&archive(&[("lib/../b", Kind::File(0))])).unwrap(), ["b 755 1:2"]);
     assert!(added(&archive(&[("a/../../x", Kind::File(0))])).is_err());
+    // The last entry of a path wins, and hard links keep the file that it replaced.
+    let repeated = archive(&[
+        ("a", Kind::File(0)),
+        ("d/b", Kind::HardLink(b"a".to_vec())),
+        ("d/c", Kind::HardLink(b"d/b".to_vec())),
+        ("d/", Kind::Directory),
+        ("a", Kind::Symlink(b"d".to_vec())),
+        ("e/gone", Kind::File(0)),
+        ("e", Kind::File(0)),
+    ]);
+    assert_eq!(
+        added(&repeated).unwrap(),
+        ["d/ 755 1:2", "d/b 755 1:2", "d/c 755 1:2 -> d/b", "a 755 1:2 -> d", "e 755 1:2"]
+    );
+
     let error = added(&archive(&[("../x", Kind::File(0))])).unwrap_err().to_string();
     assert!(error.contains("\"..\""), "{error}");
 

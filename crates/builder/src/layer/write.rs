@@ -52,6 +52,8 @@ struct LayerWriter<'a, W> {
     options: &'a CopyOptions,
     /// Paths already written to this layer, and whether each is a directory.
     written: BTreeMap<Vec<u8>, bool>,
+    /// Whether a path has been written more than once.
+    has_repeats: bool,
     /// Entries that a later source may still replace. Docker cannot load a layer that has a path twice.
     queued: BTreeMap<Vec<u8>, (FileInfo, Content<'a>)>,
     /// The directories that archives have listed. Several archives often list the same ones.
@@ -60,7 +62,8 @@ struct LayerWriter<'a, W> {
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
-/// Writes the layer for a COPY or ADD of `selection` and `inline_files` on top of the tree `below`.
+/// Writes the layer for a COPY or ADD of `selection` and `inline_files` on top of the tree `below`. Returns whether an
+/// archive has caused a path to be written twice, which [`remove_repeats`](super::remove_repeats) repairs.
 ///
 /// # Errors
 /// Fails if a file would replace a directory or vice versa, if an archive is invalid, or with [`Error::Io`].
@@ -71,7 +74,7 @@ pub fn write(
     below: &dyn FileTree,
     options: &CopyOptions,
     out: impl Write,
-) -> Result<()> {
+) -> Result<bool> {
     let mut writer = LayerWriter::new(below, options, out);
     let destination = resolve(below, options.destination.as_bytes(), true)?;
     for item in &selection.items {
@@ -89,7 +92,7 @@ pub fn write(
 
     writer.write_queued(from)?;
     writer.tar.finish()?;
-    Ok(())
+    Ok(writer.has_repeats)
 }
 
 /// Returns what a plain copy to `destination` reads from the tree `below`: the path without symlinks, and the longest
@@ -159,6 +162,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             lower,
             options,
             written: BTreeMap::new(),
+            has_repeats: false,
             queued: BTreeMap::new(),
             extracted_dirs: HashSet::new(),
             links: HashMap::new(),
@@ -272,6 +276,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         }
 
         if self.written.insert(path.to_vec(), is_dir).is_some() {
+            self.has_repeats = true;
             // This path is being overwritten, so stop using it as the target for later hard links to the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }

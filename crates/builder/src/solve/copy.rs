@@ -14,7 +14,7 @@ use super::sources::Source;
 use super::stage::{StageCursor, Step, StepLayer, absolute};
 use super::state::StageState;
 use crate::dockerfile::{Copy, Expander, Instruction};
-use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, locate_destination, write};
+use crate::layer::{Chmod, CopyOptions, InlineFile, KeyWriter, locate_destination, remove_repeats, write};
 
 /// The source of the files in a `COPY` or `ADD` layer.
 #[derive(Clone)]
@@ -199,7 +199,18 @@ impl Builder {
             let unpack = part.unpack;
             let link = part.link;
             let to = CopyOptions { destination, owner, chmod, unpack, unpacked_owner, link, now, max_mtime };
-            Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &part.heredocs, &root, &to, out))?)
+
+            let store = &builder.store;
+            let mut has_repeats = false;
+            let written = store.write_layer(|out| {
+                has_repeats = write(files.as_ref(), &selection, &part.heredocs, &root, &to, out)?;
+                Ok(())
+            })?;
+
+            if has_repeats && let Some((draft, _)) = &written {
+                return Ok(store.write_layer(|out| remove_repeats(|| store.blob_reader(&draft.descriptor), out))?);
+            }
+            Ok(written)
         });
         Ok(layer.await?)
     }

@@ -73,7 +73,7 @@ impl Builder {
             let max_mtime = builder.start.source_date_epoch;
             let destination = if is_file { "/file" } else { "/" }.to_owned();
             let to = CopyOptions { destination, now, max_mtime, ..CopyOptions::default() };
-            Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &[], &nothing, &to, out))?)
+            Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &[], &nothing, &to, out).map(drop))?)
         });
 
         let layer = written.await?.map(|(layer, lease)| {
