@@ -48,3 +48,12 @@ plain_log() { sed -E 's/\r|\x1b\[K//g; s/ +\|/ |/' "$1"; }
 until_shown() {
   if [ "$CLIENT" = docker ]; then echo "until grep -qw \"$1\" $2; do sleep 0.1; done"; else echo true; fi
 }
+
+# start_watch [ARG...]: runs `compose watch` in the background, and waits until it watches.
+start_watch() {
+  docker compose watch "$@" > >(tee "$HOST_DIR/app/watch.log" >&2) 2>&1 &
+  retry grep 'Watch enabled' "$HOST_DIR/app/watch.log"
+}
+
+# eventually CONTAINER SCRIPT: waits until the script succeeds in the container, and prints it.
+eventually() { retry docker exec "$1" sh -ec "$2" && echo "$1: $2"; }
