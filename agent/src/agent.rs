@@ -134,6 +134,7 @@ impl Agent {
             let images = image::Store::open(opening.data())?;
             let database = Db::open(&opening.database())?;
             crate::directories::restrict_state(&opening)?;
+            crate::docker_files::link_trees(&opening);
             Ok((identity, images, database))
         })
         .await?;

@@ -105,6 +105,7 @@ impl ContainerManagerInner {
         self.resolve_image_mounts(&mut mounts).await?;
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
         warnings.extend(mounts.iter().filter_map(|mount| self.executor.volumes().mount_warning(mount)));
+        warnings.extend(mounts.iter().filter_map(|it| crate::docker_files::mount_warning(self.executor.paths(), it)));
         record.spec.mounts = mounts;
         warnings.extend(image_volume_warnings(&record.spec, &image.config.config));
 

@@ -190,6 +190,11 @@ impl ContainerManager {
         self.shared.executor.host()
     }
 
+    /// Returns the node's directories.
+    pub(crate) fn paths(&self) -> &crate::paths::Paths {
+        self.shared.executor.paths()
+    }
+
     /// Stops accepting new containers, from both managers and users. Called when the node is reset.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);

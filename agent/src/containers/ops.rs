@@ -7,9 +7,10 @@ use model::{ContainerId, NetworkMode, check_object_name};
 
 use super::state::Entry;
 use super::{ContainerManager, wait};
+use crate::offload::blocking;
 use crate::record::BUILD_LABEL;
 use crate::task::{ContainerState, Event, StopOptions};
-use crate::{Error, Result, signal, top};
+use crate::{Error, Result, docker_files, signal, top};
 
 /// How long to wait for a killed container to exit, as in Docker.
 const KILL_TIMEOUT: Duration = Duration::from_secs(12);
@@ -149,6 +150,15 @@ impl ContainerManager {
             self.shared.db.save_container(&entry.record);
             current
         };
+
+        if let Some(record) = self.shared.record(id) {
+            let paths = self.paths().clone();
+            let write = move || {
+                docker_files::write(&paths, &record);
+                Ok(())
+            };
+            blocking("recording a container's name", write).await?;
+        }
 
         self.shared.emit_event(id, "rename", &[("oldName", format!("/{old}"))]);
         self.shared.executor.networks().rename(id, name).await?;

@@ -20,7 +20,7 @@ pub enum ShimClientError {
     #[error("{}", .0.message)]
     Refused(Failure),
     /// The shim did not respond in time.
-    #[error("the shim in {} did not respond to `{request}` within {} s; check `shim.log` in that directory", bundle.display(), after.as_secs())]
+    #[error("the shim in {} did not respond to `{request}` within {} s; check `shim.out` in that directory", bundle.display(), after.as_secs())]
     Timeout {
         /// The container's bundle directory.
         bundle: PathBuf,

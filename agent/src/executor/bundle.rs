@@ -46,6 +46,7 @@ impl Executor {
         let spec = ShimSpec { users, group_add, ..self.shim_spec(record, peers, generation, &image, lower)? };
         self.cgroups.set_latest(record.id, spec.cgroup.clone());
 
+        crate::docker_files::write(&self.paths, record);
         let dir = self.paths.bundle(record.id);
         write_json(&dir, CONFIG_FILE, &config)?;
         write_json(&dir, SPEC_FILE, &spec)

@@ -41,7 +41,7 @@ impl Executor {
         let executor = self.clone();
         let spec = spec.clone();
         on_dedicated_thread("checking a container's paths", move || {
-            super::check_bind_sources(&spec)?;
+            super::check_bind_sources(&executor.paths, &spec)?;
             let root = MergedRoot::new(executor.images.prepare(&image, &executor.unpacker)?);
             let is_file = |path: &str| root.metadata(path).is_ok_and(|found| found.is_some_and(|found| !found.is_dir));
             match directories.into_iter().find(|(_, path)| is_file(path)) {

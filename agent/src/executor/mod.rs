@@ -286,7 +286,7 @@ impl Executor {
         let executor = self.clone();
         let record = record.clone();
         on_dedicated_thread("preparing a container", move || {
-            check_bind_sources(&record.spec)?;
+            check_bind_sources(&executor.paths, &record.spec)?;
             executor.images.prepare(&image, &executor.unpacker)?;
             create_dirs(&executor.paths, record.id)?;
             if record.task.is_some()
@@ -420,14 +420,14 @@ async fn exec_probe(bundle: &Path, args: Vec<String>, output: &mut Vec<u8>) -> s
 }
 
 /// Checks that all bind mount sources exist, so that a task with a missing source never becomes ready.
-fn check_bind_sources(spec: &ContainerSpec) -> Result<()> {
+fn check_bind_sources(paths: &Paths, spec: &ContainerSpec) -> Result<()> {
     for mount in &spec.mounts {
         if let model::MountSource::Bind { path, create: false, .. } = &mount.source
             && !model::api_socket::is_source(path)
-            && !Path::new(path).exists()
+            && let source = crate::docker_files::bind_source(paths, path)
+            && !source.exists()
         {
-            let source = Path::new(path);
-            crate::mounts::late_disk::wait_for(|| crate::mounts::late_disk::check(source, None))?;
+            crate::mounts::late_disk::wait_for(|| crate::mounts::late_disk::check(&source, None))?;
             if !source.exists() {
                 return Err(Error::BindSource { path: path.into() });
             }

@@ -263,7 +263,7 @@ async fn read_report(id: ContainerId, child: &mut Child) -> Result<Report> {
     read.map_err(|error| shim_error(format!("sent a report that could not be read: {error}")))?;
     let line = bytes.lines().next().and_then(Result::ok).unwrap_or_default();
     if line.is_empty() {
-        return Err(shim_error("exited without sending a report; see shim.log in its bundle".into()));
+        return Err(shim_error("exited without sending a report; see shim.out in its bundle".into()));
     }
     serde_json::from_str(&line)
         .map_err(|error| shim_error(format!("sent a report that this version cannot parse: {error}")))

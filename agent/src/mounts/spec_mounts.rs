@@ -13,7 +13,7 @@ use super::refcount::{bind_fd, mount_layers};
 use super::relabel::has_selinux;
 use crate::bundle::MountPoint;
 use crate::record::ContainerRecord;
-use crate::{Error, Result};
+use crate::{Error, Result, docker_files};
 
 /// The first kernel version that supports recursive read-only mounts (mount_setattr(2)).
 const RECURSIVE_READ_ONLY: (u32, u32) = (5, 12);
@@ -46,15 +46,18 @@ pub fn prepare_mount(
             Ok(bind(&mount.target, source, true, Propagation::Rprivate))
         }
         MountSource::Bind { path, create, propagation, recursive, relabel } => {
+            let source = docker_files::bind_source(sources.paths, path);
+            let is_read_only = mount.read_only || docker_files::is_redirected_root(sources.paths, path);
+
             let disk_record = sources.paths.bind_disk(record.id, index);
-            late_disk::wait_for(|| late_disk::check(Path::new(path), Some(&disk_record)))?;
+            late_disk::wait_for(|| late_disk::check(&source, Some(&disk_record)))?;
             let file_marker = disk_record.with_extension("file");
-            let source = host_path(path, *create, &file_marker)?;
+            let source = host_path(&source, *create, &file_marker)?;
             let propagation = effective_propagation(sources.paths.data(), &source, *propagation);
             if sources.for_run(record) && !record.auto_remove {
                 // Only such a mount would keep writing under a disk that arrives later.
                 let is_private = matches!(propagation, Propagation::Rprivate | Propagation::Private);
-                if is_private && !mount.read_only && *recursive != Recursive::Disabled {
+                if is_private && !is_read_only && *recursive != Recursive::Disabled {
                     late_disk::wait_for(|| late_disk::track_below(&source, &disk_record.with_extension("below")))?;
                 }
                 late_disk::remember(&source, &disk_record);
@@ -66,9 +69,9 @@ pub fn prepare_mount(
                 super::relabel::relabel(&source, label, record)?;
             }
 
-            let mut point = bind(&mount.target, source, mount.read_only, propagation);
+            let mut point = bind(&mount.target, source, is_read_only, propagation);
             point.options[0] = if *recursive == Recursive::Disabled { "bind" } else { "rbind" }.into();
-            if mount.read_only {
+            if is_read_only {
                 point.options[1] = read_only(path, *recursive, sources.kernel)?.into();
             }
             Ok(point)
@@ -102,8 +105,7 @@ fn remember_kind(source: &Path, file_marker: &Path) {
     }
 }
 
-fn host_path(path: &str, create: bool, file_marker: &Path) -> Result<PathBuf> {
-    let source = Path::new(path);
+fn host_path(source: &Path, create: bool, file_marker: &Path) -> Result<PathBuf> {
     if create && !source.exists() {
         if file_marker.exists() {
             let reason =
@@ -225,7 +227,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let source = dir.path().join("source");
         let marker = dir.path().join("marker");
-        let prepare = || host_path(source.to_str().unwrap(), true, &marker);
+        let prepare = || host_path(&source, true, &marker);
 
         fs::write(&source, "").unwrap();
         remember_kind(&source, &marker);

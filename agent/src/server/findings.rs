@@ -1,8 +1,6 @@
 //! The part of the `Preflight` RPC that checks each setting of a service against this node, as creating its container
 //! would.
 
-use std::path::Path;
-
 use api::node::SettingFinding;
 use cgroup::reservation;
 use model::{ContainerSpec, LogError, MountSource, ServiceSpec, Setting};
@@ -11,6 +9,7 @@ use tonic::Status;
 use super::{NodeService, blocking};
 use crate::Error;
 use crate::bundle::{Discarded, EffectiveSpec};
+use crate::paths::Paths;
 
 /// Returns the settings that are invalid or have no effect.
 pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Vec<SettingFinding>, Status> {
@@ -33,7 +32,9 @@ pub fn of_service(spec: &ServiceSpec, finding: SettingFinding) -> SettingFinding
 
 async fn first_error(node: &NodeService, spec: &ServiceSpec) -> Result<Option<SettingFinding>, Status> {
     let container = spec.container.clone();
-    if let Some(missing) = blocking("checking bind mounts", move || Ok(missing_bind_source(&container))).await? {
+    let paths = node.containers().paths().clone();
+    if let Some(missing) = blocking("checking bind mounts", move || Ok(missing_bind_source(&paths, &container))).await?
+    {
         return Ok(Some(missing));
     }
     Ok(node.containers().check_service(spec).await.err().map(|error| invalid_setting(&error)))
@@ -79,10 +80,10 @@ fn invalid_setting(error: &Error) -> SettingFinding {
 }
 
 /// Returns the first bind source that must exist and does not. Blocks.
-fn missing_bind_source(spec: &ContainerSpec) -> Option<SettingFinding> {
+fn missing_bind_source(paths: &Paths, spec: &ContainerSpec) -> Option<SettingFinding> {
     spec.mounts.iter().find_map(|mount| {
         let MountSource::Bind { path, create: false, .. } = &mount.source else { return None };
-        let reason = match Path::new(path).try_exists() {
+        let reason = match crate::docker_files::bind_source(paths, path).try_exists() {
             Ok(true) => return None,
             _ if model::api_socket::is_source(path) => return None,
             Ok(false) => format!("bind source path does not exist: {path}"),

@@ -45,6 +45,9 @@ pub async fn preflight(
         findings.extend(taken_volume(spec, &others, &assigned));
     }
 
+    let mounts = specs.iter().flat_map(|spec| &spec.container.mounts);
+    warnings.extend(mounts.filter_map(|mount| crate::docker_files::mount_warning(service.containers().paths(), mount)));
+
     findings.extend(findings::of_services(service, &specs).await?);
     let store = service.node().images.clone();
     let check = move || {

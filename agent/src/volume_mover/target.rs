@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,7 +18,8 @@ use super::stream::BlockingStream;
 use super::{Setback, VolumeMover};
 use crate::mounts::Volumes;
 use crate::offload::blocking;
-use crate::{Error, Result};
+use crate::paths::Paths;
+use crate::{Error, Result, docker_files};
 
 /// The interval between progress reports. Each is an entry in the Raft log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,8 +33,8 @@ const DISK_FULL: &str = "the disk is full on the target: free some space there, 
 pub(super) type Copies = Arc<Mutex<BTreeMap<String, Receiver>>>;
 
 /// Returns a reason why the tasks of a move could not start on this node, which the managers cannot know. Blocks.
-fn obstacle(step: &VolumeMove) -> Option<String> {
-    if let Some(path) = step.bind_sources.iter().find(|path| !Path::new(path).exists()) {
+fn obstacle(paths: &Paths, step: &VolumeMove) -> Option<String> {
+    if let Some(path) = step.bind_sources.iter().find(|path| !docker_files::bind_source(paths, path).exists()) {
         return Some(format!("the target lacks the bind source {path}"));
     }
 
@@ -58,7 +58,8 @@ impl VolumeMover {
     pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
         let prepare = async {
             let checked = step.clone();
-            if let Some(reason) = blocking("checking a move", move || Ok(obstacle(&checked))).await? {
+            let paths = self.node.containers.paths().clone();
+            if let Some(reason) = blocking("checking a move", move || Ok(obstacle(&paths, &checked))).await? {
                 return Err(Setback::Permanent(format!("{reason}: correct that, or choose another node")));
             }
 

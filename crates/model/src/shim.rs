@@ -47,8 +47,9 @@ pub const EXIT_FILE: &str = "exit.json";
 pub const SHUTDOWN_FILE: &str = "host-shutdown";
 /// The [`Failure`] of a container that could not be created or started.
 pub const ERROR_FILE: &str = "error.json";
-/// The shim's error log. The file exists only if the shim logged something.
-pub const SHIM_LOG_FILE: &str = "shim.log";
+/// The shim's error log. The file exists only if the shim logged something. Log shippers would take a name that ends in
+/// `log` for the output of the container.
+pub const SHIM_LOG_FILE: &str = "shim.out";
 /// The file that a running shim locks with fcntl(2). `--cleanup` does not touch a bundle whose lock is held.
 pub const LOCK_FILE: &str = "shim.lock";
 

@@ -172,7 +172,7 @@ impl DaemonArgs {
         }
 
         // A copy of Docker's configuration file names Docker's directory, where Orca would take over the volumes.
-        if ["engine-id", "image/overlay2"].iter().any(|name| self.data_dir.join(name).exists()) {
+        if ["engine-id", "image/overlay2/imagedb"].iter().any(|name| self.data_dir.join(name).exists()) {
             let reason = "this is Docker's data directory, which Orca cannot share; choose another one".into();
             return Err(Error::Flag { flag: "--data-dir", value: self.data_dir.display().to_string(), reason });
         }
