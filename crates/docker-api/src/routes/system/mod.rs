@@ -14,9 +14,9 @@ use tonic::{Code, Response, Status};
 
 use crate::http::{ApiVersion, Engine, Json, Result, Routes};
 
-/// The Docker release that has API 1.54, with Orca's version as build metadata. Clients compare it with Docker's
-/// versions, and some reject a daemon that seems too old.
-const ENGINE_VERSION: &str = concat!("29.5.2+orca.", env!("CARGO_PKG_VERSION"));
+/// The Docker release that has API 1.54, with Orca's name as build metadata. Clients compare it with Docker's
+/// versions, and some reject a daemon that seems too old. cAdvisor rejects a text with two version numbers.
+const ENGINE_VERSION: &str = "29.5.2+orca";
 
 pub fn routes(routes: Routes) -> Routes {
     routes
