@@ -146,6 +146,7 @@ impl DirtySet {
         let mut configs = before.configs.diff(&after.configs).filter_map(new_value);
         self.needs_gc |= secrets.any(|secret| secret.superseded || secret.spec.stack.is_some());
         self.needs_gc |= configs.any(|config| config.superseded || config.spec.stack.is_some());
+        self.needs_gc |= !before.former_services.keys().eq(after.former_services.keys());
         self.mark_dependencies(before, after, &touched);
     }
 

@@ -5,6 +5,7 @@
 //! run as separate async tasks ([`driver`]) and report back as events.
 
 mod confinement;
+mod copies;
 mod create;
 mod data_locations;
 mod drain;

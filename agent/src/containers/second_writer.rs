@@ -1,6 +1,6 @@
 //! Refuses to run a service's program twice on one volume, whichever client has created the containers (ADR 80).
 
-use model::{ContainerId, Mount, SHARED_VOLUME_LABEL, STACK_LABEL, has_shared_label};
+use model::{ContainerId, Mount, SHARED_VOLUME_LABEL, STACK_LABEL, compose_label, has_shared_label};
 
 use super::ContainerManagerInner;
 use crate::record::ContainerRecord;
@@ -23,11 +23,13 @@ impl ContainerManagerInner {
 
         let state = self.state.lock();
         let Some(own) = state.entries.get(&id).map(|entry| &entry.record) else { return Ok(()) };
+        let conflicts =
+            |other: &ContainerRecord| is_duplicate(own, other) || is_copy(own, other) || is_copy(other, own);
         for name in exclusive_volumes(own).filter(|name| !is_shared(name) && !allows_sharing(own)) {
             let active =
                 state.entries.values().filter(|entry| entry.machine.holds_resources()).map(|entry| &entry.record);
             let mut writers = active.filter(|other| exclusive_volumes(other).any(|volume| volume == name));
-            if let Some(other) = writers.find(|other| is_duplicate(own, other) && !allows_sharing(other)) {
+            if let Some(other) = writers.find(|other| conflicts(other) && !allows_sharing(other)) {
                 let reason = format!(
                     "container {} already runs the same program on it; remove that container or its service, or allow \
                      both writers with the label {SHARED_VOLUME_LABEL}=true",
@@ -44,13 +46,19 @@ fn exclusive_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
     record.spec.mounts.iter().filter_map(Mount::exclusive_volume)
 }
 
-/// Returns whether a swarm task and a container from outside its stack run the same program. Containers of which
-/// neither is a swarm task follow Docker's rules.
+/// Returns whether a swarm task and a container from outside its stack run the same program.
 fn is_duplicate(one: &ContainerRecord, other: &ContainerRecord) -> bool {
     let service = |record: &ContainerRecord| record.task.filter(|_| record.is_balanced()).map(|task| task.service);
     let is_same_stack = one.spec.labels.get(STACK_LABEL) == other.spec.labels.get(STACK_LABEL);
     let are_both_tasks = service(one).is_some() && service(other).is_some();
     program(&one.args) == program(&other.args) && service(one) != service(other) && !(are_both_tasks && is_same_stack)
+}
+
+/// Returns whether `copy` is a standalone container with the labels and the program of a project's `replica`.
+fn is_copy(copy: &ContainerRecord, replica: &ContainerRecord) -> bool {
+    let slot = compose_label::copied_replica(&copy.spec.labels, &replica.spec.labels);
+    let is_same_replica = copy.task.is_none() && replica.task.is_some_and(|task| Some(task.slot) == slot);
+    is_same_replica && program(&copy.args) == program(&replica.args)
 }
 
 /// Returns the words of a command that say what it runs: those before its first option, without directories. They

@@ -116,6 +116,11 @@ impl ContainerManagerInner {
     fn execute_task_action(self: &Arc<Self>, action: Action, desired: &Assignments) {
         match action {
             Action::Create(_) | Action::Adopt { .. } if self.safe_mode => {}
+            Action::Create(task) | Action::Adopt { task, .. }
+                if let Some(copy) = desired.tasks.get(&task).and_then(|task| self.claim_copy(task)) =>
+            {
+                self.adopt(task, copy, desired)
+            }
             Action::Create(task) => self.create_task_container(task, desired),
             Action::Adopt { task, container } => self.adopt(task, container, desired),
             Action::SetDesiredState { container, desired_state } => {

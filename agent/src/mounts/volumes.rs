@@ -200,6 +200,18 @@ impl Volumes {
         left.max_by_key(|record| (record.created_at, &record.name)).map(|record| record.name.clone())
     }
 
+    /// Makes `name` the only volume that the next container of `owner` can reuse. Returns the records to save.
+    pub fn transfer(&self, owner: &VolumeOwner, name: &str) -> Vec<VolumeRecord> {
+        let mut changed = Vec::new();
+        for record in self.records.lock().values_mut() {
+            if record.name == name || record.owner.as_ref().is_some_and(|it| it.same_slot_and_target(owner)) {
+                record.owner = (record.name == name).then(|| owner.clone());
+                changed.push(record.clone());
+            }
+        }
+        changed
+    }
+
     /// Returns the directory to mount for a volume, creating it if necessary. A volume that is a separate filesystem
     /// stays mounted until the name `holder` is released.
     pub fn source(&self, name: &str, holder: &str) -> Result<PathBuf> {

@@ -3,6 +3,8 @@
 //!
 //! Source: `pkg/api/labels.go` in docker/compose.
 
+use std::collections::BTreeMap;
+
 /// The prefix of all Compose labels.
 pub const PREFIX: &str = "com.docker.compose.";
 /// The name of the project.
@@ -37,3 +39,18 @@ pub const IMPLEMENTED_VERSION: &str = "5.5.1";
 
 /// The labels that describe how a container was created. A change to them alone does not recreate the container.
 pub const DESCRIPTIVE: [&str; 5] = [DEPENDS_ON, WORKING_DIR, CONFIG_FILES, ENVIRONMENT_FILE, VERSION];
+
+/// The labels that identify one definition of a service.
+const DEFINITION: [&str; 4] = [PROJECT, SERVICE, CONFIG_HASH, VERSION];
+
+/// Returns the replica number in a container's labels, or `None` if they are not those of a replica.
+pub fn replica_number(labels: &BTreeMap<String, String>) -> Option<u32> {
+    let is_one_off = labels.get(ONE_OFF).is_some_and(|value| value == "True");
+    let is_replica = !is_one_off && DEFINITION.iter().all(|key| labels.contains_key(*key));
+    labels.get(CONTAINER_NUMBER).filter(|_| is_replica)?.parse().ok()
+}
+
+/// Returns the replica number in the labels of `copy`, if they name the same definition as those of `original`.
+pub fn copied_replica(copy: &BTreeMap<String, String>, original: &BTreeMap<String, String>) -> Option<u32> {
+    replica_number(copy).filter(|_| DEFINITION.iter().all(|key| copy.get(*key) == original.get(*key)))
+}

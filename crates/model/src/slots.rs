@@ -37,6 +37,13 @@ impl SlotHistory {
         self.added.extend((old_highest..new_highest).map(|slot| slot + 1));
     }
 
+    /// Records that `slot` was added to a service that had `before` replicas.
+    pub fn insert(&mut self, slot: u32, before: u32) {
+        let next = self.highest(before).saturating_add(1);
+        self.skipped.extend(next..slot);
+        self.skipped.remove(&slot);
+    }
+
     /// Records that `slot` was removed, which leaves the service with `remaining` replicas.
     pub fn remove(&mut self, slot: u32, remaining: u32) {
         self.skipped.insert(slot);

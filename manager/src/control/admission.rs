@@ -100,6 +100,7 @@ fn starts_tasks(command: &Command) -> bool {
         Command::ApplyStack(_)
             | Command::CreateService { .. }
             | Command::RunJob { .. }
+            | Command::AdoptContainer { .. }
             | Command::SetRebalance { .. }
             | Command::SetIntent { action: IntentAction::Start | IntentAction::Restart, .. }
     )

@@ -39,6 +39,7 @@ use api::control::{
     AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
     ListClusterVolumesRequest, ListClusterVolumesResponse, ListRoutesRequest, ListRoutesResponse, MoveVolumeRequest,
 };
+use api::control::{AdoptContainerRequest, AdoptContainerResponse};
 use api::control::{
     ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
     ControlTasksResponse, CreateConfigRequest, CreateConfigResponse, CreateNetworkRequest, CreateNetworkResponse,
@@ -380,6 +381,19 @@ impl Control for ControlApi {
     ) -> Result<Response<ControlTasksResponse>, Status> {
         let applied = self.for_request(&request).propose(intent_command(request.into_inner())?).await?;
         Ok(Response::new(ControlTasksResponse { version: applied.after.version }))
+    }
+
+    async fn adopt_container(
+        &self,
+        request: Request<AdoptContainerRequest>,
+    ) -> Result<Response<AdoptContainerResponse>, Status> {
+        let api = self.for_request(&request);
+        let AdoptContainerRequest { name, labels, running } = request.into_inner();
+        let ids = id_source().map_err(|error: Error| to_status(&error))?;
+
+        let command = Command::AdoptContainer { name: name.clone(), labels: labels.clone(), running, ids };
+        let applied = api.propose(command).await?;
+        Ok(Response::new(AdoptContainerResponse { adopted: applied.after.slot_of_copy(&name, &labels).is_some() }))
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {

@@ -156,7 +156,7 @@ impl WorkQueue {
 
         self.wakes.retain(|service, _| state.services.contains_key(service));
         self.remaining = std::mem::take(&mut outcome.plan.remaining);
-        outcome.plan.wake_at = self.wakes.values().copied().chain(outcome.plan.move_wake).min();
+        outcome.plan.wake_at = self.wakes.values().copied().chain(outcome.plan.other_wake).min();
         outcome
     }
 
@@ -216,7 +216,7 @@ fn run_reconcilers(
 
         outcome.plan.wakes.extend(step.wakes);
         outcome.plan.spec_kib += step.spec_kib;
-        outcome.plan.move_wake = step.move_wake;
+        outcome.plan.other_wake = step.other_wake;
         outcome.plan.remaining.merge(step.remaining);
         outcome.apply_to_draft(&mut draft, now, step.commands);
         scope.mark_changes(&before, &draft);

@@ -47,8 +47,8 @@ pub struct Plan {
     pub wake_at: Option<Timestamp>,
     /// The nearest deadline of each reconciled service.
     pub wakes: BTreeMap<ServiceId, Option<Timestamp>>,
-    /// The nearest deadline of a volume move.
-    pub move_wake: Option<Timestamp>,
+    /// The nearest deadline of a volume move or a former service.
+    pub other_wake: Option<Timestamp>,
     /// Objects whose work did not fit into this plan.
     pub remaining: DirtySet,
     /// The size in KiB of the task specs in `commands`. It is counted only if the plan has a limit.
@@ -183,6 +183,7 @@ pub fn reconcile_some(
 
     rebalance::reconcile(state, now, ids, &mut plan);
     moves::reconcile(state, now, &mut plan);
+    reaper::forget_services(state, now, &mut plan);
     if scope.needs_gc() {
         match plan.is_full() {
             true => plan.remaining.request_gc(),

@@ -55,7 +55,7 @@ fn within_budget(state: &State, current: &VolumeMove, now: Timestamp, plan: &mut
         if !is_starting || scratch.has_elapsed(budget.last_progress, service.active_config().progress_deadline, now) {
             return Some(current.failed(reason));
         }
-        plan.move_wake = plan.move_wake.into_iter().chain(scratch.wake_at).min();
+        plan.other_wake = plan.other_wake.into_iter().chain(scratch.wake_at).min();
         return None;
     }
     Some(current.next(MovePhase::Stopping))

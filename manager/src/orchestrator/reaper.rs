@@ -1,8 +1,9 @@
 //! Garbage collection of terminated tasks, and of stack objects that are no longer used.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Task, TaskState};
+use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Task, TaskState, Timestamp};
 
 use super::Plan;
 use super::task::{is_terminated, last_writer};
@@ -37,6 +38,20 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
         let excess = tasks.iter().skip(history_limit).filter(|task| writer.is_none_or(|writer| writer.id != task.id));
         plan.commands.extend(excess.map(|task| delete(task)));
     }
+}
+
+/// How long a former service is kept. Watchtower removes all outdated containers before it creates the first copy.
+const FORMER_SERVICE_LIFETIME: Duration = Duration::from_secs(3600);
+
+/// Deletes the former services that have expired.
+pub fn forget_services(state: &State, now: Timestamp, plan: &mut Plan) {
+    let mut scratch = Plan { limits: plan.limits, ..Plan::default() };
+    for (name, former) in &state.former_services {
+        if scratch.has_elapsed(former.meta.updated_at, FORMER_SERVICE_LIFETIME, now) {
+            plan.commands.push(Command::ForgetService { name: name.clone() });
+        }
+    }
+    plan.other_wake = plan.other_wake.into_iter().chain(scratch.wake_at).min();
 }
 
 /// The networks, secrets and configs that services or tasks reference.
@@ -87,6 +102,11 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
         let secrets = spec.container.secrets.iter().filter_map(|file| state.secret_named(&file.secret));
         used.secrets.extend(secrets.map(|secret| secret.id));
         used.add_configs(state, &spec.container);
+    }
+
+    for former in state.former_services.values() {
+        used.add(state, &former.spec.container, &NetworkMode::None);
+        used.secrets.extend(former.spec.route_secrets().filter_map(|name| Some(state.secret_named(name)?.id)));
     }
 
     let of_routes = state.service_specs().chain(state.release_specs()).flat_map(|spec| spec.route_secrets());

@@ -65,6 +65,11 @@ pub enum Command {
         /// The source of IDs for tasks that replace terminated ones.
         ids: IdSource,
     },
+    /// Gives a new task to the slot of a project's service whose name and labels a standalone container has. Does
+    /// nothing if there is no such service.
+    AdoptContainer { name: String, labels: std::collections::BTreeMap<String, String>, running: bool, ids: IdSource },
+    /// Deletes an entry of [`State::former_services`](super::State::former_services).
+    ForgetService { name: String },
     /// Records task statuses reported by an agent.
     ReportStatuses {
         /// The reporting node.

@@ -82,6 +82,9 @@ pub struct State {
     pub requests: AppliedRequests,
     /// The images that the last backup needs, each with the name of one service that used it.
     pub backup_images: OrdMap<String, String>,
+    /// The services of projects that were recently removed with their last container, by name. A copy of that container
+    /// restores the service (ADR 104).
+    pub former_services: OrdMap<String, Arc<Service>>,
     pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,

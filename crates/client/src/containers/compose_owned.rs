@@ -1,20 +1,26 @@
-//! Removes containers that belong to the services of Compose projects.
+//! Removes containers that belong to the services of Compose projects, and returns copies of them to their services.
 //!
 //! The managers would replace a container that disappears, so they are asked to remove it and to scale its service
 //! down. The next `up` restores the replica count.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use api::client::Connection;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
+use api::control::AdoptContainerRequest;
 use api::node::Container;
 use docker_types::convert::summary::is_up;
-use model::{RestartCondition, Task};
+use model::{RestartCondition, Task, TaskState, compose_label};
+use tonic::Status;
 
 use super::change;
 use crate::error::Result;
 use crate::projects::containers::project_of_replica;
-use crate::projects::{ProjectState, removal};
+use crate::projects::{ProjectState, StateWatch, removal};
+
+/// How long to wait for the node to give a copy to its task.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Container>> {
     let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
@@ -76,4 +82,36 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
         removed.extend(replicas);
     }
     Ok(removed)
+}
+
+/// Makes a standalone container the replica whose name and labels it has, and waits until it can be started as such.
+/// Does nothing for any other container (ADR 104).
+pub async fn adopt(client: &mut Connection, name: &str) -> Result<()> {
+    let container = super::inspect(client, name).await?;
+    let mut labels = container.spec.as_ref().map(|spec| spec.labels.clone()).unwrap_or_default();
+    labels.retain(|key, _| key.starts_with(compose_label::PREFIX));
+    if container.task.is_some() || container.auto_remove || compose_label::replica_number(&labels).is_none() {
+        return Ok(());
+    }
+
+    let mut owner = client.for_projects();
+    let project = labels.get(compose_label::PROJECT).cloned().unwrap_or_default();
+    let request = AdoptContainerRequest { name: container.name.clone(), labels, running: is_up(&container) };
+    if !owner.control.adopt_container(request).await?.into_inner().adopted {
+        return Ok(());
+    }
+
+    let adopted = tokio::time::timeout(ADOPTION_TIMEOUT, wait_until_adopted(&owner, &project, &container.id)).await;
+    adopted.map_err(|_| Status::deadline_exceeded("the node did not prepare the container in time"))?
+}
+
+async fn wait_until_adopted(owner: &Connection, project: &str, id: &str) -> Result<()> {
+    let mut watch = StateWatch::open(owner, project, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;
+    loop {
+        let view = watch.next().await?;
+        let prepared = view.tasks.iter().filter(|task| task.status.state >= TaskState::Ready);
+        if prepared.filter_map(|task| task.status.container.as_ref()).any(|it| it.id.to_string() == id) {
+            return Ok(());
+        }
+    }
 }

@@ -44,6 +44,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/ApplyStack", DEPLOYER),
     ("/orca.control.v1.Control/RemoveStack", DEPLOYER),
     ("/orca.control.v1.Control/ControlTasks", DEPLOYER),
+    ("/orca.control.v1.Control/AdoptContainer", ADMIN),
     ("/orca.control.v1.Control/Plan", DEPLOYER),
     ("/orca.control.v1.Control/RollbackStack", DEPLOYER),
     ("/orca.control.v1.Control/ApplyPlan", DEPLOYER),

@@ -1,5 +1,6 @@
 //! Orchestrator tests, run in a closed loop with simulated agents.
 
+mod adoption;
 mod budget;
 mod canary;
 mod compose;

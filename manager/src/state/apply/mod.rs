@@ -1,6 +1,7 @@
 //! Applies log entries to the state. `apply(state, entry) -> events` is deterministic and atomic.
 
 mod addresses;
+mod adoption;
 mod canary;
 mod certificates;
 mod cluster;
@@ -125,6 +126,13 @@ impl Draft<'_> {
             Command::RemoveStack { stack, services } => self.remove_stack(stack, services),
             Command::RollbackStack { stack, release, ids } => self.rollback_stack(stack, *release, *ids),
             Command::SetIntent { tasks, action, ids } => self.set_intent(tasks, *action, *ids),
+            Command::AdoptContainer { name, labels, running, ids } => {
+                self.adopt_container(name, labels, *running, *ids)
+            }
+            Command::ForgetService { name } => {
+                self.forget_services(|spec| spec.name == *name);
+                Ok(())
+            }
             Command::ReportStatuses { node, reports } => self.report_statuses(*node, reports),
             Command::CreateTask { task, expected_version } => self.create_task(task, *expected_version),
             Command::SetDesired { task, desired, expected_version } => {

@@ -204,6 +204,9 @@ impl Draft<'_> {
         self.events.insert(Event::Service(service.id));
 
         let name = service.spec.name.clone();
+        if !service.removing {
+            self.state.former_services.remove(&name);
+        }
         self.state.put_service(service);
         self.release_volumes(&name);
     }

@@ -6,7 +6,7 @@ use model::ServiceSpec;
 use super::{ApplyError, Draft};
 
 /// Maximum replicas of one service, or completions of one job.
-const SERVICE_MAX: u32 = 100_000;
+pub(super) const SERVICE_MAX: u32 = 100_000;
 /// Maximum total replicas of all services. This is the size of the largest cluster tested in simulation.
 const CLUSTER_MAX: u64 = 1_000_000;
 /// Largest number of replicas that a command may declare without triggering the cluster-wide limit check, which has to

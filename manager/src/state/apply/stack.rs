@@ -418,6 +418,10 @@ impl Draft<'_> {
         for service in found.into_iter().filter(|service| named(service) && !service.removing) {
             self.remove_member(service);
         }
+
+        if self.state.services_of_stack(stack).all(|service| service.removing) {
+            self.forget_services(|spec| spec.owning_stack() == Some(stack));
+        }
         Ok(())
     }
 }

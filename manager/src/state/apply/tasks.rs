@@ -213,6 +213,7 @@ impl Draft<'_> {
             return self.put_service(service);
         }
 
+        self.remember_service(&service);
         let Some(member) = &service.spec.stack else { return };
         let own = |other: &&Service| other.id == service.id || other.spec.owner() == member.key;
         for other in self.state.services_of_stack(&member.stack).filter(own).cloned().collect::<Vec<_>>() {
@@ -340,7 +341,7 @@ impl Draft<'_> {
 
     /// Replaces a task that is down with a new task that reuses the same container. If the old task never had a
     /// container, the new task creates one.
-    fn continue_task(&mut self, ended: Task, desired: TaskState, new: &mut IdSource) {
+    pub(super) fn continue_task(&mut self, ended: Task, desired: TaskState, new: &mut IdSource) {
         let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
         let id = TaskId::from_random(new.next_unused(is_taken));
 

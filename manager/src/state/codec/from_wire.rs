@@ -108,6 +108,10 @@ impl Command {
             }
             Wire::ApplyStack(apply) => Self::ApplyStack(Box::new(apply.try_into()?)),
             Wire::RemoveStack(wire::RemoveStack { stack, services }) => Self::RemoveStack { stack, services },
+            Wire::AdoptContainer(wire::AdoptContainer { name, labels, running, ids: source }) => {
+                Self::AdoptContainer { name, labels, running, ids: ids(source)? }
+            }
+            Wire::ForgetService(name) => Self::ForgetService { name },
             Wire::SetIntent(wire::SetIntent { tasks, action, ids: source }) => {
                 let action = control::IntentAction::try_from(action)
                     .map_err(|_| CodecError::InvalidValue(action.to_string()))?;
@@ -416,6 +420,7 @@ impl TryFrom<wire::State> for State {
             requests,
             backup_images,
             pull_credentials,
+            former_services,
             restore,
             volumes,
             abandoned_volumes,
@@ -487,6 +492,11 @@ impl TryFrom<wire::State> for State {
         for release in releases {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
+        }
+
+        for service in former_services {
+            let service = model::Service::try_from(service)?;
+            state.former_services.insert(service.spec.name.clone(), Arc::new(service));
         }
 
         state.backup_images = backup_images.into_iter().collect();

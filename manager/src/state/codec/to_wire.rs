@@ -55,6 +55,10 @@ impl Command {
             Command::RollbackStack { stack, release, ids: source } => {
                 Wire::RollbackStack(wire::RollbackStack { stack, release, ids: ids(source) })
             }
+            Command::AdoptContainer { name, labels, running, ids: source } => {
+                Wire::AdoptContainer(wire::AdoptContainer { name, labels, running, ids: ids(source) })
+            }
+            Command::ForgetService { name } => Wire::ForgetService(name),
             Command::SetIntent { tasks, action, ids: source } => Wire::SetIntent(wire::SetIntent {
                 tasks: strings(tasks),
                 action: control::IntentAction::from(action).into(),
@@ -352,6 +356,7 @@ impl From<State> for wire::State {
             requests,
             backup_images,
             pull_credentials,
+            former_services,
             restore,
             volumes,
             moves,
@@ -388,6 +393,7 @@ impl From<State> for wire::State {
                 .map(|(id, stored)| (id.to_string(), credentials_list(stored)))
                 .collect(),
             backup_images: backup_images.into_iter().collect(),
+            former_services: former_services.values().map(|it| model::Service::clone(it).into()).collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,
                 unreported: restore.unreported.iter().map(ToString::to_string).collect(),

@@ -2,7 +2,8 @@
 
 use api::missing::Missing;
 use api::node::{Image, InspectImageRequest};
-use axum::http::StatusCode;
+use axum::http::header::USER_AGENT;
+use axum::http::{HeaderMap, StatusCode};
 use client::containers;
 use docker_types::container::{
     ContainerCreate, HostConfig, container_body, container_create, container_update, update_body,
@@ -18,6 +19,7 @@ pub async fn create(
     mut engine: Engine,
     version: ApiVersion,
     query: Query,
+    headers: HeaderMap,
     Json(json): Json<Value>,
 ) -> Result<(StatusCode, Json<ContainerCreateResponse>)> {
     let mut body = container_body(&json)?;
@@ -48,8 +50,15 @@ pub async fn create(
 
     let mut request = container_create(body, &mut warnings)?;
     request.name = Some(query.get("name").unwrap_or_default().to_owned());
+    let is_replica = request.spec.as_ref().and_then(|it| model::compose_label::replica_number(&it.labels)).is_some();
     let created = uninterrupted(async move {
-        match containers::create(&engine, request).await {
+        let created = containers::create(&engine, request).await;
+        match created {
+            Ok(mut created) if is_replica => {
+                let warning = adopt_copy(&mut engine, &headers, &created.id).await;
+                created.warnings.extend(warning);
+                Ok(created)
+            }
             Ok(created) => Ok(created),
             // Clients take status 404 to mean that they must pull the image.
             Err(status) if status.code() == Code::NotFound && !Missing::Image.is_cause_of(&status) => {
@@ -62,6 +71,21 @@ pub async fn create(
     let created = created.await?;
     warnings.extend(created.warnings);
     Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: created.id, warnings })))
+}
+
+/// Returns a copy of a project's container to its service. Returns a warning if that fails.
+async fn adopt_copy(engine: &mut Engine, headers: &HeaderMap, container: &str) -> Option<String> {
+    // Docker Compose brings its own secrets and configs, which may be newer than those of the service.
+    if headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).is_some_and(|agent| agent.contains("compose/")) {
+        return None;
+    }
+
+    let error = containers::compose_owned::adopt(engine, container).await.err()?;
+    let error = ApiError::from(error);
+    tracing::warn!(container, %error, "failed to return a recreated container to its service");
+    Some(format!(
+        "The container lacks the secrets, configs and routes of its service until the next `orca up`: {error}"
+    ))
 }
 
 /// Source: `postContainersCreate` in moby.
@@ -92,9 +116,10 @@ pub fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
     )))
 }
 
-pub async fn rename(engine: Engine, Name(container): Name, query: Query) -> Result<StatusCode> {
+pub async fn rename(mut engine: Engine, Name(container): Name, query: Query, headers: HeaderMap) -> Result<StatusCode> {
     let name = query.get("name").ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
     containers::rename(&engine, container, name.into()).await?;
+    adopt_copy(&mut engine, &headers, name).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

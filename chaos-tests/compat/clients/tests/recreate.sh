@@ -1,0 +1,99 @@
+# Copies of a project's containers stay replicas. The requests are those of Watchtower (pkg/container/client.go and
+# container_target.go) and of Portainer (api/docker/container.go).
+web_image
+cat >compose.yml <<'END'
+name: shop
+services:
+  web:
+    image: web
+    scale: 2
+    restart: unless-stopped
+    environment: {TEXT: hello}
+    x-orca-routes: [{host: shop.test, target: 80, tls: "off"}]
+    volumes: ["data:/data", /scratch]
+    secrets: [token]
+    configs: [settings]
+volumes: {data: {}}
+secrets: {token: {environment: TOKEN}}
+configs: {settings: {content: def}}
+END
+export TOKEN=abc
+"$ORCA" up -d
+
+# save NUMBER: stores the request that creates a copy of a replica.
+save() {
+  docker inspect "shop-web-$1" |
+    jq '.[0] | .Config + {HostConfig, NetworkingConfig: {EndpointsConfig: .NetworkSettings.Networks}}' >"$1.json"
+}
+
+# copy NUMBER NAME: creates the copy and prints its ID.
+copy() {
+  curl -sf --unix-socket "${DOCKER_HOST#unix://}" -H Content-Type:application/json -d "@$1.json" \
+    "http://docker/v1.44/containers/create?name=$2" | jq -er .Id
+}
+
+is_complete() {
+  retry prints abcdef docker exec "shop-web-$1" cat /run/secrets/token /settings
+  retry prints hello lan curl -sf -m 5 -H 'Host: shop.test' 10.98.0.1
+}
+
+# Watchtower removes all outdated containers first.
+old_image=$(docker inspect -f '{{.Image}}' shop-web-1)
+program_image web "$CLIENTS_DIR/images/web" "$PWD/compose.yml"
+for number in 1 2; do
+  save $number
+  docker kill -s TERM shop-web-$number
+  docker rm -f shop-web-$number
+done
+
+copy 2 /shop-web-2
+docker network disconnect -f shop_default shop-web-2
+docker network connect --alias web shop_default shop-web-2
+has_state shop-web-2 '{{.State.Status}}' created
+docker start shop-web-2
+is_complete 2
+
+# Its newer versions name the copy afterwards.
+docker rename "$(copy 1 '')" shop-web-1
+docker start shop-web-1
+is_complete 1
+docker rmi "$old_image"
+
+# Portainer keeps the original until the copy runs, and may go back to it.
+for outcome in rollback success; do
+  save 1
+  docker stop shop-web-1
+  docker rename shop-web-1 old
+  docker network disconnect -f shop_default old
+  docker start "$(copy 1 /shop-web-1)"
+  rejects 'already runs the same program' docker start old
+
+  if [ $outcome = rollback ]; then
+    docker rm -f shop-web-1
+    docker rename old shop-web-1
+    docker network connect --alias web shop_default shop-web-1
+    docker start shop-web-1
+  else
+    docker rm old
+  fi
+  is_complete 1
+done
+
+# The copies outlast a reboot and an unchanged `up`, and pass their anonymous volumes on.
+ids=$(docker ps -aq)
+docker exec shop-web-1 touch /scratch/kept
+reboot_host
+is_complete 1
+is_complete 2
+"$ORCA" up -d
+prints "$ids" docker ps -aq
+"$ORCA" up -d --force-recreate
+docker exec shop-web-1 test -e /scratch/kept
+
+# After `down`, the labels give no access to the secret.
+"$ORCA" down
+prints '' docker ps -aq
+docker network create shop_default
+jq 'del(.NetworkingConfig)' 1.json >late.json
+docker start "$(copy late shop-web-1)"
+docker exec shop-web-1 test ! -e /run/secrets/token
