@@ -8,7 +8,7 @@
 //! | [`gc`] | pure | finds unreferenced blobs and snapshots |
 //! | [`catalog`] | pure | maps names to images: tagging, lookup, Docker's removal rules |
 //! | [`content`] | I/O | content-addressed blobs, verified on write and read |
-//! | [`archive`] | I/O | reads untrusted tar, gzip and zstd streams within limits |
+//! | [`archive`] | I/O | reads untrusted tar archives and compressed streams within limits |
 //! | [`snapshot`] | I/O | unpacks layers into overlayfs lower directories |
 //! | [`rootfs`] | I/O | merged view of layers: read a file, copy a tree |
 //! | [`fs_archive`] | I/O | archives and extracts trees that may change concurrently; diffs them against layers |

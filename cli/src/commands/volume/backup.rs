@@ -36,7 +36,7 @@ pub struct ImportArgs {
     node: NodeArg,
     /// Name of the volume
     volume: String,
-    /// Tar archive, which may be compressed with gzip or zstd, or - for standard input
+    /// Tar archive, which may be compressed, or - for standard input
     file: PathBuf,
 }
 

@@ -450,15 +450,6 @@ pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl
     Ok(())
 }
 
-/// Returns whether `head` is the start of a tar archive or a compressed stream.
-pub fn is_archive(head: &[u8]) -> bool {
-    head.starts_with(&[0x1f, 0x8b])
-        || head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd])
-        || head.starts_with(b"\xfd7zXZ\0")
-        || head.starts_with(b"BZh")
-        || head.get(257..262) == Some(b"ustar")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

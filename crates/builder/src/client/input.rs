@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use super::context::{BuildContext, ignore_rules, is_archive};
+use super::context::{BuildContext, ignore_rules};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use super::remote::Remote;
@@ -81,7 +81,7 @@ impl BuildSources {
         let failed = |source| Error::file("read", "the build context")(source);
         let mut head = Vec::new();
         source.by_ref().take(512).read_to_end(&mut head).map_err(failed)?;
-        if is_archive(&head) {
+        if image::archive::is_archive(&head) {
             let tree = BuildContext::from_archive(std::io::Cursor::new(head).chain(source), fetcher)?;
             return BuildSources::from_archive(tree, file, text);
         }

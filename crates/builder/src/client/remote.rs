@@ -13,7 +13,7 @@ use sys::redact::redact_url;
 use sys::watchdog::{REMOVE_DIRECTORY, Watchdog};
 use url::Url;
 
-use super::context::{BuildContext, is_archive, spool};
+use super::context::{BuildContext, spool};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use crate::layer::{ContextEntry, ContextKind, TarFile};
@@ -80,7 +80,7 @@ impl Remote {
         if matches!(self, Remote::File(_)) {
             fetched.open(0)?.take(512).read_to_end(&mut head).map_err(Error::file("read", "the download"))?;
         }
-        if !is_archive(&head) {
+        if !image::archive::is_archive(&head) {
             return Ok(fetched);
         }
         BuildContext::from_archive(BufReader::new(fetched.open(0)?), fetcher)

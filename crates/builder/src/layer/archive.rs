@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use image::archive::{Decoder, Kind, Limits, TarReader, decode_xz_or_bzip2};
+use image::archive::{Decoder, Kind, Limits, TarReader};
 use image::{Error, Result};
 use oci::{Digest, Hasher};
 
@@ -22,9 +22,7 @@ pub struct TarFile {
 /// # Errors
 /// Fails if the archive is invalid, or with [`Error::Io`].
 pub fn read_archive(source: impl Read, spool: &mut impl Write, mut limits: ContextLimits) -> Result<Vec<TarFile>> {
-    let decoder = decode_xz_or_bzip2(source)
-        .and_then(Decoder::detect)
-        .map_err(|error| Error::io("read", "the archive", error))?;
+    let decoder = Decoder::detect(source).map_err(|error| Error::io("read", "the archive", error))?;
     let mut tar = TarReader::new(decoder, Limits::default());
     let mut files = Vec::new();
     let mut offset = 0;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, Read, Write};
 
-use image::archive::{Decoder, Entry, Kind, Limits, TarReader, TarWriter, decode_xz_or_bzip2};
+use image::archive::{Decoder, Entry, Kind, Limits, TarReader, TarWriter};
 use image::rootfs::MergedRoot;
 use image::{Error, Result};
 
@@ -342,7 +342,7 @@ impl<'a, W: Write> LayerWriter<'a, W> {
         self.write_queued(from)?;
         self.create_parents(&join(base, b"x"))?;
         let failed = |error| Error::io("read", "the archive", error);
-        let decoder = decode_xz_or_bzip2(from.open(source)?).and_then(Decoder::detect).map_err(failed)?;
+        let decoder = Decoder::detect(from.open(source)?).map_err(failed)?;
         let mut tar = TarReader::new(decoder, Limits::default());
         while let Some(entry) = tar.next_entry()? {
             let cleaned = clean_entry_path(&entry.path);
@@ -395,13 +395,15 @@ impl<W: Write> LayerWriter<'_, W> {
 
 /// Returns whether a file is a tar archive, compressed or not.
 fn is_archive(from: &dyn FileTree, source: &[u8]) -> Result<bool> {
-    let decoder = match decode_xz_or_bzip2(from.open(source)?).and_then(Decoder::detect) {
-        Ok(decoder) => decoder,
-        Err(error) if error.kind() == io::ErrorKind::OutOfMemory => return Err(Error::entry(source, error)),
-        Err(_) => return Ok(false),
-    };
-    let mut tar = TarReader::new(decoder, Limits::default());
-    Ok(matches!(tar.next_entry(), Ok(Some(_))))
+    let Ok(decoder) = Decoder::detect(from.open(source)?) else { return Ok(false) };
+    let first = TarReader::new(decoder, Limits::default()).next_entry();
+    match first {
+        Err(Error::Io { source: error, .. }) if error.kind() == io::ErrorKind::OutOfMemory => {
+            Err(Error::entry(source, error))
+        }
+        Err(limit @ Error::LimitExceeded { .. }) => Err(limit),
+        first => Ok(matches!(first, Ok(Some(_)))),
+    }
 }
 
 /// Turns `a/../b` into `b`, as Docker does. A leading `..` stays, so that the entry is rejected.

@@ -36,7 +36,7 @@ pub struct Entry {
 const ALLOWED_DEVICES: [(u32, u32); 8] = [(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 1), (5, 2)];
 
 impl Kind {
-    /// Returns whether this is a device node that archives may not contain, such as a disk, memory, or 0:0 (the
+    /// Returns whether this is a device node that archives may not create, such as a disk, memory, or 0:0 (the
     /// overlayfs whiteout).
     pub fn is_forbidden_device(&self) -> bool {
         match self {

@@ -1,16 +1,17 @@
 //! Reads and writes tar archives. Input is untrusted: compression is detected from magic bytes, and all sizes and
 //! counts are limited.
 
+mod block;
 mod compression;
 mod entry;
 mod pax;
 mod ratio_limit;
 mod read_ahead;
 mod reader;
+mod sparse;
 #[cfg(test)]
 mod tests;
 mod writer;
-mod xz_bzip2;
 
 use std::io::{self, Read};
 
@@ -23,7 +24,6 @@ pub(crate) use ratio_limit::{CountingReader, RatioLimited};
 pub(crate) use read_ahead::read_ahead;
 pub use reader::TarReader;
 pub use writer::TarWriter;
-pub use xz_bzip2::decode_xz_or_bzip2;
 
 use crate::error::Error;
 
@@ -57,6 +57,12 @@ const RATIO_EXEMPT_BYTES: u64 = 1 << 30;
 /// Returns the maximum uncompressed size allowed for `compressed` bytes of input.
 pub(crate) fn max_uncompressed_size(compressed: u64) -> u64 {
     compressed.saturating_mul(MAX_COMPRESSION_RATIO).max(RATIO_EXEMPT_BYTES)
+}
+
+/// Returns whether `head`, the first 512 bytes of a stream, starts a tar archive or compressed data.
+pub fn is_archive(mut head: &[u8]) -> bool {
+    head.first_chunk().is_some_and(|first| block::Block(*first).has_valid_checksum())
+        || Compression::detect(&mut head).is_ok_and(|(compression, _)| compression != Compression::None)
 }
 
 /// A reader that fails with [`Error::LimitExceeded`] after `limit` bytes.

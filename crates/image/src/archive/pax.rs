@@ -12,11 +12,17 @@ pub(super) struct Extensions {
     pub(super) path: Option<Vec<u8>>,
     pub(super) link: Option<Vec<u8>>,
     pub(super) size: Option<u64>,
-    pub(super) uid: Option<u64>,
-    pub(super) gid: Option<u64>,
+    pub(super) uid: Option<i64>,
+    pub(super) gid: Option<i64>,
     pub(super) mtime: Option<(i64, u32)>,
     pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    pub(super) sparse: bool,
+    /// The real name of a sparse file.
+    pub(super) sparse_path: Option<Vec<u8>>,
+    /// The size of a sparse file, including its holes.
+    pub(super) sparse_size: Option<u64>,
+    pub(super) sparse_map: Vec<u64>,
+    /// Whether the map of a sparse file precedes its content.
+    pub(super) has_inline_map: bool,
     pub(super) has_text_acl: bool,
 }
 
@@ -37,21 +43,32 @@ impl Extensions {
 
     fn add_record(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         let malformed = || Error::archive(format!("PAX record {} is malformed", String::from_utf8_lossy(key)));
-        if value.contains(&0) && !key.starts_with(XATTR_PREFIX) {
+        if value.contains(&0) && matches!(key, b"path" | b"linkpath" | b"GNU.sparse.name") {
             return Err(malformed());
         }
 
         match key {
+            // An empty value leaves the header's field in effect.
+            _ if value.is_empty() && !key.starts_with(XATTR_PREFIX) => {}
             b"path" => self.path = Some(value.to_vec()),
             b"linkpath" => self.link = Some(value.to_vec()),
             b"size" => self.size = Some(number(value).ok_or_else(malformed)?),
-            b"uid" => self.uid = Some(number(value).ok_or_else(malformed)?),
-            b"gid" => self.gid = Some(number(value).ok_or_else(malformed)?),
+            b"uid" => self.uid = Some(signed(value).ok_or_else(malformed)?),
+            b"gid" => self.gid = Some(signed(value).ok_or_else(malformed)?),
             b"mtime" => self.mtime = Some(timestamp(value).ok_or_else(malformed)?),
             // Only an access ACL with a mask says more than the mode does.
             b"SCHILY.acl.access" => self.has_text_acl |= value.windows(5).any(|word| word == b"mask:"),
-            b"SCHILY.acl.default" => self.has_text_acl |= !value.is_empty(),
-            _ if key.starts_with(b"GNU.sparse.") => self.sparse = true,
+            b"SCHILY.acl.default" => self.has_text_acl = true,
+            b"GNU.sparse.name" => self.sparse_path = Some(value.to_vec()),
+            b"GNU.sparse.major" => self.has_inline_map = value == b"1",
+            b"GNU.sparse.size" | b"GNU.sparse.realsize" => {
+                self.sparse_size = Some(number(value).ok_or_else(malformed)?)
+            }
+            b"GNU.sparse.offset" | b"GNU.sparse.numbytes" | b"GNU.sparse.map" => {
+                for part in value.split(|byte| *byte == b',') {
+                    self.sparse_map.push(number(part).ok_or_else(malformed)?);
+                }
+            }
             _ => {
                 if let Some(name) = key.strip_prefix(XATTR_PREFIX) {
                     if name.is_empty() || name.contains(&0) {
@@ -75,10 +92,12 @@ fn split_record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((&record[..equals], &record[equals + 1..], &records[length..]))
 }
 
-fn number(digits: &[u8]) -> Option<u64> {
-    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
+/// Parses a decimal number that is not negative.
+pub(super) fn number(digits: &[u8]) -> Option<u64> {
+    u64::try_from(signed(digits)?).ok()
+}
+
+fn signed(digits: &[u8]) -> Option<i64> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 

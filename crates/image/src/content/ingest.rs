@@ -1,8 +1,8 @@
 //! Stages a blob and computes its diff ID in a single streaming pass.
 
-use std::cell::Cell;
 use std::io::{self, Read, Write};
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use oci::Digest;
 use oci::manifest::Descriptor;
@@ -93,7 +93,7 @@ fn hash_uncompressed(
     head: Vec<u8>,
     tee: &mut impl Read,
     limit: u64,
-    bytes_read: Rc<Cell<u64>>,
+    bytes_read: Arc<AtomicU64>,
 ) -> Result<Diff> {
     let decoder = Decoder::new(compression, io::Cursor::new(head).chain(tee))
         .map_err(|error| Error::io("read", "the archive", error))?;

@@ -80,7 +80,7 @@ pub struct ExtractStats {
     pub dropped_attributes: u64,
 }
 
-/// Extracts an archive (uncompressed, gzip or zstd) into the existing directory `at` under `root`. The metadata of that
+/// Extracts an archive (compressed or not) into the existing directory `at` under `root`. The metadata of that
 /// directory is not changed.
 ///
 /// # Errors
@@ -391,7 +391,7 @@ impl<'a> Extraction<'a> {
                 continue;
             }
             match rustix::fs::fsetxattr(&fd, name.as_slice(), value, XattrFlags::empty()) {
-                Err(Errno::NOTSUP) => self.stats.dropped_attributes += 1,
+                Err(Errno::NOTSUP | Errno::PERM) => self.stats.dropped_attributes += 1,
                 set => set.map_err(failed)?,
             }
         }

@@ -127,11 +127,6 @@ impl<W: Write> LayerPacker<'_, W> {
             return Ok(());
         }
 
-        let candidate = node.entry(path, &IdMap::default()).map_err(|error| read_error(path, error))?;
-        if candidate.is_some_and(|entry| entry.kind.is_forbidden_device()) {
-            return Err(Error::entry(path, "this device node is not allowed in an image: remove it"));
-        }
-
         self.packer.put(node, path)?;
         if node.kind() != FileType::Directory {
             return Ok(());

@@ -247,10 +247,9 @@ fn packed_layer_has_oci_whiteouts_and_no_mount_points() {
 
     rustix::fs::mknodat(CWD, upper.join("disk"), FileType::BlockDevice, Mode::empty(), rustix::fs::makedev(8, 0))
         .unwrap();
-    let error =
-        pack_layer(&upper, &[dir.path().join("lower")], &IdMap::default(), &LayerOptions::default(), std::io::sink())
-            .unwrap_err();
-    assert!(error.to_string().contains("disk"), "{error}");
+    // The unpacker neutralizes the device.
+    pack_layer(&upper, &[dir.path().join("lower")], &IdMap::default(), &LayerOptions::default(), std::io::sink())
+        .unwrap();
 }
 
 #[test]

@@ -33,6 +33,19 @@ pub fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
     Ok(parts)
 }
 
+/// Removes each `..` together with the component before it. The parent of the root is the root, as in a chroot.
+pub(super) fn without_dot_dots(path: &[u8]) -> Vec<u8> {
+    let mut parts: Vec<&[u8]> = Vec::new();
+    for part in path.split(|&b| b == b'/') {
+        match part {
+            b"" | b"." => {}
+            b".." => parts.truncate(parts.len().saturating_sub(1)),
+            name => parts.push(name),
+        }
+    }
+    parts.join(&b'/')
+}
+
 pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
     CString::new(name).map_err(|_| Error::entry(name, "the name contains a NUL byte"))
 }

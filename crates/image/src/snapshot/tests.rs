@@ -6,6 +6,7 @@ use std::process::Command;
 use tar::{EntryType, Header};
 
 use super::*;
+use crate::archive::{Entry, Kind, TarWriter};
 
 /// Builds layer archives, including entry names that a well-behaved writer would reject.
 struct Tar(Vec<u8>);
@@ -93,12 +94,11 @@ fn message(result: Result<UnpackStats>) -> String {
 }
 
 #[test]
-fn path_traversal_is_rejected_and_absolute_paths_are_contained() {
+fn parent_and_absolute_paths_are_contained() {
     let u = Fixture::new();
-    for (case, path) in ["../outside", "a/../../outside", "a/.."].iter().enumerate() {
-        let text = message(u.plain(&format!("dots{case}"), Tar::new().file(path, "evil")));
-        assert!(text.contains(path), "{text}");
-        assert!(text.contains("\"..\""), "{text}");
+    for (case, path) in ["../outside", "a/../../outside", "/../outside"].iter().enumerate() {
+        u.plain(&format!("dots{case}"), Tar::new().file(path, "evil")).unwrap();
+        assert_eq!(fs::read_to_string(u.path(&format!("dots{case}/outside"))).unwrap(), "evil");
     }
     u.plain("absolute", Tar::new().file("/etc/passwd", "mine")).unwrap();
     assert_eq!(fs::read_to_string(u.path("absolute/etc/passwd")).unwrap(), "mine");
@@ -126,7 +126,7 @@ fn symlinked_parents_cannot_escape_root() {
 #[test]
 fn escaping_or_invalid_hard_links_are_rejected() {
     let u = Fixture::new();
-    assert!(message(u.plain("dots", Tar::new().hard_link("l", "../outside"))).contains("escapes the image"));
+    assert!(message(u.plain("dots", Tar::new().hard_link("l", "../outside"))).contains("not in the layer"));
     let through = Tar::new().symlink("s", "..").hard_link("l", "s/outside");
     assert!(message(u.plain("through", through)).contains("not in the layer"));
     assert!(message(u.plain("missing", Tar::new().hard_link("l", "nothing"))).contains("nothing"));
@@ -249,12 +249,41 @@ fn exceeded_limits_and_digest_mismatches_are_reported() {
 }
 
 #[test]
-fn overlayfs_xattrs_in_archive_are_rejected() {
+fn overlayfs_xattrs_and_devices_have_no_effect() {
     let u = Fixture::new();
-    let record = "43 SCHILY.xattr.trusted.overlay.redirect=/\n";
-    assert_eq!(record.len(), 43);
-    let tar = Tar::new().entry(EntryType::XHeader, "x", "", record.as_bytes()).dir("d");
-    assert!(message(u.plain("x", tar)).contains("trusted.overlay.redirect"));
+    u.plain("low", Tar::new().file("d/old", "1")).unwrap();
+
+    let names = [
+        "trusted.overlay.opaque",
+        "trusted.overlay.redirect",
+        "trusted.overlay.metacopy",
+        "user.overlay.opaque",
+        "com.apple.provenance",
+        "trusted.kept",
+    ];
+    let entries = [
+        (".", Kind::Directory),
+        ("d", Kind::Directory),
+        ("link", Kind::Symlink(b"d".to_vec())),
+        ("disk", Kind::BlockDevice(8, 0)),
+        ("mem", Kind::CharDevice(1, 1)),
+        ("twin", Kind::HardLink(b"disk".to_vec())),
+    ];
+    let mut writer = TarWriter::new(Vec::new());
+    for (uid, (path, kind)) in (0..).zip(entries.clone()) {
+        let xattrs = names.iter().map(|name| (name.as_bytes().to_vec(), b"y".to_vec())).collect();
+        writer.entry(&Entry { path: path.into(), kind, mode: 0o755, uid, gid: 0, mtime: (1, 0), xattrs }).unwrap();
+    }
+    u.plain("high", Tar(writer.finish().unwrap())).unwrap();
+
+    for (path, _) in entries {
+        let is_set = |name: &&str| rustix::fs::lgetxattr(u.path("high").join(path), *name, &mut [0_u8; 8][..]).is_ok();
+        assert_eq!(names.into_iter().filter(is_set).collect::<Vec<_>>(), ["trusted.kept"], "{path}");
+    }
+    for path in ["high/disk", "high/mem", "high/twin"] {
+        assert!(fs::symlink_metadata(u.path(path)).unwrap().is_file(), "{path}");
+    }
+    assert_eq!(mounted_names(&u), "./d\n./d/old\n./disk\n./link\n./mem\n./twin\n");
 }
 
 #[test]
@@ -281,24 +310,23 @@ fn gnu_tar_archive_round_trips() {
     assert_eq!(rustix::fs::getxattr(u.path("copy"), "user.colour", &mut value[..]).unwrap(), 4);
 }
 
-/// Uses a real overlay mount, in a separate mount namespace that is destroyed when the command exits.
 #[test]
 fn whiteouts_work_in_real_overlay_mount() {
     let u = Fixture::new();
     u.plain("low", Tar::new().dir("d").file("d/old", "1").file("gone", "1").file("kept", "1")).unwrap();
     u.plain("high", Tar::new().dir("d").file("d/.wh..wh..opq", "").file("d/new", "2").file(".wh.gone", "")).unwrap();
-    let script = r#"mkdir "$1/m" && mount -t overlay overlay -o "lowerdir=$1/high:$1/low" "$1/m" && cd "$1/m" && find . -mindepth 1 | sort"#;
+    assert_eq!(mounted_names(&u), "./d\n./d/new\n./kept\n");
+}
+
+/// Lists a real overlay mount of `high` on `low`, in a mount namespace that is destroyed when the command exits.
+fn mounted_names(u: &Fixture) -> String {
+    let script = r#"mkdir "$1/m" && mount -t overlay overlay -o "lowerdir=$1/high:$1/low" "$1/m" && cd "$1/m" && find . -mindepth 1 | LC_ALL=C sort"#;
     let output = Command::new("unshare")
         .args(["-m", "--propagation", "private", "sh", "-c", script, "sh"])
         .arg(u.dir.path())
         .output()
         .unwrap();
-    assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
-        "./d\n./d/new\n./kept\n",
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 #[test]

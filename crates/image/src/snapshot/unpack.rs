@@ -10,7 +10,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::remove::remove_at;
-use super::safe_path::{DirOpener, c_string, components};
+use super::safe_path::{DirOpener, c_string, components, without_dot_dots};
 use super::{Layer, UnpackStats};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader};
@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
 use crate::lookup::stat_at;
 use crate::rootfs::is_whiteout;
-use crate::xattr::{OPAQUE_XATTR, is_overlay};
+use crate::xattr::{OPAQUE_XATTR, belongs_to_file, is_overlay};
 
 const COPY_BUFFER: usize = 256 << 10;
 const WHITEOUT: &[u8] = b".wh.";
@@ -34,13 +34,13 @@ const WHITEOUT_META: &[u8] = b".wh..wh.";
 pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Result<UnpackStats> {
     let read_failed = |error| Error::io("read layer", layer.digest, error);
     let file = File::open(&layer.blob).map_err(|error| Error::io("open", layer.blob.display(), error))?;
-    let source = VerifiedReader::new(file, layer.digest, layer.size);
-    let mut decoder = Decoder::detect(source).map_err(read_failed)?;
+    let mut source = VerifiedReader::new(file, layer.digest, layer.size);
+    let decoder = Decoder::detect(&mut source).map_err(read_failed)?;
 
     // For an uncompressed layer, verifying the blob's digest also verifies the diff ID.
-    let is_plain = matches!(decoder, Decoder::None(_)) && layer.digest == layer.diff_id;
+    let is_plain = decoder.is_plain() && layer.digest == layer.diff_id;
     let limits = Limits { bytes: limits.bytes.min(max_uncompressed_size(layer.size)), ..limits };
-    let limited = LimitedReader::new(decoder.by_ref(), limits.bytes, "bytes");
+    let limited = LimitedReader::new(decoder, limits.bytes, "bytes");
     let unpacked = read_ahead(limited, |content| -> Result<_> {
         if is_plain {
             return Ok((unpack(TarReader::new(content, limits), layer, into)?.0, (layer.diff_id, layer.size)));
@@ -50,7 +50,8 @@ pub(crate) fn unpack_layer(layer: &Layer<'_>, into: &Path, limits: Limits) -> Re
     });
 
     let (entries, (diff_id, size)) = unpacked.map_err(read_failed)??;
-    decoder.drain().map_err(read_failed)?;
+    // The digest is verified at the end of the blob.
+    drain(&mut source).map_err(read_failed)?;
     oci::verify(&format!("layer {} uncompressed", layer.digest), &layer.diff_id, size, &diff_id, size)?;
     Ok(UnpackStats { entries, bytes: size })
 }
@@ -64,7 +65,7 @@ fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Res
     let mut writer = LayerWriter::new(DirOpener::new(root, layer.parents), into);
     writer.inherit_root(layer.parents)?;
     while let Some(entry) = tar.next_entry()? {
-        writer.apply(&entry, &mut tar)?;
+        writer.apply(&neutralize(entry), &mut tar)?;
     }
     writer.dirs.close_parent()?;
 
@@ -72,6 +73,29 @@ fn unpack<R: Read>(mut tar: TarReader<R>, layer: &Layer<'_>, into: &Path) -> Res
     let mut rest = tar.into_inner();
     drain(&mut rest).map_err(|error| Error::io("read layer", layer.digest, error))?;
     Ok((entries, rest))
+}
+
+/// Makes an entry harmless. Docker unpacks all of these, and published images contain them.
+fn neutralize(mut entry: Entry) -> Entry {
+    entry.path = without_dot_dots(&entry.path);
+    if let Kind::HardLink(target) = &mut entry.kind {
+        *target = without_dot_dots(target);
+    }
+
+    // These xattrs would let a layer redirect lookups.
+    entry.xattrs.retain(|(name, _)| !is_overlay(name));
+
+    // An empty file still hides a file of a lower layer, and can be the target of a hard link. Device 0:0 is a
+    // whiteout, which a layer can also create by name.
+    if entry.kind.is_forbidden_device() && entry.kind != Kind::CharDevice(0, 0) {
+        entry.kind = Kind::File(0);
+    }
+
+    // Docker resets a time that is negative or overflows 64-bit nanoseconds.
+    if !(0..=i64::MAX / 1_000_000_000).contains(&entry.mtime.0) {
+        entry.mtime = (0, 0);
+    }
+    entry
 }
 
 struct LayerWriter<'a> {
@@ -123,20 +147,10 @@ impl<'a> LayerWriter<'a> {
     }
 
     fn apply(&mut self, entry: &Entry, content: &mut impl Read) -> Result<()> {
-        if entry.kind.is_forbidden_device() {
-            return Err(Error::entry(
-                &entry.path,
-                "this device node is not allowed in an image (a disk, memory or whiteout device)",
-            ));
-        }
-
         let parts = components(&entry.path)?;
         let Some((name, dirs)) = parts.split_last() else {
             return self.apply_root(entry);
         };
-        if dirs.iter().any(|dir| dir.starts_with(WHITEOUT)) {
-            return Err(Error::entry(&entry.path, "a parent directory has a whiteout name"));
-        }
         if name.starts_with(WHITEOUT) {
             return self.whiteout(entry, dirs, name);
         }
@@ -161,9 +175,8 @@ impl<'a> LayerWriter<'a> {
 
     fn apply_root(&mut self, entry: &Entry) -> Result<()> {
         if entry.kind != Kind::Directory {
-            return Err(Error::entry(&entry.path, "the root must be a directory"));
+            return Ok(());
         }
-        check_xattrs(entry)?;
         self.dirs.close_parent()?;
         let root = self.dirs.root();
         apply_metadata(root, entry)
@@ -173,7 +186,6 @@ impl<'a> LayerWriter<'a> {
 
     /// Removes whatever an earlier entry created at `name`, unless both entries are directories.
     fn remove_existing(&mut self, entry: &Entry, dirs: &[&[u8]], name: &CString) -> Result<Existing> {
-        check_xattrs(entry)?;
         let parent = self.dirs.parent(&entry.path, dirs)?;
         let Some(old) = stat_at(parent, name).map_err(|error| unpack_error(entry, error))? else {
             return Ok(Existing::Nothing);
@@ -223,8 +235,7 @@ impl<'a> LayerWriter<'a> {
     }
 
     fn hard_link(&mut self, entry: &Entry, target: &[u8], dirs: &[&[u8]], name: &CString) -> Result<()> {
-        let target_parts =
-            components(target).map_err(|_| Error::entry(&entry.path, "its link target escapes the image"))?;
+        let target_parts = components(target)?;
         let Some((target_name, target_dirs)) = target_parts.split_last() else {
             return Err(Error::entry(&entry.path, "it is a hard link to the root"));
         };
@@ -240,7 +251,8 @@ impl<'a> LayerWriter<'a> {
                 other => format!("cannot create a hard link to {target:?}: {other}"),
             };
             Error::entry(&entry.path, reason)
-        })
+        })?;
+        update_linked_file(parent, name, entry).map_err(|error| unpack_error(entry, error))
     }
 }
 
@@ -272,41 +284,51 @@ fn create_file(parent: &OwnedFd, name: &CStr, entry: &Entry, fill: impl FnOnce(&
         .map_err(|error| unpack_error(entry, error))
 }
 
-/// Creates a symlink, FIFO or device. Sets the metadata by path, because it cannot be set through a descriptor for
-/// these file types. This is safe because no other process writes to the directory.
+/// Creates a symlink, FIFO or device.
 fn create_special(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
     create::special(parent, name, &entry.kind, Mode::empty())?;
+    apply_metadata_at(parent, name, entry)
+}
 
+/// Gives a regular file the owner and mode in the entry of a hard link to it, as Docker does.
+fn update_linked_file(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
+    let file = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let is_unchanged = (file.st_uid, file.st_gid, file.st_mode & 0o7777) == (entry.uid, entry.gid, entry.mode);
+
+    // A needless chown would clear capabilities, and chmod would follow a symlink (CVE-2021-32760).
+    if is_unchanged || FileType::from_raw_mode(file.st_mode) != FileType::RegularFile {
+        return Ok(());
+    }
+    apply_metadata_at(parent, name, entry)
+}
+
+/// Sets the metadata by path, because it cannot be set through a descriptor for special files. This is safe because no
+/// other process writes to the directory.
+fn apply_metadata_at(parent: &OwnedFd, name: &CStr, entry: &Entry) -> Result<(), Errno> {
     let (uid, gid) = owner(entry);
     rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
     if !matches!(entry.kind, Kind::Symlink(_)) {
         rustix::fs::chmodat(parent, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())?;
     }
 
-    for (key, value) in &entry.xattrs {
-        rustix::fs::lsetxattr(proc_path(parent, name), key.as_slice(), value, XattrFlags::empty())?;
-    }
+    set_xattrs(entry, |key, value| rustix::fs::lsetxattr(proc_path(parent, name), key, value, XattrFlags::empty()))?;
     rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW)
 }
 
 /// Sets the owner, mode and xattrs, in that order, because chown clears setuid bits and file capabilities.
 fn apply_metadata(fd: impl AsFd, entry: &Entry) -> Result<(), Errno> {
     set_owner_and_mode(&fd, Some(owner(entry)), entry.mode)?;
-    for (key, value) in &entry.xattrs {
-        rustix::fs::fsetxattr(&fd, key.as_slice(), value, XattrFlags::empty())?;
-    }
-    Ok(())
+    set_xattrs(entry, |key, value| rustix::fs::fsetxattr(&fd, key, value, XattrFlags::empty()))
 }
 
-/// Rejects an entry that has overlayfs xattrs, which would let an archive redirect lookups and forge whiteouts.
-fn check_xattrs(entry: &Entry) -> Result<()> {
-    match entry.xattrs.iter().find(|(name, _)| is_overlay(name)) {
-        Some((name, _)) => Err(Error::entry(
-            &entry.path,
-            format!("the xattr {} is reserved for overlayfs", String::from_utf8_lossy(name)),
-        )),
-        None => Ok(()),
-    }
+/// Sets the xattrs, except those that Linux cannot store, such as `user.*` on a symlink or `com.apple.*`. Fails if only
+/// the file system lacks support, because the image would silently lose its capabilities and ACLs.
+fn set_xattrs(entry: &Entry, set: impl Fn(&[u8], &[u8]) -> Result<(), Errno>) -> Result<(), Errno> {
+    entry.xattrs.iter().try_for_each(|(key, value)| match set(key, value) {
+        Err(Errno::PERM) => Ok(()),
+        Err(Errno::NOTSUP) if !belongs_to_file(key) => Ok(()),
+        result => result,
+    })
 }
 
 fn owner(entry: &Entry) -> (Uid, Gid) {

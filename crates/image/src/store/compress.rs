@@ -8,6 +8,7 @@ use oci::Digest;
 use oci::manifest::{Descriptor, MEDIA_LAYER_GZIP, to_json};
 
 use super::Store;
+use crate::archive::Decoder;
 use crate::content::StagedBlob;
 use crate::error::{Error, Result};
 
@@ -46,7 +47,8 @@ impl Store {
 
     fn compress_layer(&self, layer: &Descriptor) -> Result<StagedBlob> {
         let failed = |error| Error::io("compress", format!("layer {}", layer.digest), error);
-        let mut content = self.content.open_verified(&layer.digest, layer.size)?;
+        // The media type does not prove that the layer is uncompressed.
+        let mut content = Decoder::detect(self.content.open_verified(&layer.digest, layer.size)?).map_err(failed)?;
         let mut encoder = GzEncoder::new(io::BufWriter::new(self.content.writer()?), Compression::default());
         io::copy(&mut content, &mut encoder).map_err(failed)?;
         let mut writer = encoder.finish().map_err(failed)?;

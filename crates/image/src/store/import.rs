@@ -1,6 +1,6 @@
 //! `image import`: creates a single-layer image from a tar archive of a root filesystem.
 
-use std::io::Read;
+use std::io::{self, Read};
 
 use model::rfc3339;
 use oci::Digest;
@@ -8,7 +8,7 @@ use oci::manifest::{History, ImageConfig, Platform, RootFs, RunConfig};
 use oci::reference::Reference;
 
 use super::Store;
-use crate::archive::{Decoder, LimitedReader, TarReader, decode_xz_or_bzip2};
+use crate::archive::{Compression, Decoder, LimitedReader, TarReader};
 use crate::content::ingest;
 use crate::error::{Error, Result};
 
@@ -38,7 +38,7 @@ impl Store {
         if let Some(name) = options.name.as_ref().filter(|name| name.digest().is_some()) {
             return Err(Error::TagNeeded { reference: name.familiar() });
         }
-        let source = decode_xz_or_bzip2(source).map_err(|error| Error::io("read", "the archive", error))?;
+        let source = as_layer(source).map_err(|error| Error::io("read", "the archive", error))?;
         let layer = ingest(&self.content, source, self.limits.bytes)?;
         let (diff_id, _) =
             layer.diff.clone().map_err(|reason| Error::archive(format!("cannot decompress it: {reason}")))?;
@@ -69,4 +69,11 @@ impl Store {
         while tar.next_entry()?.is_some() {}
         Ok(())
     }
+}
+
+/// Decompresses `source` only if OCI has no media type for its compression.
+fn as_layer(mut source: impl Read) -> io::Result<impl Read> {
+    let (compression, head) = Compression::detect(&mut source)?;
+    let is_kept = matches!(compression, Compression::Gzip | Compression::Zstd);
+    Decoder::new(if is_kept { Compression::None } else { compression }, io::Cursor::new(head).chain(source))
 }

@@ -16,7 +16,7 @@ use oci::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, Manifest, Platform}
 use oci::reference::Reference;
 
 use super::Store;
-use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader, decode_xz_or_bzip2};
+use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader};
 use crate::content::{ContentStore, Ingested, ingest};
 use crate::error::{Error, Result};
 
@@ -121,9 +121,7 @@ impl ArchiveFiles {
     /// # Errors
     /// Returns [`Error::LimitExceeded`], or an error for a truncated or malformed archive. Nothing is stored on error.
     pub(crate) fn stage(content: &ContentStore, source: impl Read, limits: Limits) -> Result<ArchiveFiles> {
-        let decoder = decode_xz_or_bzip2(source)
-            .and_then(Decoder::detect)
-            .map_err(|error| Error::io("read", "the archive", error))?;
+        let decoder = Decoder::detect(source).map_err(|error| Error::io("read", "the archive", error))?;
         let bounds = Limits { entries: limits.entries.min(FILE_LIMIT), ..limits };
         let mut tar = TarReader::new(LimitedReader::new(decoder, limits.bytes, "bytes"), bounds);
         let mut files = ArchiveFiles::default();
@@ -132,16 +130,10 @@ impl ArchiveFiles {
                 return Err(Error::entry(&entry.path, "its path escapes the archive"));
             };
             match entry.kind {
-                Kind::Directory => {}
                 Kind::File(_) => files.add(name, ingest(content, &mut tar, limits.bytes)?),
                 Kind::Symlink(target) => files.link(name, &entry.path, &target, true)?,
                 Kind::HardLink(target) => files.link(name, &entry.path, &target, false)?,
-                _ => {
-                    return Err(Error::entry(
-                        &entry.path,
-                        "an image archive may contain only files, directories and links",
-                    ));
-                }
+                Kind::Directory | Kind::Fifo | Kind::CharDevice(..) | Kind::BlockDevice(..) => {}
             }
         }
         Ok(files)

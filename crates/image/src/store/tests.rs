@@ -141,7 +141,7 @@ fn imported_image_can_be_listed_unpacked_and_removed() {
 fn failed_import_leaves_store_empty() {
     let (_dir, store) = open();
     let tar = tar_of(&[("hello", &[7; 5000])]);
-    for bytes in [&b""[..], b"not a tar, and long enough to be looked at", &tar[..3000], &gzip(&tar)[..40]] {
+    for bytes in [&b"not a tar, and long enough to be looked at"[..], &tar[..3000], &gzip(&tar)[..40]] {
         assert!(store.import(bytes, &options("bad", &[])).is_err());
     }
     assert!(is_empty(&store));

@@ -97,7 +97,7 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
     Ok(out.write_all(&digest).and_then(|()| out.flush()).map_err(failed)?)
 }
 
-/// Extracts a tar archive (uncompressed, gzip or zstd) into the empty directory `root`. The files are not flushed to
+/// Extracts a tar archive (compressed or not) into the empty directory `root`. The files are not flushed to
 /// disk.
 ///
 /// # Errors
@@ -111,12 +111,11 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
     };
     let mut source = Decoder::detect(source).map_err(failed)?;
     let head = next(&mut source, 2)?;
-    if head.starts_with(b"\xfd7zXZ\0") || head.starts_with(b"BZh") && head.get(4..10) == Some(b"1AY&SY") {
-        return Err(Error::archive("it is compressed with xz or bzip2: decompress it first"));
-    }
 
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX };
     let mut tar = TarReader::new(Hashed(head.as_slice().chain(source), Hasher::new()), limits);
+    // Holes are not written here, so they cost only time.
+    tar.hole_limit = 1 << 40;
     let root = open_root(root)?;
     let mut budget = DiskBudget::default();
     let mut buffer = vec![0; HOLE];
@@ -156,12 +155,11 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
     }
 
     let has_entries = tar.entries() > 0;
-    let mut source = tar.into_inner();
-    if next(&mut source, 1)? != [0; BLOCK] {
+    if !tar.has_end_marker {
         return Err(Error::archive("it is truncated or corrupt: its end-of-archive marker is missing"));
     }
 
-    let (mut source, digest) = source.finish();
+    let (mut source, digest) = tar.into_inner().finish();
     if head.ends_with(&padded(ANNOUNCEMENT)) && next(&mut source, 1)? != digest {
         return Err(Error::archive("its checksum does not match: it was damaged or changed after the export"));
     }
