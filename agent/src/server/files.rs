@@ -163,8 +163,8 @@ impl Files for NodeService {
         };
 
         if let Some(json) = config_json {
-            let invalid = |error| Status::invalid_argument(format!("invalid image configuration: {error}"));
-            bundle::override_run_config(&mut options.config, serde_json::from_str(&json).map_err(invalid)?);
+            let given = oci::manifest::parse_json("image configuration", json.as_bytes()).map_err(Error::from)?;
+            bundle::override_run_config(&mut options.config, given);
         }
 
         // An invalid instruction must fail before the container is frozen.

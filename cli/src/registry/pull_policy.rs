@@ -95,7 +95,7 @@ async fn has_platform(client: &Client, image: &str, flags: &PullFlags) -> Result
     })?;
 
     let Some(found) = find_image(client, image).await? else { return Ok(true) };
-    if wanted.os == found.os && wanted.architecture == found.architecture {
+    if wanted.accepts(&oci::manifest::Platform::new(&found.os, &found.architecture)) {
         return Ok(true);
     }
 

@@ -224,7 +224,7 @@ pub async fn filter_due(client: &Connection, needs: Vec<RequiredImage>) -> Resul
 
 fn matches_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
     let Some(wanted) = wanted.and_then(|text| text.parse::<oci::manifest::Platform>().ok()) else { return true };
-    wanted.os == image.os && wanted.architecture == image.architecture
+    wanted.accepts(&oci::manifest::Platform::new(&image.os, &image.architecture))
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@
 pub mod container;
 pub mod convert;
 pub mod filters;
-pub mod json;
 pub mod parse;
 pub mod round_trip;
 pub mod select;
 pub mod types;
+
+pub use oci::json;

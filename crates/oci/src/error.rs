@@ -20,7 +20,7 @@ pub enum Error {
     DigestMismatch { what: String, expected: Digest, actual: Digest },
     #[error("size mismatch on {what}: expected {expected} bytes, got {actual}")]
     SizeMismatch { what: String, expected: u64, actual: u64 },
-    #[error("{image} has no image for platform {wanted}: it has {}", .available.join(", "))]
+    #[error("{image} has no image for platform {wanted}: it has {}; --platform selects another", .available.join(", "))]
     NoPlatform { image: String, wanted: String, available: Vec<String> },
 }
 

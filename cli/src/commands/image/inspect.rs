@@ -94,7 +94,7 @@ async fn inspect_remote(host: &DaemonTarget, name: &str, platform: &Platform, in
         digests: vec![format!("{}@{}", reference.familiar_name(), found.digest)],
         created_at: created.saturating_mul(1_000_000_000),
         size: manifest.layers.iter().map(|layer| layer.size).sum(),
-        config_json: String::from_utf8_lossy(&found.config).into_owned(),
+        config_json: json!(config).to_string(),
         architecture: config.architecture,
         os: config.os,
         layers: config.rootfs.diff_ids.iter().map(ToString::to_string).collect(),

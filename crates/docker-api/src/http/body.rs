@@ -47,7 +47,8 @@ async fn read_json(request: Request) -> Result<Value> {
             "unsupported Content-Type header ({media_type}): must be 'application/json'"
         )));
     }
-    docker_types::json::parse(&bytes).map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
+    docker_types::json::parse_request(model::text::decode(&bytes).as_bytes())
+        .map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
 }
 
 /// Returns the `Content-Type` in lower case, without parameters.

@@ -20,12 +20,12 @@ use super::resources::{self, Resources, device, device_request};
 use crate::convert::fields::{DEFAULT_RUNTIME, health_config, non_empty, strings};
 use crate::convert::mount::{mount as show_mount, needs_long_syntax, short_options};
 use crate::convert::summary;
+use crate::json::string_or_list;
 use crate::parse::fields::{environment, healthcheck, non_zero, optional, ulimits};
 use crate::parse::value_error::{ValueError, invalid};
 use crate::parse::{extra_host, grace_period, mount, mounts};
 use crate::types::{
-    self, Empty, HealthConfig, Inheritable, LogConfig, NetworkingConfig, OrderedMap, PortMap, RestartPolicy,
-    is_default, string_or_list,
+    self, Empty, HealthConfig, Inheritable, LogConfig, NetworkingConfig, OrderedMap, PortMap, RestartPolicy, is_default,
 };
 
 /// The settings of a new container, before they are merged with those of its image.

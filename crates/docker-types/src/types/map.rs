@@ -38,17 +38,3 @@ impl<'de, V: DeserializeOwned> Deserialize<'de> for OrderedMap<V> {
 /// The empty JSON object `{}`. Docker serializes a set as a map whose values are all `{}`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Empty {}
-
-/// Reads Docker's `StrSlice`, in which one string is a list of one element.
-pub(crate) fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a string or a list of strings")]
-    enum Words {
-        One(String),
-        Many(Vec<String>),
-    }
-    Ok(Option::<Words>::deserialize(deserializer)?.map(|words| match words {
-        Words::One(word) => vec![word],
-        Words::Many(words) => words,
-    }))
-}

@@ -19,7 +19,7 @@ pub use prune::{EvictionCandidate, PruneOptions};
 pub use remove::{ImageUser, ImageUsers, Removal};
 
 use oci::Digest;
-use oci::manifest::{Descriptor, parse_json, to_json};
+use oci::manifest::{Descriptor, to_json};
 use oci::reference::Reference;
 
 use crate::error::{Error, Result};
@@ -103,12 +103,12 @@ impl Catalog {
     /// # Errors
     /// Returns [`Error::StoreVersion`] if the file has a different format version, or [`oci::Error::InvalidDocument`].
     pub fn parse(path: &std::path::Path, bytes: &[u8]) -> Result<Catalog> {
-        let what = path.display().to_string();
-        let Versioned { version: found } = parse_json(&what, bytes)?;
+        let invalid = |error: serde_json::Error| Error::document(path.display(), error);
+        let Versioned { version: found } = serde_json::from_slice(bytes).map_err(invalid)?;
         if found != VERSION {
             return Err(Error::StoreVersion { path: path.to_owned(), found, known: VERSION });
         }
-        Ok(parse_json(&what, bytes)?)
+        serde_json::from_slice(bytes).map_err(invalid)
     }
 
     /// Serializes the catalog as JSON.

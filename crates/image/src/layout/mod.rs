@@ -273,7 +273,6 @@ fn display_name(image: &Descriptor) -> Option<&str> {
 /// Validates `index.json` and parses it with all its fields, including unknown ones.
 fn parse_index(bytes: &[u8]) -> Result<Value> {
     Index::parse("index.json", bytes)?;
-    // A JSON array also deserializes as an index, but keys cannot be inserted into it, so require an object.
     Ok(Value::Object(parse_json("index.json", bytes)?))
 }
 

@@ -49,7 +49,7 @@ pub use pull::{LayerInfo, PulledImage, TagInfo, VerifiedImage};
 pub use remove::PruneReport;
 
 use oci::manifest::{
-    DOCUMENT_LIMIT, Descriptor, ImageConfig, Index, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, Platform, to_json,
+    DOCUMENT_LIMIT, Descriptor, Fit, ImageConfig, Index, MEDIA_CONFIG, MEDIA_MANIFEST, Manifest, Platform, to_json,
 };
 use oci::reference::Reference;
 use oci::{Digest, chain_ids};
@@ -180,10 +180,12 @@ impl Store {
     pub fn by_digest(&self, digest: &Digest) -> Result<Image> {
         let host = Platform::host();
         let index = self.document(digest).and_then(|bytes| Index::parse("the index", &bytes).ok());
-        let lists_host = index.is_some_and(|index| index.pick("the index", &host).is_ok());
+        let picked = index.as_ref().and_then(|index| index.pick("the index", &host).ok());
+        let required = picked.map(|picked| picked.fit(&host).max(Fit::Unspecified));
 
         let images = self.images_with(digest)?;
-        let found = images.into_iter().find(|image| !lists_host || host.can_run(&image.config.platform()));
+        let found =
+            images.into_iter().find(|image| required.is_none_or(|fit| host.fit(&image.config.platform()) <= fit));
         found.ok_or_else(|| Error::NoSuchImage(digest.to_string()))
     }
 

@@ -98,7 +98,7 @@ impl Store {
         self.verified_layer_sizes(&what, &manifest)?;
 
         let selected = config.platform();
-        if !platform.can_run(&selected) {
+        if !platform.accepts(&selected) {
             let wanted = platform.to_string();
             let available = vec![selected.to_string()];
             return Err(oci::Error::NoPlatform { image: what, wanted, available }.into());

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use annotations::{AnnotationLevel, Annotations};
 pub use config::{Healthcheck, History, ImageConfig, RootFs, RunConfig, Unit};
 pub use limits::PORT_LIMIT;
-pub use platform::Platform;
+pub use platform::{Fit, Platform};
 
 use crate::digest::Digest;
 use crate::error::{Error, Result};
@@ -77,6 +77,12 @@ impl Descriptor {
     /// Returns whether this refers to an attestation manifest, such as Docker's provenance or SBOM.
     pub fn is_attestation(&self) -> bool {
         self.annotation("vnd.docker.reference.type").is_some()
+            || self.platform.as_ref().is_some_and(|platform| platform.os == "unknown")
+    }
+
+    /// Returns how well the declared platform suits `wanted`.
+    pub fn fit(&self, wanted: &Platform) -> Fit {
+        self.platform.as_ref().map_or(Fit::Unspecified, |declared| wanted.fit(declared))
     }
 
     /// Returns the value of the annotation `key`.
@@ -94,6 +100,7 @@ pub struct Manifest {
     pub media_type: Option<String>,
     pub config: Descriptor,
     /// The layers, bottom first.
+    #[serde(default)]
     pub layers: Vec<Descriptor>,
 }
 
@@ -148,7 +155,11 @@ impl Manifest {
 
     /// Returns whether the manifest describes an image, and not an artifact such as a signature or attestation.
     pub fn is_image(&self) -> bool {
-        matches!(self.config.media_type.as_str(), MEDIA_CONFIG | MEDIA_DOCKER_CONFIG)
+        // Old versions of Docker copied the other types from a registry's response.
+        matches!(
+            self.config.media_type.as_str(),
+            MEDIA_CONFIG | MEDIA_DOCKER_CONFIG | "application/octet-stream" | "application/json" | "text/html" | ""
+        )
     }
 }
 
@@ -184,18 +195,13 @@ impl Index {
         self.manifests.iter().filter(|descriptor| !descriptor.is_attestation())
     }
 
-    /// Selects the manifest for `platform`. Prefers an exact match, then a compatible platform, then a manifest without
-    /// a platform. `image` is used in the error message.
+    /// Selects the first manifest with the best [`Fit`] for `platform`. `image` is used in the error message.
     ///
     /// # Errors
     /// Returns [`Error::NoPlatform`], which lists the available platforms.
     pub fn pick(&self, image: &str, platform: &Platform) -> Result<&Descriptor> {
-        let compatible = |descriptor: &&Descriptor| {
-            descriptor.platform.as_ref().is_some_and(|manifest_layers| platform.can_run(manifest_layers))
-        };
-        let exact = |descriptor: &&Descriptor| descriptor.platform.as_ref() == Some(platform);
-        let chosen = self.images().find(exact).or_else(|| self.images().find(compatible));
-        let chosen = chosen.or_else(|| self.images().find(|descriptor| descriptor.platform.is_none()));
+        let usable = self.images().filter(|descriptor| descriptor.fit(platform) != Fit::Foreign);
+        let chosen = usable.min_by_key(|descriptor| descriptor.fit(platform));
 
         chosen.filter(|descriptor| descriptor.size <= DOCUMENT_LIMIT).ok_or_else(|| {
             let mut available: Vec<String> =
@@ -276,6 +282,7 @@ impl ImageConfig {
             let what = "the config of the new image, including its history,".to_owned();
             return Err(Error::TooLarge { what, actual: bytes.len() as u64, limit: DOCUMENT_LIMIT });
         }
+        ImageConfig::parse("config of the new image", &bytes)?;
         Ok(bytes)
     }
 
@@ -285,7 +292,7 @@ impl ImageConfig {
     /// Returns [`Error::InvalidDocument`] if `bytes` is not a valid image config.
     pub fn parse(what: &str, bytes: &[u8]) -> Result<ImageConfig> {
         let config: ImageConfig = parse_json(what, bytes)?;
-        if config.rootfs.kind != "layers" {
+        if !matches!(config.rootfs.kind.as_str(), "layers" | "") {
             return Err(Error::document(
                 what,
                 format!("rootfs type {:?} is not supported, only layers", config.rootfs.kind),
@@ -295,9 +302,10 @@ impl ImageConfig {
     }
 }
 
-/// Parses JSON. `what` names the document in the error.
+/// Parses JSON by [Go's rules](crate::json). `what` names the document in the error.
 pub fn parse_json<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T> {
-    serde_json::from_slice(bytes).map_err(|error| Error::document(what, error))
+    let value = crate::json::parse(bytes).map_err(|error| Error::document(what, error))?;
+    crate::json::from_value(&value).map_err(|error| Error::document(what, error))
 }
 
 /// Serializes `value` as JSON. `what` names the document in the error.
@@ -314,7 +322,7 @@ pub fn declared_media_type(bytes: &[u8]) -> String {
         manifests: Option<serde::de::IgnoredAny>,
     }
 
-    let typed = serde_json::from_slice::<MediaTypeProbe>(bytes).ok();
+    let typed = parse_json::<MediaTypeProbe>("manifest", bytes).ok();
     let is_index = typed.as_ref().is_some_and(|typed| typed.manifests.is_some());
     let declared =
         typed.and_then(|typed| typed.media_type).filter(|declared| !declared.is_empty() && declared.len() < 256);

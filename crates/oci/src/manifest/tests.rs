@@ -49,14 +49,9 @@ fn missing_required_fields_are_rejected() {
     let parses = |document: &serde_json::Value| Manifest::parse("m", document.to_string().as_bytes()).is_ok();
     assert!(parses(&complete));
 
-    for (parent, key) in [
-        ("", "schemaVersion"),
-        ("", "config"),
-        ("", "layers"),
-        ("/config", "mediaType"),
-        ("/config", "digest"),
-        ("/config", "size"),
-    ] {
+    for (parent, key) in
+        [("", "schemaVersion"), ("", "config"), ("/config", "mediaType"), ("/config", "digest"), ("/config", "size")]
+    {
         let mut part = complete.clone();
         part.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(key);
         assert!(!parses(&part), "without {parent}/{key}");
@@ -87,9 +82,74 @@ fn platform_matching_compares_os_architecture_and_variant() {
     assert!(!p("linux/amd64").can_run(&p("linux/amd64/v3")));
     assert!(!p("linux/amd64").can_run(&p("linux/arm64")));
     assert!(!p("linux/amd64").can_run(&p("windows/amd64")));
-    for bad in ["", "linux", "linux/", "/amd64", "linux/amd64/v1/x", "li nux/amd64"] {
+    for bad in ["", "moon", "linux/", "/amd64", "linux/amd64/v1/x", "li nux/amd64"] {
         assert!(bad.parse::<Platform>().is_err(), "{bad}");
     }
+}
+
+#[test]
+fn platforms_are_parsed_as_in_containerd() {
+    let host = Platform::host().to_string();
+    for (text, expected) in [
+        ("linux", host.as_str()),
+        ("amd64", "linux/amd64"),
+        ("Linux/X86_64/v1", "linux/amd64"),
+        ("aarch64", "linux/arm64"),
+        ("linux/arm64/8", "linux/arm64/v8"),
+        ("armhf", "linux/arm"),
+        ("linux/armel", "linux/arm/v6"),
+        ("linux/arm/7", "linux/arm/v7"),
+        ("macOS/i386", "darwin/386"),
+        ("wasi/other", "wasi/other"),
+    ] {
+        assert_eq!(text.parse::<Platform>().unwrap().to_string(), expected, "{text}");
+    }
+}
+
+#[test]
+fn index_yields_the_best_platform() {
+    for (wanted, listed, expected) in [
+        ("amd64", "386 linux/amd64/v2 windows/amd64 amd64", Some(3)),
+        ("amd64", "unknown/unknown arm64 386", Some(2)),
+        ("amd64", "386 linux/amd64/v3 linux/amd64/v2", Some(2)),
+        ("linux/amd64/v3", "amd64 linux/amd64/v4 linux/amd64/v2", Some(2)),
+        ("arm", "linux/arm/v5 linux/arm/v7", Some(1)),
+        ("linux/arm/v7", "linux/arm/v5 linux/arm/v6 arm64", Some(1)),
+        ("arm64", "linux/arm/v7 linux/arm64/v8", Some(1)),
+        ("arm64", "linux/arm/v6 linux/arm/v7", Some(1)),
+        ("linux/arm/v6", "linux/arm/v7", None),
+        ("386", "amd64", None),
+    ] {
+        let describe = |(position, text): (u64, &str)| Descriptor {
+            platform: Some(text.parse().unwrap()),
+            ..Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"x"), position)
+        };
+        let index = Index { schema_version: 2, manifests: (0..).zip(listed.split(' ')).map(describe).collect() };
+        let picked = index.pick("x", &wanted.parse().unwrap()).ok().map(|found| found.size);
+        assert_eq!(picked, expected, "{wanted} in {listed}");
+    }
+}
+
+#[test]
+fn configs_are_read_as_in_go() {
+    for (given, expected) in [
+        (r#"{"cmd":["a"],"WORKINGDIR":"/"}"#, r#"{"Cmd":["a"],"WorkingDir":"/"}"#),
+        (r#"{"User":"a","User":"b"}"#, r#"{"User":"b"}"#),
+        (r#"{"Entrypoint":"a b","Cmd":"c"}"#, r#"{"Entrypoint":["a b"],"Cmd":["c"]}"#),
+        (r#"{"Volumes":{"/v":null},"Labels":{"a":null}}"#, r#"{"Volumes":{"/v":{}},"Labels":{"a":""}}"#),
+        (r#"{"Healthcheck":{"Test":null,"Retries":null}}"#, r#"{"Healthcheck":{}}"#),
+    ] {
+        let text = format!(r#"{{"OS":null,"RootFS":{{}},"Config":{given}}}"#);
+        let config = ImageConfig::parse("config", text.as_bytes()).unwrap();
+        assert_eq!(serde_json::to_string(&config.config).unwrap(), expected);
+    }
+}
+
+#[test]
+fn manifest_may_have_null_layers_and_an_old_config_type() {
+    let config = Descriptor::new("application/octet-stream", Digest::sha256(b"x"), 1);
+    let text = serde_json::json!({"schemaVersion": 2, "config": config, "layers": null}).to_string();
+    assert!(Manifest::parse("x", text.as_bytes()).unwrap().is_image());
 }
 
 #[test]
@@ -116,6 +176,8 @@ fn document_that_is_both_manifest_and_index_is_rejected() {
     };
     let both = json!({"schemaVersion": 2, "config": blob, "layers": [blob], "manifests": [blob]});
     assert_eq!(parse(both), [Err(true), Err(true)]);
+    let other_case = json!({"schemaVersion": 2, "config": blob, "LAYERS": [blob], "Manifests": [blob]});
+    assert_eq!(parse(other_case), [Err(true), Err(true)]);
     let mislabeled = json!({"schemaVersion": 2, "mediaType": MEDIA_INDEX, "config": blob, "layers": [blob]});
     assert_eq!(parse(mislabeled)[0], Err(true));
     assert_eq!(parse(json!({"schemaVersion": 2, "mediaType": MEDIA_MANIFEST, "manifests": [blob]}))[1], Err(true));

@@ -212,7 +212,7 @@ impl CopySource {
                 };
 
                 let image_platform = ImageConfig::parse(what, &config)?.platform();
-                if platform.can_run(&image_platform) {
+                if platform.accepts(&image_platform) {
                     return Ok(document);
                 }
 

@@ -73,7 +73,7 @@ impl ManifestSelector<'_> {
 
         let wanted = self.platform;
         let image_platform = config.platform();
-        if !wanted.can_run(&image_platform) {
+        if !wanted.accepts(&image_platform) {
             let wanted = wanted.to_string();
             let available = vec![image_platform.to_string()];
             return Err(oci::Error::NoPlatform { image: what, wanted, available }.into());

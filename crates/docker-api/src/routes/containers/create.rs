@@ -107,7 +107,7 @@ async fn find_image(engine: &mut Engine, name: &str) -> Result<Image> {
 /// Returns status 404 if the image is for another platform, so that the client pulls the right one.
 pub fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
     let wanted: oci::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
-    if wanted.os == image.os && wanted.architecture == image.architecture {
+    if wanted.accepts(&oci::manifest::Platform::new(&image.os, &image.architecture)) {
         return Ok(());
     }
     Err(ApiError::not_found(format!(

@@ -19,9 +19,7 @@ pub fn platform(query: &Query) -> Result<Option<String>> {
     Ok(match query.get("platform") {
         None => None,
         Some(text) if text.starts_with('{') => query.json::<Option<Platform>>("platform")?.map(|it| it.to_string()),
-        Some(os @ ("linux" | "windows")) => Some(format!("{os}/{}", Platform::host().architecture)),
-        Some(text) if text.contains('/') => Some(text.into()),
-        Some(architecture) => Some(format!("linux/{architecture}")),
+        Some(text) => Some(text.parse::<Platform>().map_err(ApiError::bad_request)?.to_string()),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Deserializes JSON by the rules of Go's `encoding/json`, which Docker's clients rely on.
+//! Deserializes JSON by the rules of Go's `encoding/json`, which Docker's clients and published images rely on.
 //!
 //! Field names match in any case, unknown fields are ignored, and `null` is the zero value of every type. Structs need
 //! `#[serde(default)]`. Serde bypasses these rules inside `flatten` and `untagged`: to read two structs from one
@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
 use serde_json::{Error, Value};
@@ -13,50 +14,90 @@ use serde_json::{Error, Value};
 /// A value of the wrong type. The message starts with its path, such as `HostConfig.Memory`.
 pub type InvalidField = serde_path_to_error::Error<Error>;
 
-/// Parses the body of a request. Invalid UTF-8 and unpaired surrogates become U+FFFD. A closing bracket after the value
-/// ends the input, because dockerd looks for further content with Go's `Decoder.More`.
-///
-/// # Errors
-/// Fails on any other syntax error.
-pub fn parse(bytes: &[u8]) -> Result<Value, Error> {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
-    }
-    replace_unpaired_surrogates(&mut text);
-
-    serde_json::from_str(&text).or_else(|error| {
-        let mut values = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-        let first = values.next().and_then(Result::ok);
-        let rest = text.get(values.byte_offset()..).unwrap_or_default();
-        first.filter(|_| rest.trim_start().starts_with(['}', ']'])).ok_or(error)
-    })
-}
-
-fn replace_unpaired_surrogates(json: &mut String) {
-    let mut at = 0;
-    while let Some(distance) = json.get(at..).and_then(|rest| rest.find('\\')) {
-        at += distance;
-        match (escaped_unit(json, at), escaped_unit(json, at + 6)) {
-            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
-            (Some(0xd800..=0xdfff), _) => json.replace_range(at..at + 6, r"\ufffd"),
-            _ => at += 2,
-        }
-    }
-}
-
-/// Reads the escape `\uXXXX` at the offset `at`.
-fn escaped_unit(json: &str, at: usize) -> Option<u16> {
-    u16::from_str_radix(json.get(at..at + 6)?.strip_prefix(r"\u")?, 16).ok()
-}
-
 /// Converts parsed JSON to `T`.
 ///
 /// # Errors
 /// Fails if a value has the wrong type or is out of range.
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, InvalidField> {
     serde_path_to_error::deserialize(Lenient(value))
+}
+
+/// Maximum number of values for [`parse`]. A parsed value can need a hundred times the memory of its text.
+const VALUE_LIMIT: usize = 250_000;
+
+/// Parses a document. Invalid UTF-8 and unpaired surrogates become U+FFFD, and the last of repeated keys wins.
+///
+/// # Errors
+/// Fails if the syntax is invalid, or the document has more than 250,000 values.
+pub fn parse(bytes: &[u8]) -> Result<Value, Error> {
+    serde_json::from_slice(&repair(bytes)?)
+}
+
+/// Like [`parse`], for the body of a request. A closing bracket after the value ends the input, because dockerd looks
+/// for further content with Go's `Decoder.More`.
+///
+/// # Errors
+/// See [`parse`].
+pub fn parse_request(bytes: &[u8]) -> Result<Value, Error> {
+    let text = repair(bytes)?;
+    serde_json::from_slice(&text).or_else(|error| {
+        let mut values = serde_json::Deserializer::from_slice(&text).into_iter::<Value>();
+        let first = values.next().and_then(Result::ok);
+        let rest = text.get(values.byte_offset()..).unwrap_or_default();
+        first.filter(|_| matches!(rest.trim_ascii_start(), [b'}' | b']', ..])).ok_or(error)
+    })
+}
+
+/// Returns the text as serde can read it, unless it has too many values.
+fn repair(bytes: &[u8]) -> Result<Vec<u8>, Error> {
+    let mut text = String::from_utf8_lossy(bytes).into_owned().into_bytes();
+    let mut in_string = false;
+    let mut values = 0;
+    let mut at = 0;
+
+    while at < text.len() {
+        match text[at] {
+            b'"' => in_string = !in_string,
+            b'\\' => at += repair_escape(&mut text[at..]),
+            b',' | b'[' | b'{' if !in_string && !matches!(text.get(at + 1), Some(b']' | b'}')) => values += 1,
+            _ => {}
+        }
+        at += 1;
+    }
+
+    if values > VALUE_LIMIT {
+        return Err(serde::de::Error::custom(format!("it has {values} values, more than the limit of {VALUE_LIMIT}")));
+    }
+    Ok(text)
+}
+
+/// Replaces an unpaired surrogate at the start of `text`. Returns how many bytes to skip after the backslash.
+fn repair_escape(text: &mut [u8]) -> usize {
+    let unit = |at: usize| {
+        let digits = text.get(at..at + 6)?.strip_prefix(b"\\u")?;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    };
+
+    match (unit(0), unit(6)) {
+        (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => return 11,
+        (Some(0xd800..=0xdfff), _) => text[2..6].copy_from_slice(b"fffd"),
+        _ => {}
+    }
+    1
+}
+
+/// Reads Docker's `StrSlice`, in which one string is a list of one element.
+pub fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string or a list of strings")]
+    enum Words {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(Option::<Words>::deserialize(deserializer)?.map(|words| match words {
+        Words::One(word) => vec![word],
+        Words::Many(words) => words,
+    }))
 }
 
 struct Lenient<'de>(&'de Value);
@@ -164,6 +205,27 @@ mod tests {
         for text in [r#""\"#, r#""\é""#, r#""\ud80é""#, r#""\ud800\u"#, "}"] {
             assert!(parse(text.as_bytes()).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn text_is_repaired_as_in_go() {
+        for (text, expected) in [
+            (&b"\"caf\xe9\""[..], "caf\u{fffd}"),
+            (br#""\ud83d\ude00""#, "\u{1f600}"),
+            (br#""\ud83d\ud83d\ude00""#, "\u{fffd}\u{1f600}"),
+            (br#""\ude00x""#, "\u{fffd}x"),
+            (br#""\\ud800\"""#, "\\ud800\""),
+        ] {
+            assert_eq!(parse(text).unwrap(), expected);
+        }
+        assert!(parse(br#""\ud8"#).is_err());
+    }
+
+    #[test]
+    fn number_of_values_is_limited() {
+        let list = format!("[{}0]", "0,".repeat(VALUE_LIMIT));
+        assert!(parse(list.as_bytes()).unwrap_err().to_string().contains("250001 values"));
+        parse(format!("\"{list}\"").as_bytes()).unwrap();
     }
 
     #[test]
