@@ -35,6 +35,7 @@ pub fn commit_run_config(record: &ContainerRecord, image: &RunConfig) -> RunConf
         config.stop_signal.clone_from(&spec.stop_signal);
     }
 
+    config.exposed_ports.extend(spec.exposed.iter().map(|port| (port.clone(), Unit {})));
     for port in &record.ports {
         let protocol = match port.protocol {
             Protocol::Tcp => "tcp",

@@ -168,12 +168,14 @@ impl Files for NodeService {
         }
 
         // An invalid instruction must fail before the container is frozen.
-        for change in &changes {
-            (self.parts.apply_change)(&mut options.config, change).map_err(Error::from)?;
-        }
+        (self.parts.apply_changes)(&mut options.config, &changes).map_err(Error::from)?;
 
         let created = async {
             let image = self.commit_image(id, parent, options).await?;
+            if !named.is_empty() {
+                super::images::emit_image_event(self, "tag", &image.to_string(), Some(named.clone()));
+            }
+
             let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
             self.containers().emit_event(id, "commit", &attributes);
             Ok(image)

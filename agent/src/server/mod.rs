@@ -70,9 +70,9 @@ pub struct NodeParts {
     pub data_dir: PathBuf,
     /// Notified when a reset completes, which makes the daemon exit.
     pub shutdown: Arc<Notify>,
-    /// Applies one `--change` instruction of a commit or import. This is a callback because the Dockerfile parser is in
-    /// the `builder` crate, which depends on this crate.
-    pub apply_change: fn(&mut oci::manifest::RunConfig, &str) -> image::Result<()>,
+    /// Applies the `--change` instructions of a commit or import. This is a callback because the Dockerfile parser is
+    /// in the `builder` crate, which depends on this crate.
+    pub apply_changes: fn(&mut oci::manifest::RunConfig, &[String]) -> image::Result<()>,
 }
 
 /// The implementation of the `orca.node.v1.Node` gRPC service.

@@ -95,7 +95,7 @@ fn container_lifecycle_emits_events_in_order() {
     assert_eq!((committed["imageRef"].as_str(), committed["comment"].as_str()), (Some("kept:1"), Some("for later")));
     assert_eq!(actions(&node, &["type=volume", "volume=data"]), ["create", "mount", "unmount", "mount", "unmount"]);
     assert_eq!(actions(&node, &["event=connect", "event=disconnect"])[..2], ["connect", "disconnect"]);
-    assert_eq!(actions(&node, &["type=image"]), ["import"]);
+    assert_eq!(actions(&node, &["type=image"]), ["tag", "import", "tag"]);
     assert_eq!(actions(&node, &["label=tier=back"]), Vec::<String>::new());
 
     let text =
@@ -141,7 +141,7 @@ fn terminal_and_image_operations_emit_events() {
         node.ok(&[subcommand, &name]);
     }
     // `rmi` emits two `untag` events, because the repository digest is a reference too.
-    let image_actions = ["import", "tag", "save", "push", "untag", "untag", "pull"];
+    let image_actions = ["tag", "import", "tag", "save", "push", "untag", "untag", "pull"];
     assert_eq!(actions(&node, &["type=image"]), image_actions);
     let pulled = &events(&node, &["event=pull"])[0]["Actor"];
     assert_eq!(

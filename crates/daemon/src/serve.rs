@@ -240,7 +240,7 @@ fn node_service(agent: &Agent, data_dir: PathBuf, shutdown: Arc<Notify>) -> Node
         id: agent.current_id(),
         data_dir,
         shutdown,
-        apply_change: builder::dockerfile::apply_change,
+        apply_changes: builder::dockerfile::apply_changes,
     })
 }
 

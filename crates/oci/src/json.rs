@@ -211,10 +211,10 @@ mod tests {
     fn text_is_repaired_as_in_go() {
         for (text, expected) in [
             (&b"\"caf\xe9\""[..], "caf\u{fffd}"),
-            (br#""\ud83d\ude00""#, "\u{1f600}"),
-            (br#""\ud83d\ud83d\ude00""#, "\u{fffd}\u{1f600}"),
-            (br#""\ude00x""#, "\u{fffd}x"),
-            (br#""\\ud800\"""#, "\\ud800\""),
+            (&br#""\ud83d\ude00""#[..], "\u{1f600}"),
+            (&br#""\ud83d\ud83d\ude00""#[..], "\u{fffd}\u{1f600}"),
+            (&br#""\ude00x""#[..], "\u{fffd}x"),
+            (&br#""\\ud800\"""#[..], "\\ud800\""),
         ] {
             assert_eq!(parse(text).unwrap(), expected);
         }

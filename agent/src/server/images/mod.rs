@@ -76,15 +76,18 @@ pub async fn import_image(
     };
 
     let store = service.node().images.clone();
-    let name = options.name.as_ref().map(ToString::to_string);
-    let apply_change = service.parts.apply_change;
+    let name = options.name.clone().map(|name| name.with_default_tag().familiar());
+    let apply_changes = service.parts.apply_changes;
     let id = blocking("importing an image", move || {
-        header.changes.iter().try_for_each(|change| apply_change(&mut options.config, change))?;
+        apply_changes(&mut options.config, &header.changes)?;
         Ok(store.import(upload, &options)?)
     })
     .await?;
 
-    emit_image_event(service, "import", &id.to_string(), name);
+    if name.is_some() {
+        emit_image_event(service, "tag", &id.to_string(), name);
+    }
+    emit_image_event(service, "import", &id.to_string(), None);
     Ok(wire::ImportImageResponse { id: id.to_string() })
 }
 
@@ -96,18 +99,18 @@ pub async fn load_image(
     let Some(Part::Header(header)) = stream.message().await?.and_then(|message| message.part) else {
         return Err(Status::invalid_argument("invalid upload stream: the first message of a load must be its header"));
     };
-    let platform = platform(header.platform.as_deref())?.unwrap_or_else(Platform::host);
+    let platform = platform(header.platform.as_deref())?;
     let upload = upload::from_stream(stream, |message: wire::LoadImageRequest| match message.part? {
         Part::Chunk(chunk) => Some(chunk),
         Part::Header(_) => None,
     });
     let store = service.node().images.clone();
-    let loaded = blocking("loading images", move || Ok(store.load(upload, &platform, now_seconds())?)).await?;
+    let loaded = blocking("loading images", move || Ok(store.load(upload, platform.as_ref(), now_seconds())?)).await?;
     let name = |image: image::store::LoadedImage| {
         if image.names.is_empty() { vec![image.id.to_string()] } else { image.names }
     };
     for image in &loaded {
-        emit_image_event(service, "load", &image.id.to_string(), image.names.first().cloned());
+        emit_image_event(service, "load", &image.id.to_string(), None);
     }
     Ok(wire::LoadImageResponse { loaded: loaded.into_iter().flat_map(name).collect() })
 }

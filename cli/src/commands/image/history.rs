@@ -76,9 +76,9 @@ impl HistoryArgs {
     }
 
     fn describe(&self, step: &HistoryStep, now: Timestamp) -> Json {
-        let created = Timestamp(step.created_at);
+        let created = Timestamp(step.created_at - step.created_at % 1_000_000_000);
         let since = match self.human {
-            false => created.to_rfc3339(),
+            false => created.to_rfc3339_trimmed(),
             // Reproducible builds give every step the same fixed timestamp.
             true if created <= EARLIEST_REAL_TIME => "N/A".into(),
             true => human::ago(created, now),
@@ -86,7 +86,7 @@ impl HistoryArgs {
 
         json!({
             "Comment": step.comment,
-            "CreatedAt": created.to_rfc3339(),
+            "CreatedAt": created.to_rfc3339_trimmed(),
             "CreatedBy": self.created_by(step),
             "CreatedSince": since,
             "ID": self.id(step),

@@ -63,6 +63,8 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let is_pattern = args.reference.as_deref().is_some_and(|text| text.contains(['*', '?', '[']));
     let (reference, pattern) = if is_pattern { (None, args.reference) } else { (args.reference, None) };
     let subcommand = reference.clone().filter(|name| ImageCommand::has_subcommand(name));
+    // The daemon returns all names of a matching image.
+    let name = reference.as_deref().and_then(|text| text.parse::<oci::Reference>().ok());
     let request = ListImagesRequest { all: true, reference };
     let mut images = client.node.list_images(request).await?.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at));
@@ -72,6 +74,9 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let with_digests = args.digests || format.mentions(".Digest");
     let mut rows: Vec<Row<'_>> = images.iter().flat_map(|image| rows(image, with_digests)).collect();
     rows.retain(|row| matches_name(row, pattern.as_deref(), &filters));
+    if let Some(name) = name {
+        rows.retain(|row| row.repository == name.familiar_name() && name.tag().is_none_or(|tag| tag == row.tag));
+    }
     if let Some(subcommand) = subcommand.filter(|_| rows.is_empty()) {
         eprintln!("No images found matching {subcommand:?}: did you mean \"orca image {subcommand}\"?");
     }

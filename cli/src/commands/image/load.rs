@@ -17,9 +17,6 @@ pub struct LoadArgs {
     /// Read from a tar archive file, instead of STDIN
     #[arg(short, long)]
     input: Option<PathBuf>,
-    /// Suppress the load output
-    #[arg(short, long)]
-    quiet: bool,
     /// Load only this platform of a multi-platform image
     #[arg(long)]
     platform: Option<String>,
@@ -40,8 +37,5 @@ pub async fn load(host: &DaemonTarget, args: LoadArgs) -> Result<()> {
 
     let client = Client::connect_or_start(host).await?;
     let loaded = load_images(&client, LoadHeader { platform: args.platform }, source.chunks()).await.into_result()?;
-    if args.quiet {
-        return Ok(());
-    }
     format::write(&loaded.iter().map(|name| loaded_line(name)).collect::<String>())
 }

@@ -84,11 +84,19 @@ impl ParseError {
     }
 }
 
-/// Applies one instruction, such as `ENV A=1`, to `config`.
+/// Applies the instructions of `--change` to `config`. As in a Dockerfile, `ENTRYPOINT` discards an inherited command.
 ///
 /// # Errors
 /// Returns [`Error::InvalidChange`] with the instruction and the reason.
-pub fn apply_change(config: &mut RunConfig, text: &str) -> Result<()> {
+pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<()> {
+    if changes.iter().any(|text| lexer::split_keyword(text.trim()).0.eq_ignore_ascii_case("ENTRYPOINT")) {
+        config.cmd = None;
+    }
+    changes.iter().try_for_each(|text| apply_change(config, text))
+}
+
+/// Applies one instruction, such as `ENV A=1`, to `config`.
+fn apply_change(config: &mut RunConfig, text: &str) -> Result<()> {
     let instruction = text.trim();
     change(config, instruction).map_err(|reason| Error::InvalidChange { text: instruction.to_owned(), reason })
 }

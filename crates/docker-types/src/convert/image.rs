@@ -25,7 +25,10 @@ pub fn image_inspect(image: &Image) -> ImageInspect {
         repo_digests: image.digests.iter().collect::<BTreeSet<_>>().into_iter().cloned().collect(),
         parent: String::new(),
         comment: comment.into(),
-        created: Timestamp(image.created_at).to_rfc3339(),
+        created: match model::rfc3339::parse_utc(text("created")) {
+            Some(_) => text("created").into(),
+            None => Timestamp(image.created_at).to_rfc3339(),
+        },
         docker_version: text("docker_version").into(),
         author: text("author").into(),
         config: document.get("config").cloned().unwrap_or_default(),

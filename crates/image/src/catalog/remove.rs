@@ -127,7 +127,7 @@ impl ImageRecord {
     }
 
     fn drop_all(&mut self, id: &Digest, user: Option<&ImageUser>, force: bool) -> Result<Vec<String>> {
-        if !force && !self.has_one_name() {
+        if !force && !self.has_one_name() && user.is_none_or(|user| !user.running) {
             let names = self.tags.iter().map(|name| familiar(name)).collect();
             return Err(Error::MultipleNames { id: id.short(), names });
         }

@@ -110,7 +110,7 @@ impl Layout {
         if files.is_layout()? {
             *layout.index.lock() = parse_index(&index(&files)?)?;
         } else {
-            for image in docker::images(&files, None)? {
+            for image in docker::images(&files)? {
                 layout.content.put(&image.manifest_bytes)?;
                 let names: Vec<Option<LayoutRef>> =
                     image.names.into_iter().map(|name| Some(LayoutRef::Name(name))).collect();

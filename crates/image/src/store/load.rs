@@ -42,6 +42,7 @@ pub struct LoadedImage {
 /// A complete, verified image found in an archive.
 pub(crate) struct ArchiveImage {
     id: Digest,
+    platform: Platform,
     pub(crate) manifest: Descriptor,
     /// The serialized manifest. Generated for `docker save` archives, which contain none.
     pub(crate) manifest_bytes: Vec<u8>,
@@ -51,23 +52,62 @@ pub(crate) struct ArchiveImage {
     pub(crate) names: Vec<Reference>,
 }
 
+impl ArchiveImage {
+    fn check_platform(&self, wanted: Option<&Platform>) -> Result<()> {
+        let host = Platform::host();
+        if wanted.map_or(self.platform.os == host.os, |wanted| wanted.accepts(&self.platform)) {
+            return Ok(());
+        }
+
+        Err(Error::Oci(oci::Error::NoPlatform {
+            image: self.names.first().map_or_else(|| self.id.to_string(), Reference::familiar),
+            wanted: wanted.unwrap_or(&host).to_string(),
+            available: vec![self.platform.to_string()],
+        }))
+    }
+}
+
 impl Store {
     /// Loads all images for `platform` from a tar archive (uncompressed, gzip, zstd, xz or bzip2) and returns them with
-    /// their names. `now` is in seconds since the Unix epoch.
+    /// their names. Without a platform, it prefers that of the node, but loads any image for Linux. `now` is in seconds
+    /// since the Unix epoch.
     ///
     /// # Errors
     /// Returns [`oci::Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a
     /// truncated or malformed archive. On error, none of the archive's images is added.
-    pub fn load(&self, source: impl Read, platform: &Platform, now: i64) -> Result<Vec<LoadedImage>> {
-        let files = ArchiveFiles::stage(&self.content, source, self.limits)?;
-        let candidates = match files.is_layout()? {
-            true => oci_layout::images(&files, platform)?,
-            false => docker::images(&files, Some(platform))?,
+    pub fn load(&self, source: impl Read, platform: Option<&Platform>, now: i64) -> Result<Vec<LoadedImage>> {
+        let mut files = ArchiveFiles::stage(&self.content, source, self.limits)?;
+        let candidates = if files.is_layout()? {
+            oci_layout::images(&files, platform)?
+        } else {
+            self.stage_omitted_layers(&mut files)?;
+            docker::images(&files)?
         };
+
         if candidates.is_empty() {
             return Err(Error::archive("it contains no images"));
         }
+        candidates.iter().try_for_each(|image| image.check_platform(platform))?;
         self.add_candidates(files, candidates, now)
+    }
+
+    /// Adds the stored layers that the archive omits, named by their diff IDs. Buildpacks and Bazel omit the layers
+    /// that the daemon already has.
+    fn stage_omitted_layers(&self, files: &mut ArchiveFiles) -> Result<()> {
+        let mut omitted = docker::omitted_layers(files)?;
+        if omitted.is_empty() {
+            return Ok(());
+        }
+
+        for image in self.list()?.iter().filter_map(|summary| self.get(&summary.id.to_string()).ok()) {
+            for (layer, diff_id) in image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids) {
+                if omitted.remove(diff_id) {
+                    let blob = self.content.open_verified(&layer.digest, layer.size)?;
+                    files.add(diff_id.to_string(), ingest(&self.content, blob, self.limits.bytes)?);
+                }
+            }
+        }
+        Ok(())
     }
 
     fn add_candidates(
@@ -244,6 +284,7 @@ impl ArchiveFiles {
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         Ok(ArchiveImage {
             id: manifest.config.digest,
+            platform: config.platform().normalize(),
             manifest: Descriptor::new(oci::manifest::MEDIA_MANIFEST, digest, manifest_bytes.len() as u64),
             blobs: layers.chain([manifest.config.digest]).collect::<HashSet<_>>().into_iter().collect(),
             manifest_bytes,

@@ -108,8 +108,24 @@ impl Store {
         blobs: &BTreeMap<Digest, u64>,
     ) -> io::Result<()> {
         let index = json!({"schemaVersion": 2, "mediaType": MEDIA_INDEX, "manifests": index});
-        write_layout(&self.content, tar, &[("index.json", index), ("manifest.json", Value::Array(docker))], blobs)
+        let mut documents = vec![("index.json", index)];
+        documents.extend(repositories(&docker).map(|tags| ("repositories", tags)));
+        documents.push(("manifest.json", Value::Array(docker)));
+        write_layout(&self.content, tar, &documents, blobs)
     }
+}
+
+/// Builds Docker's `repositories` file, which maps each tag to its top layer, from the entries of `manifest.json`.
+fn repositories(images: &[Value]) -> Option<Value> {
+    let mut repositories = Value::Null;
+    for image in images {
+        let top = image["Layers"].as_array().and_then(|layers| layers.last()?.as_str()?.rsplit('/').next());
+        let names = image["RepoTags"].as_array().into_iter().flatten();
+        for (repository, tag) in names.filter_map(|name| name.as_str()?.rsplit_once(':')) {
+            repositories[repository][tag] = json!(top.unwrap_or_default());
+        }
+    }
+    repositories.is_object().then_some(repositories)
 }
 
 /// Writes an OCI layout as a tar archive: first `blobs` (digests and sizes), then the named `documents`.

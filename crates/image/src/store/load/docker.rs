@@ -1,7 +1,9 @@
 //! Loads `docker save` archives, whose `manifest.json` lists a config and layer tars for each image. They contain no
 //! image manifest, so one is generated.
 
-use oci::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, Platform, parse_json, to_json};
+use std::collections::BTreeSet;
+
+use oci::manifest::{Descriptor, ImageConfig, MEDIA_CONFIG, Manifest, parse_json, to_json};
 use oci::reference::Reference;
 use serde::Deserialize;
 
@@ -18,6 +20,7 @@ const NAME_LIMIT: usize = 20_000;
 pub(super) struct SavedImage {
     config: String,
     pub(super) repo_tags: Option<Vec<String>>,
+    #[serde(default)]
     layers: Vec<String>,
 }
 
@@ -42,12 +45,27 @@ impl SavedImage {
     }
 }
 
-/// Returns all images in the archive. If `platform` is given, every image must match it.
-pub(crate) fn images(files: &ArchiveFiles, platform: Option<&Platform>) -> Result<Vec<ArchiveImage>> {
-    saved_images(files)?.iter().map(|saved| image(files, saved, platform)).collect()
+/// Returns the diff IDs of the layers whose file is missing or has other content.
+pub(super) fn omitted_layers(files: &ArchiveFiles) -> Result<BTreeSet<oci::Digest>> {
+    let mut omitted = BTreeSet::new();
+    for saved in saved_images(files)? {
+        let config = ImageConfig::parse(&saved.config, &files.document(&saved.config)?)?;
+        for (name, diff_id) in saved.layers.iter().zip(config.rootfs.diff_ids) {
+            let found = files.find(name).and_then(|file| file.diff.as_ref().ok());
+            if found.is_none_or(|(found, _)| *found != diff_id) {
+                omitted.insert(diff_id);
+            }
+        }
+    }
+    Ok(omitted)
 }
 
-fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) -> Result<ArchiveImage> {
+/// Returns all images in the archive.
+pub(crate) fn images(files: &ArchiveFiles) -> Result<Vec<ArchiveImage>> {
+    saved_images(files)?.iter().map(|saved| image(files, saved)).collect()
+}
+
+fn image(files: &ArchiveFiles, saved: &SavedImage) -> Result<ArchiveImage> {
     let file = |name: &str| -> Result<&Ingested> {
         files.find(name).ok_or_else(|| Error::archive(format!("manifest.json references {name}, which is missing")))
     };
@@ -61,19 +79,14 @@ fn image(files: &ArchiveFiles, saved: &SavedImage, platform: Option<&Platform>) 
 
     let config = ImageConfig::parse(&saved.config, &files.read(config_file)?)?;
     let names = saved.names()?;
-    if let Some(platform) = platform.filter(|platform| !platform.can_run(&config.platform())) {
-        let image = names.first().map_or_else(|| saved.config.clone(), Reference::familiar);
-        return Err(oci::Error::NoPlatform {
-            image,
-            wanted: platform.to_string(),
-            available: vec![config.platform().to_string()],
-        }
-        .into());
+
+    let mut layers = Vec::new();
+    for (position, name) in saved.layers.iter().enumerate() {
+        let stored = config.rootfs.diff_ids.get(position).and_then(|diff_id| files.find(&diff_id.to_string()));
+        layers.push(stored.map_or_else(|| file(name), Ok)?.layer_descriptor());
     }
 
-    let layers: Result<Vec<Descriptor>> = saved.layers.iter().map(|name| Ok(file(name)?.layer_descriptor())).collect();
-    let manifest =
-        Manifest::new(Descriptor::new(MEDIA_CONFIG, config_file.blob.digest, config_file.blob.size), layers?);
+    let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, config_file.blob.digest, config_file.blob.size), layers);
     let bytes = to_json("image manifest", &manifest)?;
 
     // Parse the manifest again to enforce the usual manifest limits.

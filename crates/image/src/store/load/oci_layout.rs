@@ -47,7 +47,7 @@ pub(crate) fn index(files: &ArchiveFiles) -> Result<Vec<u8>> {
     files.document("index.json")
 }
 
-pub(super) fn images(files: &ArchiveFiles, platform: &Platform) -> Result<Vec<ArchiveImage>> {
+pub(super) fn images(files: &ArchiveFiles, platform: Option<&Platform>) -> Result<Vec<ArchiveImage>> {
     let index = Index::parse("index.json", &index(files)?)?;
     let mut candidates = Vec::new();
     for (name, descriptors) in group_by_name(index)? {
@@ -58,7 +58,10 @@ pub(super) fn images(files: &ArchiveFiles, platform: &Platform) -> Result<Vec<Ar
         if leaves.is_empty() {
             continue;
         }
-        candidates.push(pick(files, name, leaves, platform)?);
+
+        let platform = platform.cloned().unwrap_or_else(|| default_platform(files, &leaves));
+        leaves.sort_by_cached_key(|leaf| (files.blob(leaf).is_err(), leaf.fit(&platform)));
+        candidates.push(pick(files, name, leaves, &platform)?);
     }
 
     name_from_docker(files, &mut candidates)?;
@@ -114,6 +117,33 @@ fn flatten(files: &ArchiveFiles, descriptor: &Descriptor, depth: usize, leaves: 
     index.manifests.iter().try_for_each(|nested| flatten(files, nested, depth + 1, leaves))
 }
 
+/// Returns the platform that suits this node best, among the images that the archive really contains.
+fn default_platform(files: &ArchiveFiles, leaves: &[Descriptor]) -> Platform {
+    let host = Platform::host();
+    let present = leaves.iter().filter(|leaf| files.blob(leaf).is_ok());
+    let platforms =
+        present.filter_map(|leaf| leaf.platform.clone().or_else(|| Some(read_image(files, leaf).ok()?.2.platform())));
+
+    let best = platforms.min_by_key(|found| (host.fit(found), found.os != host.os));
+    best.filter(|best| !host.can_run(best)).unwrap_or(host)
+}
+
+/// Reads a manifest, as bytes and parsed, and its config.
+fn read_image(files: &ArchiveFiles, leaf: &Descriptor) -> Result<(Vec<u8>, Manifest, ImageConfig)> {
+    let bytes = files.read(files.blob(leaf)?)?;
+    let manifest = Manifest::parse(&format!("manifest {}", leaf.digest), &bytes)?;
+    if !manifest.is_image() {
+        return Err(Error::archive(format!(
+            "manifest {} is not an image: its config has media type {:?}",
+            leaf.digest, manifest.config.media_type
+        )));
+    }
+
+    let config = files.read(files.blob(&manifest.config)?)?;
+    let config = ImageConfig::parse(&format!("config {}", manifest.config.digest), &config)?;
+    Ok((bytes, manifest, config))
+}
+
 /// Returns the first image that runs on `platform`. A manifest's platform comes from its descriptor, or else from its
 /// config.
 fn pick(
@@ -124,23 +154,13 @@ fn pick(
 ) -> Result<ArchiveImage> {
     let mut available = Vec::new();
     for leaf in leaves {
-        if let Some(declared) = leaf.platform.as_ref().filter(|declared| !platform.can_run(declared)) {
+        if let Some(declared) = leaf.platform.as_ref().filter(|declared| !platform.accepts(declared)) {
             available.push(declared.to_string());
             continue;
         }
 
-        let bytes = files.read(files.blob(&leaf)?)?;
-        let manifest = Manifest::parse(&format!("manifest {}", leaf.digest), &bytes)?;
-        if !manifest.is_image() {
-            return Err(Error::archive(format!(
-                "manifest {} is not an image: its config has media type {:?}",
-                leaf.digest, manifest.config.media_type
-            )));
-        }
-
-        let config = files.read(files.blob(&manifest.config)?)?;
-        let config = ImageConfig::parse(&format!("config {}", manifest.config.digest), &config)?;
-        if !platform.can_run(&config.platform()) {
+        let (bytes, manifest, config) = read_image(files, &leaf)?;
+        if !platform.accepts(&config.platform()) {
             available.push(config.platform().to_string());
             continue;
         }
