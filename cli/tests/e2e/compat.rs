@@ -47,6 +47,7 @@ areas![
     compose_up,
     containers,
     dns,
+    images,
     logging,
     registries,
     runtime,
