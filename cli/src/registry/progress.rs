@@ -14,9 +14,6 @@ use crate::output::safe::SafeText;
 use crate::output::screen::{Live, Priority, Row, Stream, View};
 use crate::output::table::printable;
 
-/// Width of a progress bar, in characters.
-const BAR_WIDTH: usize = 50;
-
 /// The width of a line from which it has room for a progress bar.
 const BAR_MIN_COLUMNS: usize = 95;
 
@@ -127,9 +124,9 @@ impl LayerRows {
 impl View for LayerRows {
     fn rows(&self, columns: usize) -> Vec<Row> {
         let row = |layer: &LayerProgress| {
-            let JsonMessage { id, status, .. } = layer_message(layer, self.push);
+            let JsonMessage { id, status, progress, .. } = layer_message(layer, self.push);
             let amount = match is_transferring(layer) {
-                true if columns >= BAR_MIN_COLUMNS => bar(layer.current, layer.total),
+                true if columns >= BAR_MIN_COLUMNS => progress,
                 true => format!("{}/{}", human::size(layer.current), human::size(layer.total)),
                 false => return Row::new(Priority::Detail, format!("{id}: {status}")),
             };
@@ -141,25 +138,4 @@ impl View for LayerRows {
 
 fn is_transferring(layer: &LayerProgress) -> bool {
     matches!(layer.state(), LayerState::Downloading | LayerState::Pushing)
-}
-
-fn bar(current: u64, total: u64) -> String {
-    let share = current.min(total).saturating_mul(BAR_WIDTH as u64).checked_div(total).unwrap_or(0);
-    let filled = usize::try_from(share).unwrap_or(BAR_WIDTH);
-    let arrow = if filled < BAR_WIDTH { ">" } else { "" };
-    let line = "=".repeat(filled);
-    format!("[{:BAR_WIDTH$}]  {}/{}", line + arrow, human::size(current), human::size(total))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_bars_match_docker() {
-        assert_eq!(bar(0, 100), format!("[>{}]  0B/100B", " ".repeat(49)));
-        assert_eq!(bar(50, 100), format!("[{}>{}]  50B/100B", "=".repeat(25), " ".repeat(24)));
-        assert_eq!(bar(100, 100), format!("[{}]  100B/100B", "=".repeat(50)));
-        assert_eq!(bar(1, 0), format!("[>{}]  1B/0B", " ".repeat(49)));
-    }
 }

@@ -114,4 +114,13 @@ mod tests {
         assert_eq!(pushed[0], json!({"status": "1: digest: sha256:a size: 7"}));
         assert_eq!(pushed[1]["aux"], json!({"Tag": "1", "Digest": "sha256:a", "Size": 7}));
     }
+
+    #[test]
+    fn progress_bars_match_docker() {
+        let draw = |current, total| bar(&ProgressDetail { current, total });
+
+        assert_eq!(draw(50, 100), format!("[{}>{}]      50B/100B", "=".repeat(25), " ".repeat(25)));
+        assert_eq!(draw(100, 100), format!("[{}>]     100B/100B", "=".repeat(50)));
+        assert_eq!(draw(1, 0), "");
+    }
 }
