@@ -392,9 +392,6 @@ pub fn main() -> ExitCode {
 
     let default_code = match command {
         Command::Run(_) | Command::Container(ContainerCommand::Run(_)) => compat::BAD_FLAG,
-        // Commands that wait for services reserve the other exit codes for the outcome of those services, including a
-        // job's exit code.
-        _ if wait_flags.is_some() => compat::BAD_FLAG,
         _ => 1,
     };
 

@@ -143,7 +143,7 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
         | ErrorKind::MissingRequiredArgument
         | ErrorKind::MissingSubcommand
         | ErrorKind::TooFewValues => BAD_COMMAND,
-        _ if in_compose => BAD_COMMAND,
+        _ if in_compose || is_checked_by_command(&position.command, &error) => BAD_COMMAND,
         _ => BAD_FLAG,
     };
 
@@ -154,6 +154,28 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
         _ => None,
     };
     UsageError { unsupported, path: position.path, error, code }
+}
+
+/// Returns whether Docker's flag parser lets this mistake through, so that the command fails with its usual exit code.
+fn is_checked_by_command(command: &str, error: &clap::Error) -> bool {
+    let context = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) => text.as_str(),
+        _ => "",
+    };
+    let arg = context(ContextKind::InvalidArg).split(['[', ' ']).next().unwrap_or_default();
+
+    match error.kind() {
+        // These commands report invalid options with the same code as the parser.
+        _ if matches!(command.trim_start_matches("container "), "run" | "create") => false,
+        ErrorKind::ArgumentConflict | ErrorKind::TooManyValues => true,
+        _ if !arg.starts_with('-') => true,
+        // The flag lacks its value.
+        ErrorKind::InvalidValue if context(ContextKind::InvalidValue).is_empty() => false,
+        ErrorKind::InvalidValue | ErrorKind::ValueValidation => {
+            tables::entries().any(|entry| entry.command == command && entry.flag == arg && entry.accepts_any_text())
+        }
+        _ => false,
+    }
 }
 
 /// The result of matching a command line against the command tree: the subcommand that was reached, as named in

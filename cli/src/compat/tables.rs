@@ -14,6 +14,13 @@ pub struct Entry {
     pub value: &'static str,
 }
 
+impl Entry {
+    /// Returns whether Docker's flag parser accepts any value. Most lists have a validator.
+    pub fn accepts_any_text(&self) -> bool {
+        matches!(self.value, "string" | "strings" | "stringArray") || self.flag.starts_with("--constraint")
+    }
+}
+
 /// The support status of a command or flag that Orca does not fully implement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SupportStatus {

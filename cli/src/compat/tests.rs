@@ -143,6 +143,12 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
     assert_eq!(error_of("run -itY x"), (String::new(), 125));
     assert_eq!(error_of("no-such-command"), (String::new(), 1));
     assert_eq!(error_of("rm").1, 1);
+    for line in ["node update --role x n", "swarm join-token x", "service ls extra", "node inspect --pretty -f x n"] {
+        assert_eq!(error_of(line).1, 1, "{line}");
+    }
+    for line in ["node update n --role", "service create --replicas x i", "service ls --no-such-flag"] {
+        assert_eq!(error_of(line).1, 125, "{line}");
+    }
 
     assert!(parse_error(&root, "create -l -x image").is_none());
     for valid in ["run -it x --rm -Y", "run -e A=b --name=x -- x", "exec -it x sh -c --y", "ps -aq --no-trunc=false"] {

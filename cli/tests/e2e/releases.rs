@@ -63,7 +63,7 @@ fn saved_plan_is_applied_exactly_or_rejected() {
     let last: Value =
         serde_json::from_slice(late.stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().unwrap()).unwrap();
     assert!(last["message"].as_str().unwrap().starts_with("the plan was not applied"), "{last}");
-    assert_eq!((exit_code(&late), last["error"].as_bool(), last["code"].as_i64()), (Some(125), Some(true), Some(125)));
+    assert_eq!((exit_code(&late), last["error"].as_bool(), last["code"].as_i64()), (Some(1), Some(true), Some(1)));
     write_compose_file(&node, "app:1", 1);
     let planned = plan(&["--format", "json", "-o", "second"]);
     let document: Value = serde_json::from_slice(&planned.stdout).unwrap();
@@ -96,7 +96,7 @@ fn saved_plan_is_applied_exactly_or_rejected() {
     node.ok(&["stack", "rollback", "-q", "shop", "2"]);
     let image = ["service", "ls", "--format", "{{.Image}} {{.Replicas}}"];
     assert_eq!(node.ok(&image), "app:1 2/2\n");
-    assert!(node.fails(125, &["stack", "rollback", "shop", "9"]).contains("has no release 9"));
+    assert!(node.fails(1, &["stack", "rollback", "shop", "9"]).contains("has no release 9"));
     let audit =
         node.ok(&["system", "audit", "--filter", "kind=service", "--format", "{{.By}} {{.Action}} {{.Changes}}"]);
     assert!(audit.lines().all(|line| line.starts_with("root@")), "{audit}");
@@ -126,7 +126,7 @@ fn compose_plan_predicts_changes_made_by_up() {
     node.file("Dockerfile", "FROM busybox\nLABEL newer=yes\n");
     node.ok(&["build", "-q", "-t", "app:1", "."]);
     assert!(
-        node.fails(125, &["apply", "plan"]).contains("app:1. Run `orca plan` again"),
+        node.fails(1, &["apply", "plan"]).contains("app:1. Run `orca plan` again"),
         "the tag now points to another image"
     );
 

@@ -95,6 +95,14 @@ pub async fn exec(host: &DaemonTarget, args: ExecArgs) -> Result<()> {
     run(&mut client, exec).await
 }
 
+/// Converts the reason why a process did not start. Where `run` exits with 125, Docker's `exec` exits with 126.
+fn start_failed(status: tonic::Status) -> Error {
+    match Error::from(status) {
+        error @ Error::Daemon { code: Some(125), .. } => error.with_exit_code(126),
+        error => error,
+    }
+}
+
 /// Runs a process in a container and attaches to it, unless it is detached. The command exits with the process's exit
 /// code.
 pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
@@ -125,7 +133,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
     let (inputs, requests) = mpsc::channel::<ExecInput>(8);
     // The channel is empty, so this cannot fail.
     let _ = inputs.try_send(ExecInput { input: Some(exec_input::Input::Start(start)) });
-    let outputs = client.node.exec(ReceiverStream::new(requests)).await?.into_inner();
+    let outputs = client.node.exec(ReceiverStream::new(requests)).await.map_err(start_failed)?.into_inner();
     if exec.detach {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use model::ServiceSpec;
 use super::combine_errors;
 use super::progress::{self, Operation};
 use super::update::update_with_retry;
-use super::wait::{WaitError, WaitFlags};
+use super::wait::WaitFlags;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -61,34 +61,10 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
     }
 
     let waited = progress::wait_for_services(&mut client, &changed, version, Operation::Scale, &args.wait).await;
-    if changed.is_empty() { combine_errors(failed) } else { partial_result(failed, waited) }
-}
-
-/// Returns the result of a command that changed at least one service. `failed` lists the errors for the services that
-/// it could not change.
-///
-/// Any such error gives the exit code for a failed operation. The exit code for a rejected request would wrongly imply
-/// that nothing changed.
-fn partial_result(mut failed: Vec<String>, waited: Result<()>) -> Result<()> {
     if failed.is_empty() {
         return waited;
     }
+
     failed.extend(waited.err().map(|error| error.to_string()));
-    Err(WaitError::Failed(failed.join("\n")).into_error("", None))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn partial_failure_exits_with_operation_failed_code() {
-        let slow = || Err(WaitError::TimedOut(std::time::Duration::ZERO).into_error("orca service ps web", None));
-        let code = |failed: &[&str], waited| {
-            let failed = failed.iter().map(|&message| message.to_owned()).collect();
-            partial_result(failed, waited).err().map(|error| (error.exit_code(125), error.to_string().lines().count()))
-        };
-        assert_eq!((code(&[], Ok(())), code(&[], slow())), (None, Some((124, 1))));
-        assert_eq!((code(&["no db"], Ok(())), code(&["no db"], slow())), (Some((122, 1)), Some((122, 2))));
-    }
+    combine_errors(failed)
 }

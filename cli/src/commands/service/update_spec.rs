@@ -164,6 +164,12 @@ fn capabilities_without(names: &[String], removed: &[String]) -> Vec<String> {
     flags::capabilities(names).into_iter().filter(|name| !removed.contains(name)).collect()
 }
 
+/// Like [`invalid`], with the exit code for a value that Docker's flag parser rejects.
+fn malformed(flag: &'static str, value: &str) -> impl FnOnce(parse::ValueError) -> Error {
+    let to_error = invalid(flag, value);
+    move |reason| to_error(reason).with_exit_code(crate::compat::BAD_FLAG)
+}
+
 /// Joins two lists of normalized capabilities. `RESET` discards the `kept` ones, and `ALL` replaces the other names.
 fn join_capabilities(mut kept: Vec<String>, given: Vec<String>) -> Vec<String> {
     let reset = ["CAP_RESET".to_owned()];
@@ -335,7 +341,7 @@ impl UpdateArgs {
         let key =
             |port: &types::EndpointPortConfig| (port.target_port, port.protocol.clone(), port.publish_mode.clone());
         for text in &self.publish_rm {
-            let removed = service_flags::publish(text).map_err(invalid("--publish-rm", text))?;
+            let removed = service_flags::publish(text).map_err(malformed("--publish-rm", text))?;
             let removed = BTreeSet::from_iter(removed.iter().map(|port| key(&convert::port(port))));
             ports.retain(|port| !removed.contains(&key(port)));
         }
@@ -343,7 +349,7 @@ impl UpdateArgs {
         let flag = if self.is_new { "--publish" } else { "--publish-add" };
         let mut added: Vec<PortSpec> = Vec::new();
         for text in &self.publish_add {
-            added.extend(service_flags::publish(text).map_err(invalid(flag, text))?);
+            added.extend(service_flags::publish(text).map_err(malformed(flag, text))?);
         }
 
         let (ranges, plain): (Vec<PortSpec>, _) = added.into_iter().partition(|port| port.choose_from.is_some());
@@ -449,7 +455,7 @@ impl UpdateArgs {
 
         let cwd = sys::path::working_dir().unwrap_or_default();
         let flag = if self.is_new { "--mount" } else { "--mount-add" };
-        let added = self.mount_add.iter().map(|text| parse::mount_flag(text, &cwd).map_err(invalid(flag, text)));
+        let added = self.mount_add.iter().map(|text| parse::mount_flag(text, &cwd).map_err(malformed(flag, text)));
         let added = added.collect::<Result<Vec<_>>>()?;
         container.mounts.retain(|mount| !self.mount_rm.contains(&mount.target));
         replace_by(&mut container.mounts, &added, |mount| mount.target.clone());

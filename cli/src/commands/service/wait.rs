@@ -164,7 +164,7 @@ mod tests {
             (WaitError::Interrupted, 130, "continuing in background: run `orca service ps web`"),
         ] {
             let error = end.into_error("orca service ps web", Some("no node fits"));
-            assert_eq!(error.exit_code(125), code);
+            assert_eq!(error.exit_code(1), code);
             assert!(error.to_string().contains(message), "{error}");
         }
     }
@@ -176,7 +176,7 @@ mod tests {
             let error = change_failed(status);
             assert!(matches!(error, Error::WaitFailed { code: 124, outcome: "unanswered", .. }), "{error}");
         }
-        assert_eq!(change_failed(Status::not_found("no such service")).exit_code(125), 125);
+        assert_eq!(change_failed(Status::not_found("no such service")).exit_code(1), 1);
     }
 
     #[tokio::test]

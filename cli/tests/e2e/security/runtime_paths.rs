@@ -98,7 +98,7 @@ fn runtime_files_and_privileges_stay_out_of_the_container() {
     for fd in 3..=8 {
         let host_terminals = format!("/proc/self/fd/{fd}/../../../../../../../../../../../../dev/pts/ptmx");
         node.ok(&["exec", "box", "ln", "-sfn", &host_terminals, "/dev/ptmx"]);
-        assert_rejected(&node, 125, &["exec", "-t", "box", "true"], "could not create pseudo terminal");
+        assert_rejected(&node, 126, &["exec", "-t", "box", "true"], "could not create pseudo terminal");
     }
     node.ok(&["exec", "box", "sh", "-c", "rm /dev/null && mkfifo /dev/null"]);
     assert_eq!(node.ok(&["exec", "box", "wc", "-c"]), "0\n");

@@ -57,7 +57,7 @@ fn run_exec_and_health_checks_agree_on_the_user() {
         ("truncate -s 1000000000 /etc/passwd", "it is larger than"),
     ] {
         node.ok(&["exec", "home", "sh", "-c", &format!("rm /etc/passwd && {replace}")]);
-        assert_rejected(&node, 125, &["exec", "-u", "app", "home", "true"], expected);
+        assert_rejected(&node, 126, &["exec", "-u", "app", "home", "true"], expected);
     }
     // runc would block on the FIFO even for a numeric user. The embedded runtime does not need the file.
     for (name, runtime) in [("embedded", "--runtime=orca"), ("external", "--runtime=runc")] {
@@ -67,7 +67,7 @@ fn run_exec_and_health_checks_agree_on_the_user() {
         node.ok(&["exec", "-u", "0", name, "sh", "-c", "rm /etc/passwd && mkfifo /etc/passwd"]);
     }
     node.ok(&["exec", "embedded", "true"]);
-    assert_rejected(&node, 125, &["exec", "external", "true"], "it is not a regular file");
+    assert_rejected(&node, 126, &["exec", "external", "true"], "it is not a regular file");
     load(&node, "fifo:1", &json!({}), &[Entry::fifo("etc/group")]);
     assert_rejected(&node, 125, &["run", "--rm", "fifo:1", "true"], "it is not a regular file");
 }
