@@ -155,10 +155,15 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
 /// Returns the canonical YAML of a stack's Compose files, with variables interpolated unless `no_interpolate` is set.
 pub fn canonical_yaml(files: Vec<std::path::PathBuf>, no_interpolate: bool) -> Result<String> {
     let project = ProjectArgs::from_files(files).as_stack();
-    match no_interpolate {
-        true => Ok(project.load_uninterpolated(LoadMode::default())?.config_yaml()),
-        false => Ok(project.load_with(LoadMode { inspect_only: true, ..LoadMode::default() })?.project.config_yaml()),
-    }
+
+    // The stack's name is not known yet, so no names are generated. The default network is then implied, which the
+    // consistency check and the removal of unused networks cannot see.
+    let mode = LoadMode { no_normalize: true, no_consistency: true, keep_unused: true, ..LoadMode::default() };
+    let yaml = match no_interpolate {
+        true => project.load_uninterpolated(mode)?.config_yaml(),
+        false => project.load_with(LoadMode { inspect_only: true, ..mode })?.project.config_yaml(),
+    };
+    Ok(yaml.split_inclusive('\n').filter(|line| !line.starts_with("name: ")).collect())
 }
 
 fn lines<T: Into<String>>(names: impl IntoIterator<Item = T>) -> String {

@@ -73,6 +73,8 @@ pub struct LoadMode {
     pub all_profiles: bool,
     /// Whether to skip adding defaults and generated names.
     pub no_normalize: bool,
+    /// Keep the networks, volumes, secrets and configs that no service refers to.
+    pub keep_unused: bool,
     /// Whether to leave relative paths unresolved.
     pub no_path_resolution: bool,
     /// Whether to leave `env_file` entries unresolved.
@@ -211,7 +213,7 @@ impl ProjectArgs {
             no_normalize: mode.no_normalize,
             no_path_resolution: mode.no_path_resolution,
             no_env_resolution: mode.no_env_resolution,
-            keep_unused: self.all_resources,
+            keep_unused: self.all_resources || mode.keep_unused,
             compatibility: self.compatibility,
         })
     }
