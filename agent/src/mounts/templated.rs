@@ -8,8 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use model::{ContainerSpec, FileTarget, TemplateContext};
-use serde_json::json;
-use template::{Budget, FunctionMode, MissingField, Template, Value};
+use template::{Budget, FunctionMode, MissingField, Template};
 
 use crate::{Error, Result};
 
@@ -52,7 +51,8 @@ pub fn render(
         })
     };
 
-    let rendered = template.execute_within(&data(context), MissingField::Key, FunctionMode::Lookup(&find), budget);
+    let rendered =
+        template.execute_within(&context.names.data(), MissingField::Key, FunctionMode::Lookup(&find), budget);
     if budget.is_output_exceeded() {
         return Err(failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20)));
     }
@@ -68,26 +68,6 @@ fn cut_at_values(mut error: String, values: &BTreeSet<String>) -> String {
         error.replace_range(start.., "<redacted>");
     }
     error
-}
-
-fn data(context: &RenderContext<'_>) -> Value {
-    let TemplateContext {
-        node_id,
-        node_hostname,
-        node_architecture,
-        service_id,
-        service_name,
-        service_labels,
-        task_id,
-        task_name,
-        task_slot,
-    } = context.names;
-
-    Value::from(&json!({
-        "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
-        "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": { "Architecture": node_architecture, "OS": "linux" } },
-        "Task": { "ID": task_id, "Name": task_name, "Slot": task_slot },
-    }))
 }
 
 fn find(function: &str, wanted: &str, context: &RenderContext<'_>) -> Result<String, String> {

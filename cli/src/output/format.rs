@@ -131,6 +131,7 @@ fn execute(template: &Template, data: &Value, missing: MissingField) -> Result<S
 fn map_text(value: &Value, change: fn(&str) -> String) -> Value {
     match value {
         Value::Text(text) => Value::Text(change(text)),
+        Value::Bytes(bytes) => Value::Bytes(change(&String::from_utf8_lossy(bytes)).into_bytes()),
         Value::List(items) => Value::List(items.iter().map(|item| map_text(item, change)).collect()),
         Value::Map(map) => Value::Map(map.iter().map(|(key, value)| (change(key), map_text(value, change))).collect()),
         Value::Struct(record) => {
@@ -308,6 +309,14 @@ mod tests {
         assert_eq!(render(r#"{{printf "\033[1m%s" .Names}}"#), "\x1b[1mweb\\u001b\\u202e\n");
         assert_eq!(render(r#"table {{.Label "a"}}"#), "A\n?[2J?\n");
         assert_eq!(render("{{json .Names}}"), "\"web\\u001b\\u202e\"\n");
+    }
+
+    #[test]
+    fn config_data_is_decoded_and_escaped() {
+        let config = Value::from(&json!({ "Spec": { "Data": "YRs=" } }));
+        let render = |text: &str| execute(&Template::parse(text).unwrap(), &config, MissingField::Key).unwrap();
+        assert_eq!(render(r#"{{printf "%s" .Spec.Data}}"#), "a\\u001b");
+        assert_eq!(render("{{.Spec.Data}} {{json .Spec.Data}}"), r#"[97 27] "YRs=""#);
     }
 
     #[test]

@@ -53,7 +53,10 @@ fn secret_and_config_commands_match_docker() {
         assert_eq!(host.ok(&["config", "ls", "-q", "--filter", filter]), "", "{filter}");
     }
     assert_eq!(host.ok(&["secret", "ls", "-q", "--filter", "label=tier=back"]), "");
-    assert_eq!(host.ok(&["config", "inspect", "-f", "{{.Spec.Data}} {{.Spec.Name}}", &config[..5]]), "YTogYgo= conf\n");
+    assert_eq!(
+        host.ok(&["config", "inspect", "-f", "{{json .Spec.Data}} {{.Spec.Name}}", &config[..5]]),
+        "\"YTogYgo=\" conf\n"
+    );
     let shown = host.ok(&["secret", "inspect", "key"]) + &host.ok(&["secret", "inspect", "--pretty", "key"]);
     assert!(shown.contains("\"Name\": \"key\""), "{shown}");
     assert!(!shown.contains(SECRET_MARKER), "{shown}");

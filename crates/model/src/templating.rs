@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use template::{Budget, FunctionMode, MissingField, Template, Value};
 
+use crate::confinement::CONFINED_LABEL;
 use crate::{ContainerSpec, MountSource, ServiceEndpoint, Task};
 
 /// The maximum total size in bytes of the labels that are inserted into one spec. Further placeholders stay unchanged.
@@ -69,16 +70,46 @@ impl TemplateContext {
         labels.map(|(key, value)| (format!("com.docker.swarm.{key}"), value.to_owned()))
     }
 
+    /// Returns the fields that a Go template can read.
+    pub fn data(&self) -> Value {
+        let Self {
+            node_id,
+            node_hostname,
+            node_architecture,
+            service_id,
+            service_name,
+            service_labels,
+            task_id,
+            task_name,
+            task_slot,
+        } = self;
+
+        let platform = json!({ "Architecture": node_architecture, "OS": "linux" });
+        Value::from(&json!({
+            "Service": { "ID": service_id, "Name": service_name, "Labels": service_labels },
+            "Node": { "ID": node_id, "Hostname": node_hostname, "Platform": platform },
+            "Task": { "ID": task_id, "Name": task_name, "Slot": task_slot },
+        }))
+    }
+
     /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
     pub fn expand_spec(&self, container: &mut ContainerSpec) {
         let mut budget = Budget::new(INSERTED_LABELS_MAX);
+        // The managers can bound the cost of a deployer's placeholders, but not that of loops and functions.
+        let is_trusted = !container.labels.contains_key(CONFINED_LABEL);
+        for text in container.env.values_mut().filter(|text| text.contains("{{")) {
+            let replaced = self.expand_within(text, &mut budget);
+            let is_incomplete = is_trusted && replaced.contains("{{");
+            *text = if is_incomplete { self.evaluate(text, &mut budget).unwrap_or(replaced) } else { replaced };
+        }
+
         let mut fill = |text: &mut String| {
             if text.contains("{{") {
                 *text = self.expand_within(text, &mut budget);
             }
         };
 
-        container.env.values_mut().chain(&mut container.hostname).for_each(&mut fill);
+        container.hostname.iter_mut().for_each(&mut fill);
         for mount in &mut container.mounts {
             fill(&mut mount.target);
             match &mut mount.source {
@@ -128,6 +159,14 @@ impl TemplateContext {
             _ => return None,
         };
         Some(Cow::Borrowed(text))
+    }
+
+    /// Evaluates `text` as a Go template. Returns `None` if Swarm would reject it.
+    fn evaluate(&self, text: &str, budget: &mut Budget) -> Option<String> {
+        if budget.is_exceeded() {
+            return None;
+        }
+        Template::parse(text).ok()?.execute_within(&self.data(), MissingField::Key, FunctionMode::Swarm, budget).ok()
     }
 
     /// Evaluates a Go template action on the service's labels.
@@ -183,6 +222,27 @@ mod tests {
             ("{{.Service.Labels | nothing}}", "{{.Service.Labels | nothing}}"),
         ] {
             assert_eq!(names.expand(text), expected);
+        }
+    }
+
+    #[test]
+    fn environment_values_are_go_templates_unless_confined() {
+        let expand = |text: &str, is_confined: bool| {
+            let mut container = ContainerSpec { env: [("A".into(), text.into())].into(), ..ContainerSpec::default() };
+            container.labels.extend(is_confined.then(|| (CONFINED_LABEL.to_owned(), "shop".to_owned())));
+            TemplateContext { task_slot: "1".into(), ..TemplateContext::default() }.expand_spec(&mut container);
+            container.env["A"].clone()
+        };
+
+        for (text, expected) in [
+            (r#"{{if eq .Task.Slot "1"}}first{{end}}"#, "first"),
+            (r#"{{join "-" "web" .Task.Slot}}"#, "web-1"),
+            ("{{`{{.Own}}`}}", "{{.Own}}"),
+            ("{{.Own}}", "{{.Own}}"),
+            ("{{json .}}", "{{json .}}"),
+        ] {
+            assert_eq!(expand(text, false), expected);
+            assert_eq!(expand(text, true), text);
         }
     }
 

@@ -329,6 +329,7 @@ impl<'a> Evaluator<'a> {
         dot: &Value,
         last: Option<Value>,
     ) -> Result<Value, Error> {
+        let name = self.functions.resolve(name);
         let count = args.len() + usize::from(last.is_some());
         if let Err(reason) = functions::check_arg_count(name, count) {
             return self.error(word.at, &word.to_string(), &reason.to_string());

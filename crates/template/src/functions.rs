@@ -9,12 +9,24 @@ use super::{Lookup, VALUES_MAX, compare, escape, printf};
 pub enum FunctionMode<'a> {
     /// The functions behave normally.
     Standard,
-    /// The functions behave normally, and custom functions are passed to this callback.
+    /// As in the spec of a Swarm task, there are only Go's functions and Swarm's `join`.
+    Swarm,
+    /// As in a templated secret, `join` is Swarm's, and custom functions are passed to this callback.
     Lookup(Lookup<'a>),
     /// The functions return their first argument unchanged, so that the row template of a table can also render its
     /// header.
     Headers,
 }
+
+impl FunctionMode<'_> {
+    /// Returns the function that `name` means in this mode.
+    pub(crate) fn resolve(self, name: &str) -> &str {
+        if name == "join" && matches!(self, Self::Swarm | Self::Lookup(_)) { SWARM_JOIN } else { name }
+    }
+}
+
+/// Swarm's `join SEPARATOR TEXT...`. Docker's CLI has `join LIST SEPARATOR`.
+const SWARM_JOIN: &str = "Swarm's join";
 
 /// Each built-in function with its minimum and maximum number of arguments.
 const BUILTINS: &[(&str, usize, usize)] = &[
@@ -40,6 +52,7 @@ const BUILTINS: &[(&str, usize, usize)] = &[
     ("json", 1, 1),
     ("split", 2, 2),
     ("join", 2, 2),
+    (SWARM_JOIN, 1, VARIADIC),
     ("title", 1, 1),
     ("lower", 1, 1),
     ("upper", 1, 1),
@@ -87,7 +100,9 @@ pub fn call(name: &str, args: &[Value], functions: FunctionMode<'_>) -> Result<V
         "js" => Ok(Value::Text(escape::js(&stringify_args(args)))),
         "urlquery" => Ok(Value::Text(escape::urlquery(&stringify_args(args)))),
         "call" => Err(format!("non-function {} of type {}", args[0].print(), args[0].type_name()).into()),
+        SWARM_JOIN => call_docker("join", &[Value::List(args[1..].to_vec()), args[0].clone()]),
         _ => match (functions, args) {
+            (FunctionMode::Swarm, _) => Err(format!("function {name:?} not defined").into()),
             (FunctionMode::Headers, _) => Ok(args[0].clone()),
             (FunctionMode::Lookup(find), [Value::Text(text)]) if !exists(name) => Ok(Value::Text(find(name, text)?)),
             _ => call_docker(name, args),
@@ -111,7 +126,9 @@ impl Parameter {
         match (name, index) {
             ("join", 0) => Self::TextList,
             ("truncate", 1) | ("pad", 1 | 2) => Self::Integer,
-            ("split" | "join" | "title" | "lower" | "upper" | "pad" | "truncate", _) | ("printf", 0) => Self::Text,
+            (SWARM_JOIN | "split" | "join" | "title" | "lower" | "upper" | "pad" | "truncate", _) | ("printf", 0) => {
+                Self::Text
+            }
             _ if !exists(name) => Self::Text,
             _ => Self::Any,
         }
@@ -214,6 +231,7 @@ fn title(text: &str) -> String {
 fn length(value: &Value) -> Result<Value, CallError> {
     let length = match value {
         Value::Text(text) => text.len(),
+        Value::Bytes(bytes) => bytes.len(),
         Value::List(items) => items.len(),
         Value::Map(map) => map.len(),
         Value::Null(NilKind::List | NilKind::Map) => 0,

@@ -159,6 +159,7 @@ fn format_value(verb: char, value: &Value, flags: Flags) -> String {
         ('U', Value::Integer(n)) => format!("U+{n:04X}"),
         ('e' | 'E' | 'f' | 'F' | 'g' | 'G', Value::Float(x)) => format_float(*x, verb, flags),
         ('s', Value::Text(text)) => truncate(text, flags),
+        ('s', Value::Bytes(bytes)) => truncate(&String::from_utf8_lossy(bytes), flags),
         ('q', Value::Text(text)) => quote(&truncate(text, flags)),
         ('x', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02x}")).collect(),
         ('X', Value::Text(text)) => text.bytes().map(|byte| format!("{byte:02X}")).collect(),
@@ -181,13 +182,14 @@ fn format_value(verb: char, value: &Value, flags: Flags) -> String {
         return text;
     }
 
-    let number = match value {
+    let allows_zeros = match value {
+        Value::Text(_) => true,
         // For an integer, an explicit precision determines the zero padding, so the `0` flag does not apply.
         Value::Integer(_) => flags.precision.is_none() && !matches!(verb, 'c' | 'q' | 'U' | 'T'),
         Value::Float(_) => verb != 'T',
         _ => false,
     };
-    pad(text, flags, number)
+    pad(text, flags, allows_zeros)
 }
 
 fn truncate(text: &str, flags: Flags) -> String {
@@ -260,13 +262,13 @@ fn format_general(size: f64, precision: Option<usize>) -> String {
     trim(&format!("{size:.*}", usize::try_from(most - 1 - power).unwrap_or(0)))
 }
 
-fn pad(text: String, flags: Flags, number: bool) -> String {
+fn pad(text: String, flags: Flags, allows_zeros: bool) -> String {
     let width = flags.width.unwrap_or(0);
     let missing = width.saturating_sub(text.chars().count());
     if flags.minus {
         return text + &" ".repeat(missing);
     }
-    if flags.zero && number {
+    if flags.zero && allows_zeros {
         let signs = usize::from(text.starts_with(['-', '+', ' ']));
         return format!("{}{}{}", &text[..signs], "0".repeat(missing), &text[signs..]);
     }

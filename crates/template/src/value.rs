@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 
 /// A template value, modeled on Go's types.
@@ -16,6 +18,8 @@ pub enum Value {
     Integer(i64),
     Float(f64),
     Text(String),
+    /// A byte slice, which is Base64 in JSON.
+    Bytes(Vec<u8>),
     List(Vec<Value>),
     /// A Go map with sorted keys. Looking up a missing key is not an error.
     Map(BTreeMap<String, Value>),
@@ -145,6 +149,8 @@ const OMITTED_FIELDS: &[(&str, &str, Value)] = &[
     ("PortStatus", "Err", Value::Text(String::new())),
     ("Description Spec", "ManagerStatus", Value::Null(NilKind::Pointer)),
     ("Reachability", "Leader", Value::Bool(false)),
+    ("LocalNodeState", "Managers Nodes", Value::Integer(0)),
+    ("LocalNodeState", "Cluster", Value::Null(NilKind::Pointer)),
 ];
 
 impl StructValue {
@@ -198,7 +204,11 @@ impl Value {
             Json::Object(object) => {
                 let is_map =
                     object.is_empty() || MAP_FIELDS.contains(&name) || !object.keys().all(|key| is_exported_name(key));
-                let fields = object.iter().map(|(key, value)| (key.clone(), Self::from_field(key, value)));
+                let fields = object.iter().map(|(key, value)| {
+                    let data = value.as_str().filter(|_| name == "Spec" && key == "Data");
+                    let bytes = data.and_then(|text| STANDARD.decode(text).ok());
+                    (key.clone(), bytes.map_or_else(|| Self::from_field(key, value), Self::Bytes))
+                });
                 match is_map {
                     true => Self::Map(fields.collect()),
                     false => Self::Struct(Box::new(StructValue { fields: fields.collect(), ..StructValue::default() })),
@@ -215,6 +225,7 @@ impl Value {
             Self::Integer(value) => Json::from(*value),
             Self::Float(value) => Json::from(*value),
             Self::Text(text) => Json::String(text.clone()),
+            Self::Bytes(bytes) => Json::String(STANDARD.encode(bytes)),
             Self::List(items) => items.iter().map(Self::to_json).collect(),
             Self::Map(map) => Json::Object(map.iter().map(|(key, value)| (key.clone(), value.to_json())).collect()),
             Self::Struct(record) => {
@@ -231,6 +242,7 @@ impl Value {
             Self::Integer(value) => *value != 0,
             Self::Float(value) => *value != 0.0,
             Self::Text(text) => !text.is_empty(),
+            Self::Bytes(bytes) => !bytes.is_empty(),
             Self::List(items) => !items.is_empty(),
             Self::Map(map) => !map.is_empty(),
             Self::Struct(_) => true,
@@ -246,6 +258,7 @@ impl Value {
             Self::Integer(_) => "int",
             Self::Float(_) => "float64",
             Self::Text(_) => "string",
+            Self::Bytes(_) => "[]uint8",
             Self::List(items) if !items.iter().all(Self::is_text) => "[]interface {}",
             Self::List(_) | Self::Null(NilKind::List) => "[]string",
             Self::Map(map) if !map.values().all(Self::is_text) => "map[string]interface {}",
@@ -265,6 +278,7 @@ impl Value {
             Self::Integer(value) => value.to_string(),
             Self::Float(value) => float_to_string(*value),
             Self::Text(text) => text.clone(),
+            Self::Bytes(bytes) => format!("[{}]", join_with_spaces(bytes.iter().map(u8::to_string))),
             Self::List(items) => format!("[{}]", join_with_spaces(items.iter().map(Self::print_nested))),
             Self::Map(map) => {
                 format!(
@@ -282,6 +296,7 @@ impl Value {
     pub fn size(&self) -> usize {
         let inside = match self {
             Self::Text(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
             Self::List(items) => items.iter().map(Self::size).sum(),
             Self::Map(map) => map.iter().map(|(key, value)| key.len() + value.size()).sum(),
             Self::Struct(record) => record.fields.iter().map(|(_, value)| value.size()).sum(),
