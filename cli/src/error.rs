@@ -91,7 +91,9 @@ pub enum Error {
     #[error("{0}")]
     Precondition(String),
     /// The command requires a cluster.
-    #[error("this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first")]
+    #[error(
+        "this node is not a swarm manager, and not part of a cluster: use `orca swarm init` or `orca swarm join` first"
+    )]
     NotInCluster,
     /// The daemon's response is malformed or ended early.
     #[error("{0}")]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use api::control::{FieldDiff, PlanAction, ServicePlan, TaskPlan};
+use api::control::{FieldDiff, PlanAction, PlanKind, ServicePlan, TaskPlan};
 use compose::Plan;
 
 use super::human::display_name;
@@ -12,8 +12,15 @@ use super::table::printable;
 use super::{format, progress};
 use crate::error::Result;
 
-/// Prints a one-line summary of the pending changes for each service.
+/// Prints the new networks, secrets and configs, and a one-line summary of the pending changes for each service.
 pub fn print(plan: &Plan) -> Result<()> {
+    for step in plan.reply.steps.iter().filter(|step| step.action() == PlanAction::Created) {
+        let is_listed = matches!(step.kind(), PlanKind::Network | PlanKind::Secret | PlanKind::Config);
+        if is_listed && !matches!(options::style(), Style::Json) {
+            format::write(&format!("Creating {} {}\n", kind_name(step.kind()), step.name))?;
+        }
+    }
+
     for service in &plan.reply.services {
         match options::style() {
             Style::Json => progress::report("Service", &service.name, &changes(plan, service), false),
@@ -21,6 +28,17 @@ pub fn print(plan: &Plan) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the word for a kind of object.
+pub fn kind_name(kind: PlanKind) -> &'static str {
+    match kind {
+        PlanKind::Network => "network",
+        PlanKind::Secret => "secret",
+        PlanKind::Config => "config",
+        PlanKind::Route => "route",
+        PlanKind::Container => "container",
+    }
 }
 
 /// Returns the verb for an action, as used in both text and JSON.

@@ -61,7 +61,7 @@ fn workers_join_run_tasks_and_leave() {
 
     let first = cluster.host(1);
     assert_eq!(first.ok(&["inspect", "-f", "{{.State.Pid}}", "before"]), pid);
-    assert!(first.fails(&["swarm", "init"]).contains("already part of a cluster"));
+    assert!(first.fails(&["swarm", "init"]).contains("already part of a swarm"));
     let expected = ["host1 Ready Active Leader", "host2 Ready Active", "host3 Ready Active"];
     cluster.wait_for("three nodes are ready", || node_ls(first) == expected);
     assert!(first.ok(&["node", "ls"]).contains("ENGINE VERSION"));
@@ -369,5 +369,5 @@ fn drain_pause_and_rebalance_control_task_placement() {
     assert!(first.fails(&["service", "rebalance", "keeper"]).contains("it uses node-local volumes"));
 
     first.ok(&["stack", "rm", "shop"]);
-    assert!(first.fails(&["stack", "ps", "shop"]).contains("No such stack"));
+    assert!(first.fails(&["stack", "ps", "shop"]).contains("nothing found in stack: shop"));
 }

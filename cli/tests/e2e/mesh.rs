@@ -60,7 +60,7 @@ fn deploy(cluster: &Cluster, replicas: usize) {
         let text = format!("services:\n{}networks:\n  {FRONT_NETWORK}\n  back: {{}}\n", services[..count].concat());
         std::fs::write(file.path(), text).unwrap();
         host.ok(&["stack", "deploy", "--detach", "-c", file.path().to_str().unwrap(), "shop"]);
-        let nodes = || host.ok(&["stack", "ps", "shop", "--format", "{{.Node}}"]);
+        let nodes = || String::from_utf8(host.orca(&["stack", "ps", "shop", "--format", "{{.Node}}"]).stdout).unwrap();
         cluster.wait_for("every task is assigned to a node", || nodes().split_whitespace().count() == count * replicas);
     }
 }

@@ -78,7 +78,7 @@ fn backup_is_verified_and_restored_on_another_machine() {
 
     // Restoring over a live cluster is rejected.
     let restore = ["swarm", "restore", "--key-file", &key_file, "--advertise-addr", "10.77.0.1", &backup];
-    assert!(first.fails(&restore).contains("already part of a cluster"));
+    assert!(first.fails(&restore).contains("already part of a swarm"));
     let error = third.fails(&["swarm", "restore", "--key-file", &key_file, &backup, "--advertise-addr", "10.77.0.3"]);
     assert!(error.contains("are still running (10.77.0.1:2377)"), "{error}");
     assert!(third.ok(&["info"]).contains(" Swarm: inactive"));

@@ -160,7 +160,7 @@ fn last_good_release_serves_and_heals_after_failed_releases() {
     }
 
     assert_eq!(deploy_release(&node, "renamed", 8000), Some(0));
-    node.wait_for("the old service is removed", || !node.ok(&["service", "ls"]).contains("shop_web"));
+    node.wait_for("the old service is removed", || !node.orca(&["service", "inspect", "shop_web"]).status.success());
     wait_for_status(&node, URL, "200");
 }
 

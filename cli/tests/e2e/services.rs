@@ -50,7 +50,7 @@ fn services_work_on_standalone_node() {
 
     let row = host.ok(&["service", "ls", "--format", "{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}}"]);
     assert_eq!(row, "web replicated 2/2 busybox:latest\n");
-    assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), id.trim());
+    assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "label=tier=front"]).trim(), &id[..12]);
     assert_eq!(host.ok(&["service", "ls", "-q", "--filter", "mode=global"]), "");
 
     for (filter, count) in
@@ -111,7 +111,7 @@ fn services_work_on_standalone_node() {
     let mut first =
         host.orca_command(&["service", "update", "-q", "--update-monitor", "1m", "--env-add", "B=1", "web"]);
     let first = first.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "web"];
+    let state = ["service", "inspect", "-f", "{{with .UpdateStatus}}{{.State}}{{end}}", "web"];
     cluster.wait_for("the first update is in progress", || host.ok(&state) == "updating\n");
     host.ok(&[&bad[..], &["-d", "--no-resolve-image", "--image", "nope:3", "web"]].concat());
 

@@ -73,7 +73,7 @@ pub fn service_matches(filters: &Filters, Service { id, spec, .. }: &Service) ->
 pub fn node_matches(filters: &Filters, node: &Node) -> bool {
     let has_label = |filter_value: &str| model::filter::has_label(&node.spec.labels, filter_value);
     filters.any("id", |filter_value| node.id.to_string().starts_with(filter_value))
-        && filters.matches("name", &node.description.hostname)
+        && filters.any("name", |filter_value| node.description.hostname.starts_with(filter_value))
         && filters.any("role", |filter_value| node.spec.role.as_str() == filter_value)
         && filters.any("membership", |filter_value| filter_value == "accepted")
         && filters.values("node.label").all(has_label)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::images::MissingImage;
 use crate::output::human::{self, display_name};
-use crate::output::plan_summary::{action_name, changes};
+use crate::output::plan_summary::{action_name, changes, kind_name};
 use crate::output::table::printable;
 
 /// Returns the planned changes to networks, secrets, configs and routes.
@@ -25,7 +25,7 @@ pub fn text(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Stri
     }
 
     for step in object_changes(&plan.reply) {
-        let _ = writeln!(text, "{} {} {}", verb(step.action()), kind(step.kind()), printable(&step.name));
+        let _ = writeln!(text, "{} {} {}", verb(step.action()), kind_name(step.kind()), printable(&step.name));
     }
 
     for service in &plan.reply.services {
@@ -63,16 +63,6 @@ fn verb(action: PlanAction) -> &'static str {
     }
 }
 
-fn kind(kind: PlanKind) -> &'static str {
-    match kind {
-        PlanKind::Network => "network",
-        PlanKind::Secret => "secret",
-        PlanKind::Config => "config",
-        PlanKind::Route => "route",
-        PlanKind::Container => "container",
-    }
-}
-
 /// Renders the plan as JSON.
 pub fn json(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Value {
     let task = |task: &TaskPlan| {
@@ -95,8 +85,10 @@ pub fn json(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Valu
         })
     };
 
-    let object =
-        |step: &PlanStep| json!({ "kind": kind(step.kind()), "name": step.name, "action": action_name(step.action()) });
+    let object = |step: &PlanStep| {
+        let action = action_name(step.action());
+        json!({ "kind": kind_name(step.kind()), "name": step.name, "action": action })
+    };
     let image = |missing: &MissingImage| {
         json!({
             "node": missing.node, "image": missing.image, "bytes": missing.bytes.as_ref().ok(),

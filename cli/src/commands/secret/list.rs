@@ -74,6 +74,7 @@ fn row(kind: Kind, content: &SecretOrConfig, now: Timestamp) -> Json {
     if kind == Kind::Secret {
         // Leave `Driver` empty. In Docker it names a secrets plugin, but Orca always stores secrets on the managers.
         row["Driver"] = "".into();
+        row.sort_all_objects();
     }
     row
 }

@@ -49,18 +49,24 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
 /// Prints the services of `stack`, or all services if it is `None`.
 pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &ListFlags) -> Result<()> {
     let filters = Filters::parse(&flags.filter, &["id", "label", "mode", "name"])?;
-    filters.check_values("mode", &["replicated", "global", "replicated-job", "global-job"])?;
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.services_format)?;
     let now = crate::clock::now();
-    let mut shown = client.control.counted_services(stack).await?;
-    shown.retain(|(service, _)| !service.spec.belongs_to_node() && select::service_matches(&filters, service));
+    let mut shown = client.control.counted_services(stack.clone()).await?;
+    // As in Swarm, a removed service is gone before its tasks have stopped.
+    shown.retain(|(service, _)| !service.spec.belongs_to_node() && !service.removing);
+    shown.retain(|(service, _)| select::service_matches(&filters, service));
+    if let Some(stack) = stack.filter(|_| shown.is_empty()) {
+        eprintln!("Nothing found in stack: {stack}");
+        return Ok(());
+    }
+
     shown.sort_by(|(a, _), (b, _)| format::natural_key(&a.spec.name).cmp(&format::natural_key(&b.spec.name)));
 
     // Without a scheduled job, the output is the same as Docker's.
     let shows_runs =
         shown.iter().any(|(it, _)| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
     let to_row = |(service, counts): &(Service, TaskCounts)| {
-        let mut fields = row(service, *counts, flags.quiet);
+        let mut fields = row(service, *counts);
         if shows_runs {
             fields["LastRun"] = json!(schedule::last_run(service, now));
             fields["NextRun"] = json!(schedule::next_run(service, now));
@@ -74,10 +80,9 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     Listing { columns: &columns, ..LISTING }.print(&format.with_quiet(flags.quiet, "{{.ID}}"), &rows)
 }
 
-fn row(service: &Service, counts: TaskCounts, no_trunc: bool) -> Json {
-    let length = if no_trunc { usize::MAX } else { 12 };
+fn row(service: &Service, counts: TaskCounts) -> Json {
     json!({
-        "ID": service.id.to_string().chars().take(length).collect::<String>(),
+        "ID": service.id.to_string().chars().take(12).collect::<String>(),
         "Image": display_name(&service.spec.container.image),
         "Mode": service.spec.mode.as_str().replace("-job", " job"),
         "Name": service.spec.name,
@@ -106,11 +111,32 @@ fn replicas(service: &Service, counts: TaskCounts) -> String {
 /// Formats the PORTS column, such as `*:8080->80/tcp`. Only ingress ports are shown.
 fn ports(service: &Service) -> String {
     let given = if service.endpoint.ports.is_empty() { &service.spec.ports } else { &service.endpoint.ports };
-    let shown = given.iter().filter(|port| port.mode == PublishMode::Ingress);
-    shown.map(port).collect::<Vec<_>>().join(", ")
+    let mut shown = Vec::from_iter(given.iter().filter(|port| port.mode == PublishMode::Ingress));
+    shown.sort_by_cached_key(|port| (port.protocol.to_string(), port.published));
+
+    let mut ranges: Vec<(&PortSpec, &PortSpec)> = Vec::new();
+    for port in shown {
+        match ranges.last_mut() {
+            Some((first, last)) if continues_range(first, last, port) => *last = port,
+            _ => ranges.push((port, port)),
+        }
+    }
+    ranges.into_iter().map(|(first, last)| port_range(first, last)).collect::<Vec<_>>().join(", ")
 }
 
-fn port(port: &PortSpec) -> String {
-    let published = port.published.map_or_else(|| "0".to_owned(), |published| published.to_string());
-    format!("*:{published}->{}/{}", port.target, port.protocol)
+/// Returns whether `next` continues a range of published ports, whose targets are either all equal or consecutive.
+fn continues_range(first: &PortSpec, last: &PortSpec, next: &PortSpec) -> bool {
+    let offset = |port: &PortSpec| port.published.unwrap_or(0).checked_sub(first.published.unwrap_or(0));
+    let has_same_target = |port: &PortSpec| port.target == first.target;
+    let has_same_offset = |port: &PortSpec| port.target.checked_sub(first.target) == offset(port);
+
+    next.protocol == last.protocol
+        && next.published.unwrap_or(0).checked_sub(last.published.unwrap_or(0)) == Some(1)
+        && ([last, next].into_iter().all(has_same_target) || [last, next].into_iter().all(has_same_offset))
+}
+
+fn port_range(first: &PortSpec, last: &PortSpec) -> String {
+    let range = |from: u16, to: u16| if from == to { from.to_string() } else { format!("{from}-{to}") };
+    let published = range(first.published.unwrap_or(0), last.published.unwrap_or(0));
+    format!("*:{published}->{}/{}", range(first.target, last.target), first.protocol)
 }

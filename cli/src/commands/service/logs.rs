@@ -260,6 +260,8 @@ fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&st
 
     let source = match (args.no_resolve, task.node) {
         (true, Some(node)) => format!("{}.{}{id}@{node}", service.id, task.slot),
+        // Unlike `service ps`, Docker's logs give the tasks of a global service the slot 0.
+        _ if service.spec.is_swarm() && task.pinned_node.is_some() => format!("{}.0{id}@{host}", service.spec.name),
         _ => format!("{name}{id}@{host}"),
     };
     let digits = |slot: u32| slot.checked_ilog10().unwrap_or_default() as usize;

@@ -29,7 +29,6 @@ use crate::error::{Result, combine_errors};
 
 pub use list::{ListFlags, print_services};
 pub use progress::{Operation, wait_for_stack};
-pub use ps::{TaskFlags, print_tasks};
 pub use wait::{WaitFlags, change_failed};
 
 /// Subcommands of `orca service`.

@@ -30,8 +30,11 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
         }
     }
 
-    let row = |(name, count): (&String, &usize)| {
-        let row = json!({ "Name": name, "Namespace": "", "Orchestrator": "Swarm", "Services": count.to_string() });
+    let mut stacks = Vec::from_iter(stacks);
+    stacks.sort_by(|(a, _), (b, _)| format::natural_key(a).cmp(&format::natural_key(b)));
+
+    let row = |(name, count): &(String, usize)| {
+        let row = json!({ "Name": name, "Services": count.to_string() });
         Value::row(&row, Default::default())
     };
     LISTING.print(&args.format, &stacks.iter().map(row).collect::<Vec<_>>())

@@ -11,11 +11,10 @@ mod rollback;
 mod services;
 
 use clap::Subcommand;
-use model::Service;
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::DaemonTarget;
 use crate::commands::service::WaitFlags;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use list::{ListArgs, list};
 use ps::{PsArgs, list_tasks};
 use remove::{RemoveArgs, remove};
@@ -72,14 +71,5 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Ps(args) => list_tasks(host, args).await,
         Command::Rm(args) => remove(host, args).await,
         Command::Services(args) => list_services(host, args).await,
-    }
-}
-
-/// Returns the services of a stack. A stack without services is reported as not found.
-async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
-    let services = crate::client::services::list_all(client, Some(stack.to_owned())).await?;
-    match services.iter().any(|service| !service.spec.belongs_to_node()) {
-        true => Ok(services),
-        false => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
     }
 }

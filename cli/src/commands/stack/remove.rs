@@ -1,11 +1,13 @@
 //! `orca stack rm`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use client::secrets::{self, Kind};
 use compose::Progress;
 use compose::lifecycle::Lifecycle;
 
 use crate::client::{Client, DaemonTarget, services};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::{format, reporter};
 
 /// Arguments of `orca stack rm`.
@@ -20,13 +22,18 @@ pub struct RemoveArgs {
 }
 
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
+    if let Some(blank) = args.stacks.iter().find(|name| name.trim().is_empty()) {
+        return Err(Error::Usage(format!("invalid stack name: {blank:?}")));
+    }
+
     let mut client = Client::connect(host).await?;
     for stack in args.stacks {
         let services = services::list_all(&mut client, Some(stack.clone())).await?;
+        let objects = labelled_objects(&mut client, &stack).await?;
         // Outside a swarm, the same manager has the Compose projects, which are not stacks.
         let exists = match services.first() {
             Some(service) => !service.spec.belongs_to_node(),
-            None => has_labelled_objects(&mut client, &stack).await?,
+            None => !objects.is_empty(),
         };
         if !exists {
             eprintln!("Nothing found in stack: {stack}");
@@ -40,6 +47,10 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         for service in &services {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
         }
+        for object in objects {
+            format::write(&format!("Removing {object}\n"))?;
+        }
+
         if args.detach != Some(true) {
             let lifecycle = Lifecycle::new(&session, &stack);
             let mut progress = Progress::new(&session);
@@ -49,12 +60,17 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a network, secret or config has the stack's label. They remain when services are removed one by one.
-async fn has_labelled_objects(client: &mut Client, stack: &str) -> Result<bool> {
-    let networks = services::networks(client).await?;
-    let secrets = secrets::list_all(client, Kind::Secret).await?;
-    let configs = secrets::list_all(client, Kind::Config).await?;
-    let others = secrets.into_iter().chain(configs).map(|it| it.labels);
-    let mut labels = networks.into_iter().map(|it| it.spec.labels).chain(others);
-    Ok(labels.any(|labels| labels.get(model::STACK_LABEL).is_some_and(|name| name == stack)))
+/// Returns the kind and name of the secrets, configs and networks with the stack's label. They remain when services are
+/// removed one by one.
+async fn labelled_objects(client: &mut Client, stack: &str) -> Result<Vec<String>> {
+    let is_member = |labels: &BTreeMap<String, String>| labels.get(model::STACK_LABEL).is_some_and(|it| it == stack);
+    let mut objects = Vec::new();
+    for kind in [Kind::Secret, Kind::Config] {
+        let members = secrets::list_all(client, kind).await?.into_iter().filter(|it| is_member(&it.labels));
+        objects.extend(BTreeSet::from_iter(members.map(|it| format!("{} {}", kind.as_str(), it.name))));
+    }
+
+    let members = services::networks(client).await?.into_iter().filter(|it| is_member(&it.spec.labels));
+    objects.extend(BTreeSet::from_iter(members.map(|it| format!("network {}", it.spec.name))));
+    Ok(objects)
 }

@@ -1,6 +1,5 @@
 //! `orca stack services`.
 
-use super::services;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::service::{self, ListFlags};
 use crate::error::Result;
@@ -16,6 +15,5 @@ pub struct ServicesArgs {
 
 pub async fn list_services(host: &DaemonTarget, args: ServicesArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    services(&mut client, &args.stack).await?;
     service::print_services(&mut client, Some(args.stack), &args.flags).await
 }

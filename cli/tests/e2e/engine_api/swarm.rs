@@ -129,7 +129,8 @@ fn stack_of_the_cli_can_be_inspected_updated_and_removed() {
 
     assert_eq!(api.call("DELETE /services/shop_web").status, 200);
     assert_eq!(api.call("GET /services").json(200), json!([]));
-    node.wait_for("the service is gone", || node.ok(&["service", "ls", "-q"]).is_empty());
+    assert_eq!(node.ok(&["service", "ls", "-q"]), "");
+    node.wait_for("the service is gone", || !node.orca(&["service", "inspect", "shop_web"]).status.success());
     api.call("GET /networks/shop_default").json(200);
     node.ok(&["stack", "rm", "shop"]);
     node.wait_for("the network is gone", || api.call("GET /networks/shop_default").status == 404);

@@ -82,7 +82,7 @@ impl ClusterNode {
         match self.membership() {
             None => Ok(()),
             Some(_) => Err(Status::failed_precondition(
-                "this node is already part of a cluster: use `orca swarm leave` to leave it first",
+                "this node is already part of a swarm: use `orca swarm leave` to leave it first",
             )),
         }
     }

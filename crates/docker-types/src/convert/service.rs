@@ -14,7 +14,7 @@ use crate::types::{
 /// Describes a service, with its previous spec and update status if it has been updated. `networks` lists the
 /// cluster's networks.
 pub fn service(service: &model::Service, networks: &[Network]) -> Service {
-    let job_status = JobStatus { job_iteration: ObjectVersion { index: service.spec_version } };
+    let job_status = JobStatus { job_iteration: job_iteration(service.spec_version) };
     Service {
         id: service.id.to_string(),
         meta: meta(&service.meta),
@@ -31,6 +31,11 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         canary: super::canary::canary(service),
         service_status: None,
     }
+}
+
+/// Returns the iteration of a job's revision. Swarm counts from 0.
+pub(super) fn job_iteration(spec_version: u64) -> ObjectVersion {
+    ObjectVersion { index: spec_version.saturating_sub(1) }
 }
 
 /// Converts a spec. Settings that Docker's services do not have are left out.

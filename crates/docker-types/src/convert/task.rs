@@ -6,11 +6,11 @@ use model::{Network, PublishMode, Service, ServiceSpec, TaskState, Timestamp};
 
 use super::fields::meta;
 use super::projection::TaskProjection;
-use super::service::{cidr, port};
+use super::service::{cidr, job_iteration, port};
 use super::task_spec::{placement, task_spec};
 use crate::types::{
     AttachedIpam, AttachedNetwork, AttachedNetworkSpec, AttachedSubnet, ConfigReference, ContainerStatus, Driver,
-    NetworkAttachment, ObjectVersion, PortStatus, Task, TaskStatus,
+    NetworkAttachment, PortStatus, Task, TaskStatus,
 };
 
 /// Converts a task to Docker's task object. The resulting spec has no placement rules, because only the service stores
@@ -60,7 +60,7 @@ pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network],
     shown.status.state = state.to_string();
     shown.status.err = error;
     shown.desired_state = desired.to_string();
-    shown.job_iteration = spec.mode.is_job().then_some(ObjectVersion { index: source.spec_version });
+    shown.job_iteration = spec.mode.is_job().then_some(job_iteration(source.spec_version));
     shown
 }
 

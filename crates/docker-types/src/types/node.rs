@@ -70,8 +70,8 @@ pub struct NodeStatus {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ManagerStatus {
-    pub reachability: String,
-    pub addr: String,
     #[serde(skip_serializing_if = "is_default")]
     pub leader: bool,
+    pub reachability: String,
+    pub addr: String,
 }

@@ -209,7 +209,9 @@ pub enum ApplyError {
     #[error("invalid desired state {state} for task {task}")]
     InvalidDesiredState { task: model::TaskId, state: model::TaskState },
     /// The command needs a swarm, but this node is standalone.
-    #[error("this node is not part of a cluster: run `orca swarm init` or `orca swarm join` first")]
+    #[error(
+        "this node is not a swarm manager, and not part of a cluster: run `orca swarm init` or `orca swarm join` first"
+    )]
     NotInSwarm,
     /// Another machine with a different key has this node's ID.
     #[error(
