@@ -1,11 +1,21 @@
 //! Formats durations, sizes and container states as Docker's tables do.
 
+use std::collections::BTreeMap;
+
 use docker_types::convert::human::command_line;
 pub use docker_types::convert::human::{ago, binary_size, display_name, duration, size, status, total_size};
 
 /// Wraps an IPv6 address in brackets so that a port can follow it. Returns an IPv4 address unchanged.
 pub fn bracketed(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
+}
+
+/// Formats the labels section of `inspect --pretty`, with `bullet` before each label. It is empty without labels.
+pub fn label_section(title: &str, bullet: &str, labels: &BTreeMap<String, String>) -> String {
+    let line = |(key, value): (&String, &String)| {
+        [bullet, key.as_str(), if value.is_empty() { "" } else { "=" }, value.as_str(), "\n"].concat()
+    };
+    if labels.is_empty() { String::new() } else { format!("{title}:\n{}", labels.iter().map(line).collect::<String>()) }
 }
 
 /// Formats the COMMAND column: quoted, and truncated to 20 characters unless `no_trunc` is set.

@@ -7,7 +7,8 @@ use model::{JobRun, Service, Timestamp};
 
 use super::table::Table;
 
-fn duration(duration: Duration) -> String {
+/// Formats a duration as Go does, such as `1m30s`.
+pub fn duration(duration: Duration) -> String {
     model::duration::format(i64::try_from(duration.as_millis() * 1_000_000).unwrap_or(i64::MAX))
 }
 

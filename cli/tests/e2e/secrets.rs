@@ -61,7 +61,7 @@ fn secret_and_config_commands_match_docker() {
     assert!(shown.contains("\"Name\": \"key\""), "{shown}");
     assert!(!shown.contains(SECRET_MARKER), "{shown}");
     assert!(!shown.contains("Data"), "{shown}");
-    assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n"));
+    assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n\n"));
     // Errors name the offending object or argument.
     assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key already exists"));
     assert!(host.fails(&["secret", "create", "none", "/dev/null"]).contains("larger than 0 bytes"));

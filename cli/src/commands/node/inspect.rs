@@ -33,9 +33,9 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     let nodes = ClusterNodes::fetch(&mut client).await?;
     let (found, failed) = find_each(&args.nodes, |name| nodes.find(name));
 
-    if args.pretty {
+    if args.pretty || args.format.as_deref() == Some("pretty") {
         let texts: Vec<String> = found.iter().map(|node| pretty(&nodes, node)).collect();
-        format::write(&texts.join("\n"))?;
+        format::write(&texts.concat())?;
     } else {
         let objects: Vec<Json> = found.iter().map(|node| object(&nodes, node)).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
@@ -51,24 +51,20 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
 }
 
 fn object(nodes: &ClusterNodes, node: &Node) -> Json {
-    json!(convert::node(node, &nodes.nodes, &nodes.leader, &nodes.unreachable))
+    let mut shown = convert::node(node, &nodes.nodes, &nodes.leader, &nodes.unreachable);
+    shown.description.tls_info = convert::node_tls_info(&nodes.root, node);
+    json!(shown)
 }
 
 fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     let description = &node.description;
-    let mut text = String::new();
+    let mut text = format!("ID:\t\t\t{}\n{}", node.id, human::label_section("Labels", " - ", &node.spec.labels));
     let mut line = |label: &str, value: &str| {
         let _ = writeln!(text, "{label}{value}");
     };
-    line("ID:\t\t\t", &node.id.to_string());
-
-    if !node.spec.labels.is_empty() {
-        line("Labels:", "");
-        node.spec.labels.iter().for_each(|(key, value)| line(" - ", &format!("{key}={value}")));
-    }
 
     line("Hostname:              \t", &description.hostname);
-    line("Joined at:             \t", &clock::docker_time(node.meta.created_at));
+    line("Joined at:             \t", &clock::docker_time(node.meta.created_at).to_lowercase());
     line("Status:", "");
     line(" State:\t\t\t", &capitalize(convert::node_state(node)));
     line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
@@ -94,9 +90,10 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line(" Memory:\t\t", &human::binary_size(description.memory));
     line("Engine Version:\t\t", &description.engine_version);
 
-    if !description.labels.is_empty() {
-        line("Engine Labels:", "");
-        description.labels.iter().for_each(|(key, value)| line(" - ", &format!("{key}={value}")));
-    }
-    text
+    let engine_labels = human::label_section("Engine Labels", " - ", &description.labels);
+    let tls = convert::node_tls_info(&nodes.root, node);
+    format!(
+        "{text}{engine_labels}TLS Info:\n TrustRoot:\n{}\n Issuer Subject:\t{}\n Issuer Public Key:\t{}\n",
+        tls.trust_root, tls.cert_issuer_subject, tls.cert_issuer_public_key
+    )
 }

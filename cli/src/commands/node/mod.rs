@@ -57,6 +57,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
 /// The nodes of the cluster and their status, as reported by the leader.
 struct ClusterNodes {
     nodes: Vec<Node>,
+    root: model::RootCa,
     leader: String,
     unreachable: Vec<String>,
     /// The ID of the node that the CLI is connected to.
@@ -96,11 +97,10 @@ impl ClusterNodes {
 
     fn new(reply: GetClusterResponse, self_id: String) -> Result<Self> {
         let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, .. } = reply;
-        if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
-            return Err(Error::NotInCluster);
-        }
+        let cluster = cluster.map(model::Cluster::try_from).transpose()?;
+        let root = cluster.and_then(|cluster| cluster.identity).ok_or(Error::NotInCluster)?;
         let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
-        Ok(Self { nodes: nodes?, leader, unreachable, self_id, reschedule_notice })
+        Ok(Self { nodes: nodes?, root, leader, unreachable, self_id, reschedule_notice })
     }
 
     /// Finds a node by ID, ID prefix, hostname or `self`.

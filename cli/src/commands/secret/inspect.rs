@@ -4,9 +4,9 @@ use client::secrets::{self, Kind, SecretOrConfig, list_named};
 use serde_json::Value as Json;
 
 use crate::client::{Client, DaemonTarget};
+use crate::clock;
 use crate::error::{Result, combine_errors, find_each};
-use crate::output::format;
-use crate::output::table::printable;
+use crate::output::{format, human};
 
 /// Arguments of `orca secret inspect` and `orca config inspect`.
 #[derive(Debug, clap::Args)]
@@ -29,9 +29,9 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
     let all = list_named(&mut client, kind, &args.names).await?;
     let (found, failed) = find_each(&args.names, |name| Ok(secrets::find(kind, &all, name)?));
 
-    if args.pretty {
-        let texts: Vec<String> = found.iter().map(|content| pretty(kind, content)).collect();
-        format::write(&texts.join("\n"))?;
+    if args.pretty || args.format.as_deref() == Some("pretty") {
+        let texts: Vec<String> = found.into_iter().map(pretty).collect();
+        format::write(&texts.concat())?;
     } else {
         let objects: Vec<Json> = found.iter().map(|content| content.inspect.clone()).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
@@ -45,26 +45,21 @@ pub async fn find(client: &mut Client, kind: Kind, name: &str) -> Result<Json> {
     Ok(secrets::find(kind, &all, name)?.inspect.clone())
 }
 
-fn pretty(kind: Kind, content: &SecretOrConfig) -> String {
+/// Formats a secret or config. Docker aligns the two differently.
+fn pretty(content: &SecretOrConfig) -> String {
     let SecretOrConfig { id, meta, name, labels, template, data, .. } = content;
-    let mut text = format!("ID:\t\t\t{id}\nName:\t\t\t{name}\n");
-    text += if labels.is_empty() { "Labels:\n" } else { "Labels:\n - " };
-    text += &labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join("\n - ");
-    text += if labels.is_empty() { "" } else { "\n" };
-    if kind == Kind::Secret {
-        text += "Driver:\t\t\t\n";
-    }
-    if *template {
-        text += "Templating:\t\tgolang\n";
-    }
+    let labels = human::label_section("Labels", " - ", labels);
+    let templating = if *template { "Templating:\t\tgolang\n" } else { "" };
+    let [created, updated] = [meta.created_at, meta.updated_at].map(|at| clock::docker_time(at).to_lowercase());
 
-    text +=
-        &format!("Created at:\t\t{}\nUpdated at:\t\t{}\n", meta.created_at.to_rfc3339(), meta.updated_at.to_rfc3339());
-    if let Some(data) = data {
-        // Sanitize control characters, which could move the terminal's cursor.
-        let shown = String::from_utf8_lossy(data);
-        let shown: Vec<String> = shown.lines().map(printable).collect();
-        text += &format!("Data:\n{}\n", shown.join("\n"));
+    match data.as_deref().map(String::from_utf8_lossy) {
+        None => format!(
+            "ID:              {id}\nName:              {name}\n{labels}Driver:\n{templating}\
+             Created at:        {created}\nUpdated at:        {updated}\n"
+        ),
+        Some(data) => format!(
+            "ID:\t\t\t{id}\nName:\t\t\t{name}\n{labels}{templating}\
+             Created at:            \t{created}\nUpdated at:            \t{updated}\nData:\n{data}\n"
+        ),
     }
-    text
 }

@@ -32,9 +32,9 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     let services = list_named(&mut client, &args.services).await?;
     let (found, failed) = find_each(&args.services, |name| services::find(&services, name));
 
-    if args.pretty {
+    if args.pretty || args.format.as_deref() == Some("pretty") {
         let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();
-        format::write(&texts.join("\n"))?;
+        format::write(&texts.concat())?;
     } else {
         let networks = services::networks(&mut client).await?;
         let objects: Vec<Json> = found.iter().map(|service| json!(convert::service(service, &networks))).collect();

@@ -1,26 +1,25 @@
 //! `orca service inspect --pretty`.
 
 use std::fmt::Write;
+use std::time::Duration;
 
+use docker_types::convert;
+use docker_types::types::{HealthConfig, TaskSpec};
 use model::{EndpointMode, PublishMode, Service, ServiceMode, UpdateConfig};
 
 use crate::clock;
 use crate::output::human;
+use crate::output::schedule::duration;
 
 /// Formats a service in Docker's human-readable layout.
 pub fn pretty(service: &Service) -> String {
     let spec = &service.spec;
-    let mut text = String::new();
+    let task = convert::service_spec(spec, &[]).task_template;
+    let labels = human::label_section("Labels", " ", &spec.labels);
+    let mut text = format!("\nID:\t\t{}\nName:\t\t{}\n{labels}", service.id, spec.name);
     let mut line = |words: &str, value: &str| {
         let _ = writeln!(text, "{words}{value}");
     };
-    line("\nID:\t\t", &service.id.to_string());
-    line("Name:\t\t", &spec.name);
-
-    if !spec.labels.is_empty() {
-        line("Labels:", "");
-        spec.labels.iter().for_each(|(key, value)| line(" ", &format!("{key}={value}")));
-    }
 
     let (mode_name, counts) = match spec.mode {
         ServiceMode::Replicated { replicas } => ("Replicated", vec![format!(" Replicas:\t{replicas}")]),
@@ -62,17 +61,17 @@ pub fn pretty(service: &Service) -> String {
 
     if !placement.preferences.is_empty() {
         let spread: Vec<String> = placement.preferences.iter().map(|over| format!("spread={over}")).collect();
-        line(" Preferences:\t", &spread.join(", "));
+        line(" Preferences:   ", &format!("[{}]", spread.join(" ")));
     }
 
     if placement.max_replicas > 0 {
-        line(" Max Replicas Per Node:\t", &placement.max_replicas.to_string());
+        line(" Max Replicas Per Node:   ", &placement.max_replicas.to_string());
     }
 
-    for (title, config) in [("UpdateConfig:", spec.update_config()), ("RollbackConfig:", spec.rollback)] {
+    for (title, config) in [("Update", spec.update_config()), ("Rollback", spec.rollback)] {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
-            line(title, "");
-            update_config(config).iter().for_each(|words| line(" ", words));
+            line(title, "Config:");
+            update_config(title, config).iter().for_each(|words| line(" ", words));
             if let Some(settings) = config.canary.and(explain::canary::settings(spec)) {
                 line(" Canary:\t", &settings);
             }
@@ -81,9 +80,10 @@ pub fn pretty(service: &Service) -> String {
 
     line("ContainerSpec:", "");
     container(service).iter().for_each(|words| line(" ", words));
+    container_sections(&task).iter().for_each(|words| line(words, ""));
     line("Resources:", "");
     resources(service).iter().for_each(|words| line(" ", words));
-    let networks: Vec<&str> = spec.network.attachments().iter().map(|a| a.network.as_str()).collect();
+    let networks: Vec<&str> = task.networks.iter().map(|attachment| attachment.target.as_str()).collect();
     if !networks.is_empty() {
         line("Networks: ", &networks.join(" "));
     }
@@ -101,11 +101,12 @@ pub fn pretty(service: &Service) -> String {
         line("  PublishMode = ", if port.mode == PublishMode::Host { "host" } else { "ingress" });
     }
 
+    healthcheck(&task.container_spec.healthcheck).iter().for_each(|words| line(words, ""));
     if !spec.routes.is_empty() {
         line("Routes:", "");
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
     }
-    text.trim_start_matches('\n').to_owned()
+    text + "\n"
 }
 
 fn route(route: &model::RouteSpec) -> Vec<String> {
@@ -133,17 +134,18 @@ fn route(route: &model::RouteSpec) -> Vec<String> {
     [route.name()].into_iter().chain(given).collect()
 }
 
-fn update_config(config: UpdateConfig) -> Vec<String> {
+fn update_config(title: &str, config: UpdateConfig) -> Vec<String> {
     let mut lines = vec![format!("Parallelism:\t{}", config.parallelism)];
     if !config.delay.is_zero() {
-        lines.push(format!("Delay:\t\t{:?}", config.delay));
+        lines.push(format!("Delay:\t\t{}", duration(config.delay)));
     }
 
     lines.push(format!("On failure:\t{}", config.failure_action));
-    lines.push(format!("Monitoring Period: {:?}", config.monitor));
+    lines.push(format!("Monitoring Period: {}", duration(config.monitor)));
     lines.push(format!("Max failure ratio: {}", f64::from(config.max_failure_ratio) / 1e6));
     let order = if config.canary.is_some() { model::UpdateOrder::StartFirst } else { config.order };
-    lines.push(format!("Update order:      {order}"));
+    let label = format!("{title} order:");
+    lines.push(format!("{label:<19}{order}"));
     if config.progress_deadline != UpdateConfig::default().progress_deadline {
         lines.push(format!("Progress deadline: {:?}", config.progress_deadline));
     }
@@ -163,19 +165,61 @@ fn container(service: &Service) -> Vec<String> {
     words("Args", container.command.as_deref().unwrap_or_default());
     words("Env", &container.env.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>());
     words("Dir", container.working_dir.as_slice());
-    words("User", container.user.as_slice());
     lines.push(format!("Init:\t\t{}", container.init));
-    for mount in &container.mounts {
-        lines.push(format!("Mount:\t\tTarget: {}, ReadOnly: {}", mount.target, mount.read_only));
+    lines.extend(container.user.iter().map(|user| format!("User: {user}")));
+    lines
+}
+
+/// Returns the sections between the container and its resources, without the empty ones.
+fn container_sections(task: &TaskSpec) -> Vec<String> {
+    let container = &task.container_spec;
+    let mut lines = Vec::new();
+    let mut section = |title: &str, entries: Vec<String>| {
+        if !entries.is_empty() {
+            lines.push(format!("{title}:\n {}", entries.join("\n ")));
+        }
+    };
+
+    let capabilities = [("Add", &container.capability_add), ("Drop", &container.capability_drop)];
+    let capabilities = capabilities.into_iter().filter(|(_, names)| !names.is_empty());
+    section("Capabilities", capabilities.map(|(change, names)| format!("{change}: {}", names.join(", "))).collect());
+    section("SysCtls", container.sysctls.iter().map(|(key, value)| format!("{key}: {value}")).collect());
+    section("Ulimits", container.ulimits.iter().map(|it| format!("{}: {}:{}", it.name, it.soft, it.hard)).collect());
+
+    let file = |target: &str, source: &str| format!("Target:\t{target}\n  Source:\t{source}");
+    let mounts = container
+        .mounts
+        .iter()
+        .map(|it| format!("{}\n  ReadOnly:\t{}\n  Type:\t\t{}", file(&it.target, &it.source), it.read_only, it.kind));
+    section("Mounts", mounts.collect());
+    section("Configs", container.configs.iter().map(|it| file(&it.file.name, &it.config_name)).collect());
+    section("Secrets", container.secrets.iter().map(|it| file(&it.file.name, &it.secret_name)).collect());
+
+    if let Some(driver) = &task.log_driver {
+        lines.push("Log Driver:".to_owned());
+        lines.extend((!driver.name.is_empty()).then(|| format!(" Name:\t\t{}", driver.name)));
+        lines.extend((!driver.options.is_empty()).then(|| " LogOpts:".to_owned()));
+        lines.extend(driver.options.iter().map(|(key, value)| format!("  {key}:       {value}")));
+        lines.push(String::new());
+    }
+    lines
+}
+
+fn healthcheck(check: &HealthConfig) -> Vec<String> {
+    if *check == HealthConfig::default() {
+        return Vec::new();
     }
 
-    for secret in &container.secrets {
-        lines.push(format!("Secret:\t\t{} -> {}", secret.secret, secret.file.path));
-    }
-
-    for config in &container.configs {
-        lines.push(format!("Config:\t\t{} -> {}", config.config, config.file.path));
-    }
+    let time = |nanos: Option<u64>| duration(Duration::from_nanos(nanos.unwrap_or(0)));
+    let mut lines = vec![
+        " Healthcheck:".to_owned(),
+        format!("  Interval = {}", time(check.interval)),
+        format!("  Retries = {}", check.retries.unwrap_or(0)),
+        format!("  StartPeriod =\t{}", time(check.start_period)),
+        format!("  Timeout =\t{}", time(check.timeout)),
+    ];
+    lines.extend((!check.test.is_empty()).then(|| "  Tests:".to_owned()));
+    lines.extend(check.test.iter().map(|word| format!("\t Test = {word}")));
     lines
 }
 
@@ -196,10 +240,11 @@ fn resources(service: &Service) -> Vec<String> {
     }
 
     let limits = &resources.limits;
-    if limits.nano_cpus.is_some() || limits.memory.is_some() {
+    if limits.nano_cpus.is_some() || limits.memory.is_some() || limits.pids.is_some() {
         lines.push("Limits:".to_owned());
         lines.extend(limits.nano_cpus.map(|nano| format!(" CPU:\t\t{}", cpus(nano))));
         lines.extend(limits.memory.map(|bytes| format!(" Memory:\t{}", human::binary_size(bytes))));
+        lines.extend(limits.pids.map(|count| format!(" PIDs:\t\t{count}")));
     }
     lines
 }
