@@ -14,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use model::access::Role;
 use parking_lot::Mutex;
+use request_target::LenientStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
@@ -31,6 +32,8 @@ const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size in bytes of the read and write buffers of a viewer or deployer, which can have hundreds of connections.
 const LIMITED_BUFFER: usize = 64 << 10;
+/// How many bytes of an admin's query may bypass hyper's limit. Docker allows a header of this size.
+const LONG_QUERY_MAX: usize = 1 << 20;
 
 /// A client's connection.
 pub struct Link {
@@ -48,13 +51,16 @@ pub struct Link {
 pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     let Link { stream, mut closed, drained, allows_half_close } = link;
     let mut builder = http1::Builder::new();
-    if caller.principal().role != Role::Admin {
+    let is_admin = caller.principal().role == Role::Admin;
+    let (stream, requests) = LenientStream::new(stream, if is_admin { LONG_QUERY_MAX } else { 0 });
+    if !is_admin {
         builder.max_buf_size(LIMITED_BUFFER);
     }
 
     let (hijack, hijacked) = oneshot::channel();
     let hijack = Arc::new(Mutex::new(Some(hijack)));
-    let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
+    let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
+        requests.begin(&mut request);
         let routes = routes.clone();
         let caller = caller.clone();
         let hijack = hijack.clone();
@@ -81,12 +87,12 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     let (head, session) = tokio::select! {
         biased;
         Ok(takeover) = hijacked => takeover,
-        _ = &mut connection => return linger(connection.into_parts().io.into_inner()).await,
+        _ = &mut connection => return linger(Box::new(connection.into_parts().io.into_inner().into_raw())).await,
         () = &mut closed => return,
     };
 
     let http1::Parts { io, read_buf, .. } = connection.into_parts();
-    let mut stream = io.into_inner();
+    let mut stream: RawStream = Box::new(io.into_inner().into_raw());
     if !read_buf.is_empty() {
         let (reader, writer) = tokio::io::split(stream);
         stream = Box::new(tokio::io::join(Cursor::new(read_buf).chain(reader), writer));

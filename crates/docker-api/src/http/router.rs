@@ -79,7 +79,7 @@ impl Routes {
         caller.authorize(route, name)?;
 
         let mut query = Query::default();
-        query.prepend(request.uri().query().unwrap_or_default().as_bytes())?;
+        query.prepend(request_target::query(&request).as_bytes())?;
         if has_form(route, &request, &query) {
             let max_bytes = if caller.principal().role == Role::Admin { body::BODY_MAX } else { LIMITED_FORM_MAX };
             let form = body::read(std::mem::take(request.body_mut()), max_bytes).await?;
