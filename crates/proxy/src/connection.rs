@@ -14,8 +14,10 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use http::HeaderValue;
 use hyper::server::conn::{http1, http2};
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use request_target::LenientStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::server::StartHandshake;
@@ -23,7 +25,7 @@ use tokio_rustls::server::StartHandshake;
 use crate::counts::GaugeGuard;
 use crate::handler::Handler;
 use crate::memory::Reservation;
-use crate::options::{BUFFER_MAX, HEADER_MAX, Scheme};
+use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX, Scheme};
 use crate::proxy_protocol;
 use crate::relay::Relay;
 use crate::source::Source;
@@ -35,8 +37,10 @@ use crate::transport::{self, LocalExecutor};
 const STREAMS_MAX: u32 = 128;
 /// By how many a connection's cancelled requests may outnumber its other requests (CVE-2023-44487).
 const CANCELLATIONS_MAX: u32 = 512;
-/// How long input is discarded before a connection is closed.
-const LINGER_TIME: Duration = Duration::from_secs(2);
+/// How long input is discarded before a connection is closed. Many clients finish an upload before they read.
+const LINGER_TIME: Duration = Duration::from_secs(30);
+/// The pause in that input after which the connection is closed earlier.
+const LINGER_PAUSE: Duration = Duration::from_secs(2);
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
@@ -85,6 +89,7 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
         port_field: server.port().into(),
         scheme: accepted.scheme,
         server_name: None,
+        is_relayed,
         accepted: Instant::now(),
         activity: Activity::default(),
         _open: accepted.open,
@@ -98,15 +103,11 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
         return Ok(session(Box::new(stream), client, &start == b"PRI "));
     }
 
-    Box::pin(negotiate_tls(stream, client, is_relayed)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
+    Box::pin(negotiate_tls(stream, client)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
 }
 
-/// Performs the TLS handshake, or finds a node that can. A connection that `is_relayed` is not relayed again.
-async fn negotiate_tls(
-    mut stream: TcpStream,
-    mut client: Client,
-    is_relayed: bool,
-) -> io::Result<LocalBoxFuture<'static, ()>> {
+/// Performs the TLS handshake, or finds a node that can. A relayed connection is not relayed again.
+async fn negotiate_tls(mut stream: TcpStream, mut client: Client) -> io::Result<LocalBoxFuture<'static, ()>> {
     let (hello, received) = tls::read_hello(&mut stream).await?;
     let (allows_relay, has_key) = {
         let table = client.local.shared.table.read();
@@ -114,10 +115,10 @@ async fn negotiate_tls(
         tls::host(&table, &hello).map_or((false, false), |host| (host.allows_relay, tls::key(host, &hello).is_some()))
     };
 
-    if is_relayed && !allows_relay {
+    if client.is_relayed && !allows_relay {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    if !is_relayed && allows_relay && !has_key {
+    if !client.is_relayed && allows_relay && !has_key {
         let opening = [proxy_protocol::header(stream.peer_addr()?, stream.local_addr()?), received].concat();
         let relay = Relay::open(&client, &opening).await;
         if let Some(relay) = relay {
@@ -143,11 +144,19 @@ fn session(stream: Box<dyn Stream>, client: Client, is_http2: bool) -> LocalBoxF
 }
 
 async fn serve_http1(stream: Box<dyn Stream>, client: Rc<Client>) {
+    let (stream, requests) = LenientStream::new(stream, 0);
+    let handler = Handler(Rc::clone(&client));
+    let service = service_fn(move |mut request| {
+        requests.begin(&mut request);
+        handler.call(request)
+    });
+
     let mut connection = http1::Builder::new()
         .header_read_timeout(None)
         .max_header_size(HEADER_MAX as usize)
+        .max_headers(FIELDS_MAX)
         .max_buf_size(BUFFER_MAX as usize)
-        .serve_connection(TokioIo::new(stream), Handler(Rc::clone(&client)))
+        .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
 
     // Closing an idle connection would race with the client's next request. During the grace period, that request
@@ -156,7 +165,7 @@ async fn serve_http1(stream: Box<dyn Stream>, client: Rc<Client>) {
     if supervise(&mut connection, |connection| connection.graceful_shutdown(), &client, grace).await
         && let Some(stream) = connection.into_parts().map(|parts| parts.io.into_inner())
     {
-        linger(stream, client).await;
+        linger(Box::new(stream.into_raw()), client).await;
     }
 }
 
@@ -278,8 +287,10 @@ impl Watchdog<'_> {
 /// response (RFC 9112, section 9.6). `_client` keeps the connection counted in the meantime.
 async fn linger(mut stream: Box<dyn Stream>, _client: Rc<Client>) {
     let discard = async {
-        stream.shutdown().await?;
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        timeout(LINGER_PAUSE, stream.shutdown()).await??;
+        let mut buffer = vec![0; 8 << 10];
+        while timeout(LINGER_PAUSE, stream.read(&mut buffer)).await?? > 0 {}
+        io::Result::Ok(())
     };
     let _ = timeout(LINGER_TIME, discard).await;
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Response, Version, header};
+use http::{HeaderValue, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use model::{BackendProtocol, TaskId};
 use tokio::time::Instant;
@@ -23,7 +23,6 @@ use crate::table::Route;
 use crate::{headers, upload};
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most tasks that one request tries to connect to.
 const ATTEMPTS_MAX: usize = 5;
 /// A request that cannot be replayed avoids older connections, because the task may be about to close them. The
@@ -202,7 +201,10 @@ impl Forwarder<'_> {
         &self,
         mut sent: Pin<&mut impl Future<Output = SendResult>>,
     ) -> Result<SendResult, Failure> {
-        let limit = self.route.spec.response_timeout.unwrap_or(DEFAULT_RESPONSE_TIMEOUT);
+        // A gRPC server sends its header with the first message, and the client sets its own deadline.
+        let default =
+            if self.request.is_grpc { Duration::MAX } else { self.client.local.shared.limits.response_timeout };
+        let limit = self.route.spec.response_timeout.unwrap_or(default);
         let limit = if limit.is_zero() { Duration::MAX } else { limit };
         let started = Instant::now();
 
@@ -226,7 +228,7 @@ impl Forwarder<'_> {
     fn rewrite(&self, mut response: Response<Incoming>, backend: &Backend) -> Response<Incoming> {
         *response.version_mut() = Version::HTTP_11;
         // hyper writes the length that it decoded. A response to HEAD has no body and keeps the task's field.
-        if !response.body().is_end_stream() {
+        if !response.body().is_end_stream() || response.status() == StatusCode::NO_CONTENT {
             response.headers_mut().remove(header::CONTENT_LENGTH);
         }
 

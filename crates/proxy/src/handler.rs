@@ -17,7 +17,7 @@ use crate::options::Scheme;
 use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
-use crate::table::Route;
+use crate::table::{Host, Route, Table};
 use crate::{headers, tunnel, upload};
 
 /// The hyper service of one connection.
@@ -35,8 +35,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         Box::pin(async move {
             let mut body = Some(body);
             let result = respond(&mut exchange, &mut head, &mut body).await;
-            if let Some(unread) = body.filter(|body| head.version == Version::HTTP_2 && !body.is_end_stream()) {
-                tokio::task::spawn_local(upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace));
+            if let Some(unread) = body.filter(|_| head.version == Version::HTTP_2) {
+                upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace);
             }
             exchange.error = result.as_ref().err().copied();
             Ok(finish(exchange, result.unwrap_or_else(error_response), head.extensions.remove()))
@@ -53,6 +53,11 @@ async fn respond(
     let authority = headers::authority(head)?;
     let host = headers::host_name(&authority)?;
     exchange.authority = Some(authority.clone());
+    if head.method == Method::OPTIONS && head.uri.path() == "*" {
+        // This asks about the server, not about a route (RFC 9110, section 9.3.7).
+        return Ok(Response::new(Content::Empty));
+    }
+
     validate(head)?;
     let route = match find_route(exchange, head, &host)? {
         ControlFlow::Continue(route) => route,
@@ -101,7 +106,8 @@ fn find_route(
     let client = &exchange.client;
     let table = client.local.shared.table.read();
     let host = table.host(name).ok_or(Rejection::NoRoute)?;
-    if client.scheme == Scheme::Https && client.server_name.as_deref() != Some(name) {
+    if client.scheme == Scheme::Https && client.server_name.as_deref() != Some(name) && !may_reuse(client, &table, host)
+    {
         return Err(Rejection::Misdirected);
     }
     if let Some((_, body)) = host.http_challenge.as_ref().filter(|(path, _)| path == head.uri.path()) {
@@ -125,6 +131,13 @@ fn find_route(
         return redirect(format!("https://{name}{port}{target}")).map(ControlFlow::Break);
     }
     Ok(ControlFlow::Continue(Arc::clone(route)))
+}
+
+/// Returns whether a TLS connection for another name may carry requests for `host` (RFC 9113, section 9.1.1).
+fn may_reuse(client: &Client, table: &Table, host: &Host) -> bool {
+    let presented = client.server_name.as_ref().and_then(|name| table.host(name)?.certificate.as_ref());
+    let is_shared = presented.zip(host.certificate.as_ref()).is_some_and(|(one, other)| Arc::ptr_eq(one, other));
+    is_shared && (host.allows_relay || !client.is_relayed)
 }
 
 /// Passes the exchange to the response body, or to the tunnel after a WebSocket handshake.

@@ -97,9 +97,20 @@ impl AsyncRead for TaskStream {
     }
 }
 
+/// Discards what is written after the task has closed the connection. hyper would give up without reading a response
+/// that the task sent before, such as a 401 to an upload. The read after that response reports the end.
+fn ignore_closed(result: io::Result<usize>, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    result.or_else(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Ok(slices.iter().map(|slice| slice.len()).sum()),
+        _ => Err(error),
+    })
+}
+
 impl AsyncWrite for TaskStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll(context, |stream, context| stream.poll_write(context, bytes))
+        self.get_mut()
+            .poll(context, |stream, context| stream.poll_write(context, bytes))
+            .map(|result| ignore_closed(result, &[IoSlice::new(bytes)]))
     }
 
     fn poll_write_vectored(
@@ -107,7 +118,9 @@ impl AsyncWrite for TaskStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll(context, |stream, context| stream.poll_write_vectored(context, slices))
+        self.get_mut()
+            .poll(context, |stream, context| stream.poll_write_vectored(context, slices))
+            .map(|result| ignore_closed(result, slices))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// The largest request or response header, in bytes.
 pub(crate) const HEADER_MAX: u32 = 64 << 10;
+/// The most fields in an HTTP/1 header.
+pub(crate) const FIELDS_MAX: usize = 1000;
 /// The most bytes of one body that are buffered in each direction.
 pub(crate) const BUFFER_MAX: u32 = 256 << 10;
 
@@ -53,7 +55,9 @@ pub struct Limits {
     pub idle_timeout: Duration,
     /// How long a client may pause while it sends or receives a body.
     pub stall_timeout: Duration,
-    /// How long an idle HTTP/1 connection stays open during a graceful shutdown, and a rejected HTTP/2 upload after its
+    /// How long a task may take to send a response header if its route sets no limit. It does not apply to gRPC.
+    pub response_timeout: Duration,
+    /// How long an idle HTTP/1 connection stays open during a graceful shutdown, and an unread HTTP/2 upload after its
     /// response.
     pub shutdown_grace: Duration,
     /// How long an unused connection to a task stays open.
@@ -77,6 +81,7 @@ impl Default for Limits {
             header_timeout: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(75),
             stall_timeout: Duration::from_secs(60),
+            response_timeout: Duration::from_secs(60),
             shutdown_grace: Duration::from_secs(5),
             pool_timeout: Duration::from_secs(30),
             ejection_time: Duration::from_secs(5),

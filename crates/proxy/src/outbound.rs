@@ -23,6 +23,7 @@ pub struct Outbound {
     /// `None` if the request has no body.
     pub upload: Option<Rc<Progress>>,
     pub is_http2: bool,
+    pub is_grpc: bool,
     pub is_websocket: bool,
 }
 
@@ -41,7 +42,8 @@ impl Outbound {
 
         // A gRPC stream may be silent for any length of time.
         let stall_timeout = (!is_grpc).then_some(client.local.shared.limits.stall_timeout);
-        let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout);
+        let discard_time = (head.version == Version::HTTP_2).then_some(client.local.shared.limits.shutdown_grace);
+        let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout, discard_time);
         let mut headers = sanitize(head, &body);
         if is_websocket {
             headers::set_websocket_upgrade(&mut headers);
@@ -58,7 +60,16 @@ impl Outbound {
         };
 
         add_forwarding_fields(&mut headers, authority, route, client);
-        Ok(Self { method: head.method.clone(), uri, headers, upload: body.progress(), body, is_http2, is_websocket })
+        Ok(Self {
+            method: head.method.clone(),
+            uri,
+            headers,
+            upload: body.progress(),
+            body,
+            is_http2,
+            is_grpc,
+            is_websocket,
+        })
     }
 
     /// Returns the request for one attempt, which takes the body.

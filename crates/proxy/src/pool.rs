@@ -2,10 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::future::poll_fn;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::Either;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -16,14 +18,14 @@ use tokio::time::Instant;
 
 use crate::balancer::{Backend, BackendKey};
 use crate::liveness::TaskStream;
-use crate::options::{BUFFER_MAX, HEADER_MAX};
+use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX};
 use crate::rejection::Rejection;
 use crate::transport::{self, LocalExecutor, classify};
 use crate::upload::RequestBody;
 
 /// The most idle HTTP/1.1 connections to one backend.
 const IDLE_MAX: usize = 512;
-/// The most requests on one HTTP/2 connection. RFC 9113 recommends that servers allow at least 100.
+/// The most requests on one HTTP/2 connection, even if the task allows more.
 const STREAMS_MAX: u32 = 100;
 
 pub type SendResult = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
@@ -50,7 +52,17 @@ impl Drop for Http1 {
 
 pub struct Http2 {
     sender: RefCell<http2::SendRequest<RequestBody>>,
+    driver: Weak<RefCell<Http2Driver>>,
     last_used: Cell<Option<Instant>>,
+}
+
+type Http2Driver = http2::Connection<TokioIo<TaskStream>, RequestBody, LocalExecutor>;
+
+impl Http2 {
+    /// Returns how many requests can be in progress. A further one would wait for a stream that may never end.
+    fn capacity(&self) -> usize {
+        self.driver.upgrade().map_or(0, |driver| driver.borrow().current_max_send_streams().min(STREAMS_MAX as usize))
+    }
 }
 
 impl Upstream {
@@ -90,7 +102,7 @@ impl Pool {
         let connections = backends.get_mut(&backend.key())?;
         if is_http2 {
             connections.multiplexed.retain(|connection| !connection.sender.borrow().is_closed());
-            let has_room = |connection: &&Rc<Http2>| Rc::strong_count(connection) <= STREAMS_MAX as usize;
+            let has_room = |connection: &&Rc<Http2>| Rc::strong_count(connection) <= connection.capacity();
             return connections.multiplexed.iter().find(has_room).cloned().map(Upstream::Http2);
         }
         let newest = std::iter::from_fn(|| connections.idle.pop()).find(|connection| connection.sender.is_ready())?;
@@ -162,6 +174,10 @@ fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
 async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
     let (sender, connection) = http1::Builder::new()
         .max_header_size(HEADER_MAX as usize)
+        .max_headers(FIELDS_MAX)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
         .max_buf_size(BUFFER_MAX as usize)
         .handshake(TokioIo::new(stream))
         .await?;
@@ -171,12 +187,17 @@ async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
 async fn handshake_http2(stream: TaskStream) -> hyper::Result<Http2> {
     let (sender, connection) = http2::Builder::new(LocalExecutor)
         .max_header_list_size(HEADER_MAX)
+        // This applies until the task's settings arrive.
+        .initial_max_send_streams(1)
         .max_send_buf_size(BUFFER_MAX as usize)
         .initial_stream_window_size(BUFFER_MAX)
         // Clients share the connection, so slow readers must not be able to exhaust its window.
         .initial_connection_window_size(BUFFER_MAX * STREAMS_MAX)
         .handshake(TokioIo::new(stream))
         .await?;
-    spawn_local(connection);
-    Ok(Http2 { sender: RefCell::new(sender), last_used: Cell::new(None) })
+
+    let connection = Rc::new(RefCell::new(connection));
+    let driver = Rc::downgrade(&connection);
+    spawn_local(poll_fn(move |context| connection.borrow_mut().poll_unpin(context)));
+    Ok(Http2 { sender: RefCell::new(sender), driver, last_used: Cell::new(None) })
 }

@@ -23,7 +23,7 @@ pub enum Rejection {
     BodyTimeout,
     #[error("the request body is too large")]
     BodyTooLarge,
-    #[error("the host differs from the TLS server name")]
+    #[error("the host needs its own TLS connection")]
     Misdirected,
     #[error("too many passwords are waiting to be verified")]
     TooManyLogins,

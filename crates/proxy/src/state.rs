@@ -59,6 +59,8 @@ pub struct Client {
     pub scheme: Scheme,
     /// The lowercase TLS server name.
     pub server_name: Option<String>,
+    /// Whether another node's proxy reported `address`.
+    pub is_relayed: bool,
     pub accepted: Instant,
     pub activity: Activity,
     pub _open: GaugeGuard,

@@ -40,17 +40,31 @@ struct Upload {
     source: Incoming,
     remaining_bytes: u64,
     stall_timeout: Option<Duration>,
+    /// How long the part of the body that the task does not read is discarded.
+    discard_time: Option<Duration>,
     stall: Option<Pin<Box<Sleep>>>,
     progress: Rc<Progress>,
 }
 
 impl RequestBody {
-    pub fn new(source: Incoming, max_size: Option<u64>, stall_timeout: Option<Duration>) -> Self {
+    pub fn new(
+        source: Incoming,
+        max_size: Option<u64>,
+        stall_timeout: Option<Duration>,
+        discard_time: Option<Duration>,
+    ) -> Self {
         let remaining_bytes = max_size.unwrap_or(u64::MAX);
         if source.is_end_stream() {
             return Self(None);
         }
-        Self(Some(Box::new(Upload { source, remaining_bytes, stall_timeout, stall: None, progress: Rc::default() })))
+        Self(Some(Box::new(Upload {
+            source,
+            remaining_bytes,
+            stall_timeout,
+            discard_time,
+            stall: None,
+            progress: Rc::default(),
+        })))
     }
 
     /// Returns `None` if the body is empty.
@@ -90,9 +104,13 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for RequestBody {
     fn drop(&mut self) {
-        self.progress.is_closed.set(true);
+        let Some(upload) = self.0.take() else { return };
+        upload.progress.is_closed.set(true);
+        if let Some(limit) = upload.discard_time {
+            discard(upload.source, limit);
+        }
     }
 }
 
@@ -118,10 +136,15 @@ impl Body for RequestBody {
     }
 }
 
-/// Reads the body of an HTTP/2 request that is not forwarded, for at most `limit`.
+/// Reads the rest of an HTTP/2 request body in the background, for at most `limit`.
 ///
 /// Dropping the body resets the stream. RFC 9113 allows that, but clients such as curl 7.88 then lose the response.
-pub async fn discard(mut body: Incoming, limit: Duration) {
-    let read = async { while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {} };
-    let _ = tokio::time::timeout(limit, read).await;
+pub fn discard(mut body: Incoming, limit: Duration) {
+    if body.is_end_stream() {
+        return;
+    }
+
+    let read =
+        async move { while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {} };
+    tokio::task::spawn_local(async move { tokio::time::timeout(limit, read).await });
 }

@@ -23,6 +23,8 @@ pub struct Observed {
     pub accepted: usize,
     pub open: usize,
     pub paths: Vec<String>,
+    /// The limit that new HTTP/2 connections announce.
+    pub max_streams: Option<u32>,
 }
 
 pub fn start(number: u8, listener: TcpListener) -> Arc<Mutex<Observed>> {
@@ -40,7 +42,9 @@ pub fn start(number: u8, listener: TcpListener) -> Arc<Mutex<Observed>> {
                     observed.lock().paths.push(request.uri().path().to_owned());
                     respond(number, request, is_reused.swap(true, SeqCst))
                 });
-                let server = auto::Builder::new(TokioExecutor::new());
+                let mut server = auto::Builder::new(TokioExecutor::new());
+                server.http1().max_headers(2000);
+                server.http2().max_concurrent_streams(observed.lock().max_streams);
                 let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await;
                 observed.lock().open -= 1;
             });

@@ -22,6 +22,7 @@ pub const NO_LIMITS: Limits = Limits {
     header_timeout: NEVER,
     idle_timeout: NEVER,
     stall_timeout: NEVER,
+    response_timeout: NEVER,
     shutdown_grace: NEVER,
     pool_timeout: NEVER,
     ejection_time: NEVER,

@@ -161,7 +161,8 @@ async fn oversized_header_is_rejected() {
     let site = Fixture::new().await;
     assert_eq!(site.get_with(&format!("Big: {}", "x".repeat(60 << 10))).await.status, 200);
     assert_eq!(site.get_with(&format!("Big: {}", "x".repeat(64 << 10))).await.status, 431);
-    assert_eq!(site.get_with(&["Many: x"; 100].join("\n")).await.status, 431);
+    assert_eq!(site.get_with(&["Many: x"; 900].join("\n")).await.status, 200);
+    assert_eq!(site.get_with(&["Many: x"; 1000].join("\n")).await.status, 431);
 }
 
 #[tokio::test]

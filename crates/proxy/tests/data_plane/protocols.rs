@@ -5,11 +5,12 @@ use http::{HeaderMap, Request};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
 use model::BackendProtocol;
+use proxy::Limits;
 use tokio::io::BufReader;
 use tokio::net::TcpListener;
 
 use super::client::{Connection, WEBSOCKET, bounded, full, get, streamed};
-use super::fixture::{Fixture, eventually};
+use super::fixture::{Fixture, NO_LIMITS, SHORT, eventually};
 
 #[tokio::test]
 async fn bodies_stream_in_both_directions() {
@@ -157,16 +158,107 @@ async fn malformed_responses_are_reframed_or_rejected() {
 
 #[tokio::test]
 async fn rejected_http2_upload_is_not_reset() {
-    let site = Fixture::new().await;
+    let mut site = Fixture::new().await;
+    site.add("h2c.test", "", 1).protocol = BackendProtocol::H2c;
+    site.add("small.test", "", 1).max_body_size = Some(1);
+    site.apply();
+
+    upload_completely(&site, "http://unknown.test/", 404).await;
+    upload_completely(&site, "http://small.test/", 413).await;
+    upload_completely(&site, "http://h2c.test/fail", 500).await;
+    // The task's response races with its reset of the connection.
+    for _ in 0..10 {
+        upload_completely(&site, "http://a.test/fail", 500).await;
+    }
+}
+
+async fn upload_completely(site: &Fixture, url: &str, status: u16) {
     let (sent, mut progress) = tokio::sync::watch::channel(0);
     // The body is larger than the flow control window.
-    let frames = (1..=256).map(move |count| {
+    let frames = (1..=1024).map(move |count| {
         sent.send_replace(count);
         std::io::Result::Ok(Frame::data(Bytes::from_static(&[0; 16 << 10])))
     });
-    let request = Request::post("http://unknown.test/").body(StreamBody::new(stream::iter(frames)).boxed()).unwrap();
+    let request = Request::post(url).body(StreamBody::new(stream::iter(frames)).boxed()).unwrap();
     let mut client = site.connect().await.http2().await;
     let response = bounded(client.send_request(request)).await.unwrap();
-    assert_eq!(response.status(), 404);
-    assert!(bounded(progress.wait_for(|count| *count == 256)).await.is_ok());
+    assert_eq!(response.status(), status, "{url}");
+    assert!(bounded(progress.wait_for(|count| *count == 1024)).await.is_ok());
+}
+
+#[tokio::test]
+async fn unusual_response_fields_are_normalized() {
+    let mut site = Fixture::new().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    site.route().target = listener.local_addr().unwrap().port();
+    site.apply();
+
+    let respond = async {
+        let mut task = Connection(BufReader::new(bounded(listener.accept()).await.unwrap().0));
+        task.read_until("\r\n\r\n").await;
+        task.write(&format!(
+            "HTTP/1.1 204 OK\nFolded: a;\n  b\nSpaced : c\nBad Name: d\n{}\n",
+            "Link: x\n".repeat(900)
+        ))
+        .await;
+    };
+    let (reply, ()) = tokio::join!(site.get("/"), respond);
+
+    assert_eq!(reply.header("folded"), Some("a; b"));
+    assert_eq!(reply.header("spaced"), Some("c"));
+    assert_eq!(reply.head.matches("link: x").count(), 900);
+}
+
+#[tokio::test]
+async fn raw_bytes_are_encoded_in_targets_but_not_in_a_websocket() {
+    let site = Fixture::new().await;
+    let mut client = site.connect().await;
+    for _ in 0..2 {
+        assert!(client.get("a.test", "/<?q={\"a\":1}").await.body.starts_with("GET /%3C?q={%22a%22:1} "));
+    }
+
+    assert_eq!(client.send(&format!("{WEBSOCKET}GET /<> end")).await.status, 101);
+    assert_eq!(client.read_until("end").await, "GET /<> end");
+}
+
+#[tokio::test]
+async fn options_for_the_whole_server_reaches_no_task() {
+    let site = Fixture::new().await;
+    assert_eq!(site.send("OPTIONS * HTTP/1.1\nHost: a.test\n\n").await.status, 200);
+    assert_eq!(site.first.lock().accepted, 0);
+}
+
+#[tokio::test]
+async fn grpc_has_a_response_timeout_only_if_the_route_sets_one() {
+    let mut site = Fixture::with_limits(Limits { response_timeout: SHORT, ..NO_LIMITS }).await;
+    site.route().response_timeout = None;
+    site.add("b.test", "", 1).response_timeout = Some(SHORT);
+    site.apply();
+    let call = |url| Request::post(url).header("content-type", "application/grpc").body(full("")).unwrap();
+
+    let mut client = site.connect().await.http2().await;
+    let waiting = client.send_request(call("http://a.test/hang"));
+    eventually(|| site.first.lock().paths.len() == 1).await;
+
+    for request in [get("http://a.test/hang"), call("http://b.test/hang")] {
+        assert_eq!(bounded(client.send_request(request)).await.unwrap().status(), 504);
+    }
+    assert!(futures::FutureExt::now_or_never(waiting).is_none());
+}
+
+#[tokio::test]
+async fn requests_do_not_queue_behind_the_stream_limit_of_a_task() {
+    let mut site = Fixture::new().await;
+    site.first.lock().max_streams = Some(2);
+    site.route().protocol = BackendProtocol::H2c;
+    site.apply();
+
+    let mut client = site.connect().await.http2().await;
+    let mut open = Vec::new();
+    for _ in 0..6 {
+        let (sender, body) = streamed();
+        let response = client.send_request(Request::post("http://a.test/echo").body(body).unwrap());
+        open.push((sender, bounded(response).await.unwrap()));
+    }
+    assert_eq!(site.first.lock().accepted, 3);
 }

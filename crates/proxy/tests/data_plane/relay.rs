@@ -128,6 +128,19 @@ async fn host_of_a_project_is_served_only_by_its_own_node() {
 }
 
 #[tokio::test]
+async fn relayed_connection_cannot_be_reused_for_the_host_of_a_project() {
+    let (mut manager, certificate) = terminator(NO_LIMITS).await;
+    manager.add("own.test", "", 2).tls = RouteTls::Auto;
+    manager.host("own.test").certificate = Some(certificate.clone());
+    manager.apply();
+    let worker = worker(&manager, NO_LIMITS).await;
+
+    for (site, status) in [(&manager, 200), (&worker, 421)] {
+        assert_eq!(visit(7, site, &certificate).await.unwrap().get("own.test", "/").await.status, status);
+    }
+}
+
+#[tokio::test]
 async fn acme_challenge_is_relayed_before_the_first_certificate() {
     let (mut manager, challenge) = terminator(NO_LIMITS).await;
     manager.host("a.test").certificate = None;

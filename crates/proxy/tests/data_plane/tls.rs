@@ -75,6 +75,8 @@ async fn server_name_selects_the_certificate_and_must_match_the_host() {
     client.read_until("ping").await;
     let mut client = handshake(&site, "x.b.test", &wildcard, "h2").await.unwrap().http2().await;
     assert_eq!(client.send_request(get("https://x.b.test/")).await.unwrap().headers()["backend"], "2");
+    assert_eq!(client.send_request(get("https://y.b.test/")).await.unwrap().status(), 200);
+    assert_eq!(client.send_request(get("https://a.test/")).await.unwrap().status(), 421);
     for name in ["c.test", "127.0.0.1"] {
         let error = handshake(&site, name, &exact, "h2").await.err().unwrap();
         assert!(error.to_string().contains("alert"), "{error}");
