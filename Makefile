@@ -14,6 +14,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
+PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
@@ -22,7 +23,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-public test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
+	test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -101,11 +102,19 @@ test-public: build ## Pull and start 100 popular images (needs root and the inte
 	@tools/scripts/need curl iproute2 mount nftables slirp4netns util-linux
 	chaos-tests/compat/public/run $(ORCA) $(ARGS)
 
+test-proxy: quick ## Compare the HTTP proxy with the recorded results of Caddy and Traefik (needs root): make test-proxy [ARGS=grpc]
+	@tools/scripts/need $(TEST_PACKAGES) $(PROXY_PACKAGES)
+	chaos-tests/compat/proxy/run $(QUICK_ORCA) $(ARGS)
+
+record-proxies: ## Record how Caddy and Traefik behave (needs root and micromamba): make record-proxies [ARGS=grpc]
+	@tools/scripts/need $(TEST_PACKAGES) $(PROXY_PACKAGES)
+	chaos-tests/compat/proxy/run --record $(ARGS)
+
 record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests/compat/ (needs root): make record-docker [ARGS=dns/]
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 
