@@ -7,12 +7,12 @@ start() {
   quiet engine "/containers/create?name=$1" \
     '{"Image": "busybox", "Cmd": ["sleep", "600"], "Env": ["A=1", "B=2"], "HostConfig": {"NetworkMode": "none", '"$2"'}}'
   quiet docker start "$1"
-  docker exec "$1" cut -d' ' -f2 /proc/mounts | grep -xE '/proc/(sys|cpuinfo)|/sys/firmware|/bin|/etc/group' | sort | xargs
+  docker exec "$1" cut -d' ' -f2 /proc/mounts | grep -xE '/proc/(sys|cpuinfo)|/sys/firmware|/tmp|/etc/group' | sort | xargs
 }
 
-start own '"MaskedPaths": ["/proc/cpuinfo", "/etc/group", "/missing"], "ReadonlyPaths": ["/bin"]'
+start own '"MaskedPaths": ["/proc/cpuinfo", "/etc/group", "/missing"], "ReadonlyPaths": ["/tmp"]'
 fields /containers/own/json HostConfig.MaskedPaths HostConfig.ReadonlyPaths
-docker exec own sh -c 'wc -c </proc/cpuinfo; touch /bin/new || echo read-only'
+docker exec own sh -c 'wc -c </proc/cpuinfo; touch /tmp/new || echo read-only'
 start unmasked '"MaskedPaths": []'
 fields /containers/unmasked/json HostConfig.MaskedPaths
 

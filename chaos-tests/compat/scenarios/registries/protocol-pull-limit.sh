@@ -1,6 +1,8 @@
 # An unchanged image costs no GET of a manifest, which Docker Hub counts. A registry that cannot answer HEAD still works.
 # Source: moby distribution TestManifestStore; containers/image#1078, containerd#3238, distribution#1485.
-start_registry --profile hub --seed app --seed other
+start_registry --profile hub
+# The daemon may remember the manifests of other scenarios.
+for repository in app other; do quiet registry seed $repository "limited $repository"; done
 name=$REGISTRY/app
 counted() { echo "$1: $(registry_requests | grep -cE '^GET \S+/manifests/\S+ (200|429)')"; }
 text() { docker inspect -f '{{.Config.Labels.text}}' $name; }
