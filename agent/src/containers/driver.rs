@@ -579,7 +579,8 @@ impl ContainerManager {
             Recovered::Failed { generation } => shared.executor.release_network(id, generation).await,
         }
 
-        shared.dispatch(id, Event::Recovered);
+        let is_superseded = shared.state.lock().is_superseded(id);
+        shared.dispatch(id, if is_superseded { Event::Stop(Default::default()) } else { Event::Recovered });
         if let Some(entry) = shared.state.lock().entries.get_mut(&id).filter(|entry| entry.boot == Boot::Recovering) {
             entry.boot = Boot::Recovered;
         }

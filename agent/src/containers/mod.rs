@@ -358,7 +358,7 @@ impl ContainerManager {
     /// Returns a snapshot of all containers.
     pub fn list(&self) -> Vec<ContainerView> {
         let state = self.shared.state.lock();
-        state.entries.values().map(|entry| self.view(entry)).collect()
+        state.entries.values().map(|entry| self.view(&state, entry)).collect()
     }
 
     /// Returns the creation time and ID of every container, newest first.
@@ -375,7 +375,7 @@ impl ContainerManager {
     /// Returns [`Error::NoSuchContainer`].
     pub fn get(&self, id: ContainerId) -> Result<ContainerView> {
         let state = self.shared.state.lock();
-        state.get(id).map(|entry| self.view(entry))
+        state.get(id).map(|entry| self.view(&state, entry))
     }
 
     /// Resolves a container name, link name, ID or ID prefix to a container ID.
@@ -559,8 +559,8 @@ impl ContainerManager {
         self.shared.db.flush().await
     }
 
-    fn view(&self, entry: &state::Entry) -> ContainerView {
+    fn view(&self, state: &State, entry: &state::Entry) -> ContainerView {
         let executor = &self.shared.executor;
-        view::view(entry, executor.paths(), executor.networks())
+        view::view(state, entry, executor.paths(), executor.networks())
     }
 }

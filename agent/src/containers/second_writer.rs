@@ -43,7 +43,9 @@ impl ContainerManagerInner {
 }
 
 fn exclusive_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
-    record.spec.mounts.iter().filter_map(Mount::exclusive_volume)
+    // A copy shares the anonymous volumes of its original.
+    let anonymous = record.volumes.iter().filter(|volume| volume.anonymous && !record.is_balanced());
+    record.spec.mounts.iter().filter_map(Mount::exclusive_volume).chain(anonymous.map(|volume| volume.name.as_str()))
 }
 
 /// Returns whether a swarm task and a container from outside its stack run the same program.

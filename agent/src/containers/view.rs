@@ -1,8 +1,9 @@
 //! Builds a container's snapshot from its record and state machine.
 
-use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource};
+use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource, NetworkMode};
 
-use super::state::Entry;
+use super::state::{Entry, State};
+use super::volumes_from;
 use crate::health::Monitor;
 use crate::network::NetworkController;
 use crate::paths::Paths;
@@ -10,7 +11,7 @@ use crate::record::{AttachmentView, ContainerRecord, ContainerView, MountView, c
 use crate::task::StateMachine;
 
 /// Builds a snapshot of a container.
-pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> ContainerView {
+pub fn view(state: &State, entry: &Entry, paths: &Paths, networks: &NetworkController) -> ContainerView {
     let Entry { record, machine, .. } = entry;
     let monitor = machine.monitor().or(entry.last_monitor.as_ref());
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
@@ -41,7 +42,7 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
         id: record.id,
         name: record.name.clone(),
         spec: record.spec.clone(),
-        network: record.network.clone(),
+        network: resolved_network(state, record),
         ports: networks.published_ports(record),
         image_id: record.image_id.clone(),
         created_at: record.created_at,
@@ -49,7 +50,7 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
         task: record.task,
         auto_remove: record.auto_remove,
         publish_all: record.publish_all,
-        volumes_from: record.volumes_from.clone(),
+        volumes_from: volumes_from::resolved_sources(state, record),
         attach: record.attach.clone(),
         args: record.args.clone(),
         log_path: paths.log(record.id),
@@ -62,6 +63,14 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
         health_log: monitor.map(|monitor| monitor.log().cloned().collect()).unwrap_or_default(),
         failing_streak: monitor.map_or(0, Monitor::failures),
     }
+}
+
+/// Returns the network mode, with a service replaced by the ID of its first replica.
+fn resolved_network(state: &State, record: &ContainerRecord) -> NetworkMode {
+    let NetworkMode::Service(key) = &record.network else { return record.network.clone() };
+    let owners = state.service_containers(record, key);
+    let first = owners.min_by_key(|it| (it.record.task.map_or(u32::MAX, |task| task.slot), !it.machine.is_active()));
+    first.map_or_else(|| record.network.clone(), |owner| NetworkMode::Container(owner.record.id.to_string()))
 }
 
 /// Returns the status as Docker shows it. A running container has no exit status, and a container whose health check

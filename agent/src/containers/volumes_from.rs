@@ -70,6 +70,19 @@ pub fn sources(mounts: &[Mount]) -> Vec<String> {
     mounts.iter().filter_map(source).collect()
 }
 
+/// Returns the `--volumes-from` entries of `record`, with each service replaced by the ID of its container. Leaves out
+/// a service that has none.
+pub fn resolved_sources(state: &State, record: &ContainerRecord) -> Vec<String> {
+    let resolve = |source: &String| {
+        let (name, mode) = source.strip_suffix(":ro").map_or((source.as_str(), ""), |name| (name, ":ro"));
+        if !name.starts_with("service:") {
+            return Some(source.clone());
+        }
+        find(state, record, name).ok().map(|id| format!("{id}{mode}"))
+    };
+    record.volumes_from.iter().filter_map(resolve).collect()
+}
+
 fn find(state: &State, record: &ContainerRecord, container: &str) -> Result<ContainerId> {
     let Some(service) = container.strip_prefix("service:") else { return state.resolve(container) };
     let found =

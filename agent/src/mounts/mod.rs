@@ -39,7 +39,7 @@ pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::{check_user, resolve_user, user_database};
 pub use volume_moves::is_moved_with_volume;
 pub use volume_snapshots::{Snapshot, Staging};
-pub use volumes::{VolumeRecord, Volumes, anonymous_name};
+pub use volumes::{VolumeRecord, Volumes, anonymous_name, is_anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above
 use crate::bundle::MountPoint;

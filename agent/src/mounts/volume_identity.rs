@@ -161,7 +161,7 @@ impl Volumes {
                     name: name.clone(),
                     spec: VolumeSpec::default(),
                     created_at: Timestamp(seconds.saturating_mul(1_000_000_000)),
-                    anonymous: name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()),
+                    anonymous: super::is_anonymous_name(&name),
                     owner: None,
                 };
                 // Directories that are not volumes, such as those being removed, have invalid names.

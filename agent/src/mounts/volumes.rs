@@ -368,6 +368,11 @@ impl DetachedVolume {
     }
 }
 
+/// Returns whether `name` has the form of an [`anonymous_name`].
+pub fn is_anonymous_name(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
 pub fn anonymous_name() -> Result<String> {
     Ok(hex::encode(random::bits256()?))

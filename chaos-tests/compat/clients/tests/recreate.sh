@@ -20,9 +20,9 @@ END
 export TOKEN=abc
 "$ORCA" up -d
 
-# save NUMBER: stores the request that creates a copy of a replica.
+# save NUMBER [CONTAINER]: stores the request that creates a copy of a replica.
 save() {
-  docker inspect "shop-web-$1" |
+  docker inspect "${2:-shop-web-$1}" |
     jq '.[0] | .Config + {HostConfig, NetworkingConfig: {EndpointsConfig: .NetworkSettings.Networks}}' >"$1.json"
 }
 
@@ -36,6 +36,8 @@ is_complete() {
   retry prints abcdef docker exec "shop-web-$1" cat /run/secrets/token /settings
   retry prints hello lan curl -sf -m 5 -H 'Host: shop.test' 10.98.0.1
 }
+
+docker exec shop-web-1 touch /scratch/first
 
 # Watchtower removes all outdated containers first.
 old_image=$(docker inspect -f '{{.Image}}' shop-web-1)
@@ -77,18 +79,30 @@ for outcome in rollback success; do
     docker rm old
   fi
   is_complete 1
+  docker exec shop-web-1 test -e /scratch/first
 done
 
+# An original that a tool has left behind stays stopped at boot.
+save 2
+docker update --restart always shop-web-2
+docker stop shop-web-2
+docker rename shop-web-2 old
+docker start "$(copy 2 shop-web-2)"
+started=$(docker inspect -f '{{.State.StartedAt}}' old)
+
 # The copies outlast a reboot and an unchanged `up`, and pass their anonymous volumes on.
-ids=$(docker ps -aq)
+ids=$(docker ps -aq -f name=shop-web)
 docker exec shop-web-1 touch /scratch/kept
 reboot_host
 is_complete 1
 is_complete 2
+has_state old '{{.State.Status}} {{.State.StartedAt}}{{.State.Error}}' "exited $started"
+docker rm old
 "$ORCA" up -d
 prints "$ids" docker ps -aq
 "$ORCA" up -d --force-recreate
 docker exec shop-web-1 test -e /scratch/kept
+has_state shop-web-1 '{{range .HostConfig.Mounts}}{{.Target}}{{end}}' /scratch
 
 # After `down`, the labels give no access to the secret.
 "$ORCA" down
@@ -97,3 +111,40 @@ docker network create shop_default
 jq 'del(.NetworkingConfig)' 1.json >late.json
 docker start "$(copy late shop-web-1)"
 docker exec shop-web-1 test ! -e /run/secrets/token
+
+# Keys that refer to other services, or that Docker's format cannot express, mean the same in a copy.
+cat >compose.yml <<'END'
+name: keys
+services:
+  owner: {image: web, ipc: shareable, volumes: [/shared]}
+  sharer:
+    image: web
+    entrypoint: [sleep, "999"]
+    network_mode: service:owner
+    pid: service:owner
+    ipc: service:owner
+    volumes_from: ["owner:ro"]
+  linked:
+    image: web
+    links: ["owner:other"]
+    ports: ["8099:80"]
+    devices: ["/dev/zero:/dev/other"]
+    healthcheck: {test: "true", interval: 1h}
+    networks: {default: {aliases: [extra]}}
+    deploy: {restart_policy: {condition: on-failure, max_attempts: 3}}
+END
+"$ORCA" up -d
+docker exec keys-owner-1 touch /shared/row
+
+settings='[.Healthcheck, (.NetworkingConfig.EndpointsConfig[] | .Links, (.Aliases | sort)),
+  (.HostConfig | .NetworkMode, .PidMode, .IpcMode, .VolumesFrom, .PortBindings, .Devices, .RestartPolicy)]'
+for name in keys-sharer-1 keys-linked-1; do
+  save before $name
+  docker rm -f $name
+  jq 'del(.Hostname)' before.json >request.json
+  docker start "$(copy request $name)"
+  save after $name
+  prints "$(jq -cS "$settings" before.json)" jq -cS "$settings" after.json
+done
+docker exec keys-sharer-1 test -e /shared/row
+has_state keys-sharer-1 '{{.HostConfig.NetworkMode}}' "container:$(docker inspect -f '{{.Id}}' keys-owner-1)"

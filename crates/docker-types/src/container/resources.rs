@@ -219,5 +219,8 @@ pub fn show_restart(spec: &ContainerSpec) -> RestartPolicy {
         RestartCondition::Always => "always",
         RestartCondition::UnlessStopped => "unless-stopped",
     };
-    RestartPolicy { name: name.into(), maximum_retry_count: spec.restart.max_attempts.unwrap_or(0) }
+
+    // A create request may have a limit only with this policy.
+    let limit = spec.restart.max_attempts.filter(|_| spec.restart.condition == RestartCondition::OnFailure);
+    RestartPolicy { name: name.into(), maximum_retry_count: limit.unwrap_or(0) }
 }

@@ -485,12 +485,32 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
         runtime: spec.runtime.as_deref().unwrap_or(DEFAULT_RUNTIME).into(),
         isolation: String::new(),
         resources: resources::show(spec),
-        mounts: spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(show_mount).collect(),
+        mounts: long_mounts(container, spec),
         init: spec.init.then_some(true),
         systemd: String::new(),
         masked_paths: spec.security.masked_paths.clone().or_else(|| default_paths(&model::MASKED_PATHS)),
         readonly_paths: spec.security.read_only_paths.clone().or_else(|| default_paths(&model::READ_ONLY_PATHS)),
     }
+}
+
+/// Returns the mounts that `-v` cannot express. As in Compose, a replica that has replaced another one also names its
+/// anonymous volumes here.
+fn long_mounts(container: &Container, spec: &ContainerSpec) -> Vec<types::Mount> {
+    let mut shown = Vec::from_iter(spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(show_mount));
+    if container.task.is_none() || !container.labels.contains_key(model::compose_label::REPLACE) {
+        return shown;
+    }
+
+    for point in container.mounts.iter().filter(|point| point.kind == "volume") {
+        let mount = match spec.mounts.iter().find(|mount| mount.target == point.target) {
+            Some(mount @ Mount { source: MountSource::Volume { name: None, .. }, .. }) => show_mount(mount),
+            Some(_) => continue,
+            None => types::Mount { kind: "volume".into(), target: point.target.clone(), ..Default::default() },
+        };
+        shown.retain(|other| other.target != mount.target);
+        shown.push(types::Mount { source: point.name.clone(), ..mount });
+    }
+    shown
 }
 
 pub(super) fn is_from_compose(spec: &ContainerSpec) -> bool {
@@ -551,7 +571,9 @@ pub(super) fn network_mode(container: &Container) -> String {
     }
 
     match container.network.as_ref().and_then(|network| network.mode.as_ref()) {
-        Some(Mode::Container(other) | Mode::Service(other)) => format!("container:{other}"),
+        Some(Mode::Container(other)) => format!("container:{other}"),
+        // The node resolves a service that has a container.
+        Some(Mode::Service(key)) => format!("service:{key}"),
         Some(Mode::Networks(list)) => match list.attachments.first() {
             Some(first) => container
                 .attachments

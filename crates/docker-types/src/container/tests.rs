@@ -89,3 +89,27 @@ fn unsupported_settings_are_rejected_or_reported() {
     }
     assert!(create(json!({"HostConfig": {"CpuCount": 2}})).unwrap().1[0].starts_with("CpuCount"));
 }
+
+#[test]
+fn inspect_of_a_replacement_is_a_request_for_the_same_volumes() {
+    let host = json!({"RestartPolicy": {"Name": "always"}, "LogConfig": {"Type": "local"}});
+    let mut spec = spec_of(json!({"Volumes": {"/own": {}}, "HostConfig": host}));
+    spec.restart.max_attempts = Some(3);
+    let point = |name: &str| api::node::MountPoint {
+        kind: "volume".into(),
+        name: name.into(),
+        target: format!("/{name}"),
+        ..Default::default()
+    };
+    let container = Container {
+        spec: Some(spec.into()),
+        task: Some(Default::default()),
+        labels: [(model::compose_label::REPLACE.to_owned(), "db-1".to_owned())].into(),
+        mounts: vec![point("own"), point("image")],
+        ..Container::default()
+    };
+
+    let shown = container_inspect(&container, &Image::default()).unwrap();
+    let copy = spec_of(json!({"Volumes": shown.config.volumes, "HostConfig": shown.host_config}));
+    assert_eq!(Vec::from_iter(copy.mounts.iter().map(model::Mount::exclusive_volume)), [Some("own"), Some("image")]);
+}

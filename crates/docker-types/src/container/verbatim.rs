@@ -35,6 +35,11 @@ pub fn restore(inspect: &mut ContainerInspect, container: &Container) {
     let Ok(mut sent) = VerbatimContainer::deserialize(&json) else { return };
     sent.host_config.resources = Resources::deserialize(&json["HostConfig"]).unwrap_or_default();
 
+    // An adopted copy follows the containers of its project when they are replaced.
+    if container.task.is_some() {
+        sent.host_config.volumes_from.clone_from(&inspect.host_config.volumes_from);
+    }
+
     for attachment in &container.attachments {
         let options = sent.driver_opts.get(&attachment.network).or(sent.driver_opts.get(&attachment.network_id));
         if let Some(endpoint) = inspect.network_settings.networks.0.get_mut(&attachment.network) {
