@@ -13,7 +13,7 @@ use super::edit::Edit;
 use super::{accept, normalize};
 use crate::convert;
 use crate::json::from_value;
-use crate::types::{ContainerSpec, ServiceSpec};
+use crate::types::{ContainerSpec, ServiceMode, ServiceSpec};
 
 /// The maximum size of a record. Parsed JSON takes much more memory than its text.
 const MAX_BYTES: usize = 64 << 10;
@@ -86,7 +86,9 @@ fn stands_for_pin(image: &str, stored: &model::ServiceSpec, reader: Role) -> boo
 /// Takes from `rendered` what the daemon decides, and removes values that others override.
 fn complete(mut spec: ServiceSpec, rendered: &ServiceSpec) -> ServiceSpec {
     // That label makes a job of a service that the client wrote as replicated.
-    if !spec.labels.contains_key(model::setting_label::SCHEDULE) {
+    if spec.labels.contains_key(model::setting_label::SCHEDULE) {
+        complete_mode(&mut spec.mode);
+    } else {
         spec.mode.clone_from(&rendered.mode);
     }
     spec.routes.clone_from(&rendered.routes);
@@ -99,6 +101,17 @@ fn complete(mut spec: ServiceSpec, rendered: &ServiceSpec) -> ServiceSpec {
 
     complete_container(&mut spec.task_template.container_spec, &rendered.task_template.container_spec);
     spec
+}
+
+/// Adds dockerd's defaults. The Docker CLI panics without them.
+fn complete_mode(mode: &mut ServiceMode) {
+    if let Some(job) = &mut mode.replicated_job {
+        job.max_concurrent = job.max_concurrent.or(Some(1));
+        job.total_completions = job.total_completions.or(job.max_concurrent);
+    } else if mode.global.is_none() && mode.global_job.is_none() {
+        let size = mode.replicated.get_or_insert_default();
+        size.replicas = size.replicas.or(Some(1));
+    }
 }
 
 fn complete_container(container: &mut ContainerSpec, rendered: &ContainerSpec) {
