@@ -108,7 +108,8 @@ fn service(service: &mut Node, resolver: PathResolver) {
         resolver.resolve_non_empty(extends.get_mut("file").filter(|file| !file.as_str().is_some_and(is_remote)));
     }
 
-    if let Some(develop) = service.get_mut("develop") {
+    for key in ["develop", "x-develop"] {
+        let Some(develop) = service.get_mut(key) else { continue };
         for watch in develop.items_mut("watch") {
             resolver.resolve_non_empty(watch.get_mut("path"));
             // File change events report real paths, so resolve symbolic links.

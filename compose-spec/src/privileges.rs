@@ -152,7 +152,7 @@ impl PrivilegeCollector<'_> {
             self.add(format!("volumes_from: {container}"));
         }
 
-        for rule in service.list(&["develop", "watch"]) {
+        for rule in service.list(&[service.develop_key(), "watch"]) {
             self.read("watch", text(rule, "path").unwrap_or_default());
         }
     }
@@ -167,7 +167,10 @@ impl PrivilegeCollector<'_> {
 
         let hooks = ["pre_start", "post_start", "pre_stop"].into_iter();
         let hooks = hooks.flat_map(|key| service.list(&[key]).iter().map(move |hook| (key, hook)));
-        let watched = service.list(&["develop", "watch"]).iter().filter_map(|rule| Some(("watch", rule.get("exec")?)));
+        let watched = service
+            .list(&[service.develop_key(), "watch"])
+            .iter()
+            .filter_map(|rule| Some(("watch", rule.get("exec")?)));
         for (key, _) in hooks.chain(watched).filter(|(_, hook)| is_enabled(hook, "privileged")) {
             self.add(format!("privileged {key} command"));
         }

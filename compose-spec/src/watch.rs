@@ -76,6 +76,13 @@ pub struct Hook {
     pub environment: BTreeMap<String, Option<String>>,
 }
 
+impl Service<'_> {
+    /// Returns the key that has the service's watch rules. Docker Compose still honours its earlier name.
+    pub fn develop_key(&self) -> &'static str {
+        if self.node.get("develop").is_some() { "develop" } else { "x-develop" }
+    }
+}
+
 impl Project {
     /// Returns the watch rules of the enabled services, in file order.
     ///
@@ -85,11 +92,11 @@ impl Project {
         let mut triggers = Vec::new();
         let mut errors = Errors::default();
         for service in self.services() {
-            for (index, item) in service.list(&["develop", "watch"]).iter().enumerate() {
+            for (index, item) in service.list(&[service.develop_key(), "watch"]).iter().enumerate() {
                 match trigger(&service, item) {
                     Ok(trigger) => triggers.push(trigger),
                     Err(reason) => {
-                        let path = format!("services.{}.develop.watch[{index}]", service.name);
+                        let path = format!("services.{}.{}.watch[{index}]", service.name, service.develop_key());
                         errors.0.push(Error::invalid(item.span, path, reason));
                     }
                 }
@@ -107,6 +114,11 @@ fn trigger(service: &Service<'_>, item: &Node) -> Result<Trigger, &'static str> 
     };
     let action = text("action").as_deref().and_then(Action::parse).ok_or("action is required")?;
     let exec = item.get("exec").and_then(hook);
+
+    // Loading the project does not validate `x-develop`.
+    if action.syncs() && text("target").is_none() {
+        return Err("target is required to sync files");
+    }
 
     match (action, &exec) {
         (Action::SyncExec, None) => return Err("exec is required for the action sync+exec"),

@@ -286,7 +286,7 @@ pub fn check_paths(project: &Project) -> Result<()> {
         let binds = service.list(&["volumes"]).iter();
         let binds = binds.filter(|mount| mount.get("type").and_then(Node::as_str) == Some("bind"));
         let binds = binds.filter_map(|mount| text(mount, "source"));
-        let watched = service.list(&["develop", "watch"]).iter().filter_map(|item| text(item, "path"));
+        let watched = service.list(&[service.develop_key(), "watch"]).iter().filter_map(|item| text(item, "path"));
         let context = service.node.get("build").and_then(|build| text(build, "context"));
 
         if let Some(path) = binds.chain(watched).chain(context).find(|path| path.starts_with(&cache)) {
