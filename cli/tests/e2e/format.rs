@@ -120,7 +120,8 @@ fn version_info_df_and_context_commands_work() {
     let get = |args: &[&str]| node.ok(args).trim_end().to_owned();
     let version = env!("CARGO_PKG_VERSION");
     assert_eq!(get(&["version", "-f", "{{.Client.Version}} {{.Server.Version}}"]), format!("{version} {version}"));
-    assert_eq!(get(&["version", "-f", "{{.Server.APIVersion}} {{.Server.Os}}"]), "1 linux");
+    assert_eq!(get(&["version", "-f", "{{.Server.APIVersion}} {{.Server.Os}}"]), "1.54 linux");
+    assert_eq!(get(&["info", "-f", "{{range .ClientInfo.Plugins}}{{.Name}},{{end}}"]), "buildx,compose,");
     assert!(get(&["version"]).contains("Server: Orca"));
     assert_eq!(get(&["-v"]), format!("orca {version}"));
     let info = get(&["info", "--format", "{{.ContainersRunning}} {{.Driver}} {{.OSType}}"]);

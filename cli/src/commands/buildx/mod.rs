@@ -5,7 +5,7 @@ mod builders;
 mod du;
 mod inspect;
 mod list;
-mod version;
+pub mod version;
 
 use clap::Subcommand;
 

@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::output::format;
 
 /// The release of buildx whose flags Orca has. Docker's GitHub actions choose their flags by the first version printed.
-const BUILDX_VERSION: &str = "v0.20.0";
+pub const BUILDX_VERSION: &str = "v0.20.0";
 
 /// Prints the version of this binary, which has no separate build plugin.
 pub fn version() -> Result<()> {

@@ -16,12 +16,12 @@ pub struct VersionArgs {
     format: String,
 }
 
-/// Prints the version of Orca.
+/// Prints the release of Docker Compose that Orca implements, because tools compare it with a minimum.
 pub fn version(args: &VersionArgs) -> Result<()> {
-    let version = env!("CARGO_PKG_VERSION");
+    let version = model::compose_label::IMPLEMENTED_VERSION;
     format::write(&match (args.short, args.format.as_str()) {
         (true, _) => format!("{version}\n"),
         (false, "json") => format!("{}\n", serde_json::json!({ "version": format!("v{version}") })),
-        (false, _) => format!("Orca Compose version v{version}\n"),
+        (false, _) => format!("Orca Compose version v{version}+orca.{}\n", env!("CARGO_PKG_VERSION")),
     })
 }

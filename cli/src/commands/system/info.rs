@@ -7,12 +7,13 @@ use api::node::GetNodeRequest;
 use clap::Args;
 use client::system::swarm_info;
 use docker_types::convert;
-use docker_types::types::ClientInfo;
+use docker_types::types::{ClientInfo, ClientPlugin};
 use serde_json::{Value as Json, json};
 
 use super::swarm_info;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
+use crate::commands::buildx::version::BUILDX_VERSION;
 use crate::error::Result;
 use crate::output::{format, human};
 
@@ -33,7 +34,8 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
     let settings = client.images.get_registries(GetRegistriesRequest {}).await?.into_inner();
     let mut info = convert::system_info(&node, &settings, swarm_info(&mut client).await?, now);
     let version = env!("CARGO_PKG_VERSION").into();
-    info.client_info = Some(ClientInfo { version, context: host.context.clone(), ..ClientInfo::default() });
+    info.client_info =
+        Some(ClientInfo { version, plugins: plugins(), context: host.context.clone(), ..ClientInfo::default() });
     let object = json!(info);
     format::print_one(args.format.as_deref(), "system.dockerInfo", &object, || render_text(&object))?;
 
@@ -43,6 +45,14 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Lists the built-in commands that are plugins in Docker. Ansible looks for them before it runs them.
+fn plugins() -> Vec<ClientPlugin> {
+    vec![
+        ClientPlugin { name: "buildx".into(), version: BUILDX_VERSION.into() },
+        ClientPlugin { name: "compose".into(), version: format!("v{}", model::compose_label::IMPLEMENTED_VERSION) },
+    ]
 }
 
 /// Prints a security option such as `name=seccomp,profile=builtin` in Docker's layout.

@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 
 use api::node::GetNodeRequest;
 use clap::Args;
+use docker_api::http::ApiVersion;
 use docker_types::convert;
-use docker_types::types::{ClientVersion, PlatformInfo, VersionInfo};
+use docker_types::types::{ClientVersion, PlatformInfo, SystemVersion, VersionInfo};
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
@@ -20,9 +21,6 @@ pub struct VersionArgs {
     format: Option<String>,
 }
 
-/// The version of the API between the CLI and the daemon.
-const API_VERSION: &str = "1";
-
 /// Shows the version of the client and, if it is reachable, of the daemon.
 pub async fn version(host: &DaemonTarget, args: VersionArgs) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
@@ -31,7 +29,10 @@ pub async fn version(host: &DaemonTarget, args: VersionArgs) -> Result<()> {
         Ok::<_, Error>(client.node.get_node(GetNodeRequest {}).await?.into_inner())
     };
     let node = node.await;
-    let server = node.as_ref().ok().map(|node| convert::system_version(node, API_VERSION));
+    let server = node.as_ref().ok().map(|node| SystemVersion {
+        min_api_version: ApiVersion::MIN.to_string(),
+        ..convert::system_version(node, &ApiVersion::CURRENT.to_string())
+    });
     let versions = json!(VersionInfo { client: client(host), server });
     format::print_one(args.format.as_deref(), "types.VersionInfo", &versions, || render_text(&versions))?;
     node.map(drop)
@@ -41,8 +42,8 @@ fn client(host: &DaemonTarget) -> ClientVersion {
     ClientVersion {
         platform: PlatformInfo { name: "Orca".into() },
         version: env!("CARGO_PKG_VERSION").into(),
-        api_version: API_VERSION.into(),
-        default_api_version: API_VERSION.into(),
+        api_version: ApiVersion::CURRENT.to_string(),
+        default_api_version: ApiVersion::CURRENT.to_string(),
         os: std::env::consts::OS.into(),
         arch: architecture().into(),
         context: host.context.clone(),

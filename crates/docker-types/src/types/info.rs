@@ -155,8 +155,16 @@ pub struct ClientInfo {
     pub debug: bool,
     pub version: String,
     pub context: String,
-    pub plugins: Vec<String>,
+    pub plugins: Vec<ClientPlugin>,
     pub warnings: Option<Vec<String>>,
+}
+
+/// A plugin of the Docker CLI whose commands are built into Orca.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClientPlugin {
+    pub name: String,
+    pub version: String,
 }
 
 /// A node's membership in a swarm. `nodes`, `managers` and `cluster` are set only on a manager that can reach the
