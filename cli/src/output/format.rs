@@ -31,9 +31,6 @@ pub fn parse(value: &str) -> Result<Format, ValueError> {
     match value {
         "" | "table" => Ok(Format::Table),
         "json" => Ok(Format::Json),
-        "raw" => {
-            Err("Docker's raw format is not supported: use json, or a template with the fields that you need".into())
-        }
         _ => Ok(match value.strip_prefix("table").filter(|rest| rest.starts_with([' ', '{'])) {
             Some(columns) => Format::Columns(unescape(columns.trim_matches(' '))),
             None => Format::Template(unescape(value)),
@@ -89,6 +86,9 @@ impl Listing<'_> {
     pub fn render(&self, format: &Format, rows: &[Value]) -> Result<SafeText> {
         let columns = match format {
             Format::Json => return Ok(SafeText::new(&lines(rows.iter().map(|row| row.to_json().to_string())))),
+            Format::Template(text) if text == "raw" => {
+                return Ok(SafeText::trusted(lines(self.fill(&raw_template(self.kind)?, rows)?)));
+            }
             Format::Template(text) => return Ok(SafeText::trusted(lines(self.fill(text, rows)?))),
             Format::Table => self.columns,
             Format::Columns(text) => text,
@@ -110,6 +110,71 @@ impl Listing<'_> {
         let fill = |row| execute(&template, row, MissingField::Field(self.kind));
         rows.iter().map(fill).collect()
     }
+}
+
+/// Returns the template of `--format raw`, which prints one `key: value` line per field.
+fn raw_template(kind: &str) -> Result<String> {
+    let fields: &[(&str, &str)] = match kind {
+        "*formatter.ContainerContext" => &[
+            ("container_id", "ID"),
+            ("image", "Image"),
+            ("command", "Command"),
+            ("created_at", "CreatedAt"),
+            ("state", "State"),
+            ("status", "Status"),
+            ("names", "Names"),
+            ("labels", "Labels"),
+            ("ports", "Ports"),
+        ],
+        "*formatter.imageContext" => &[
+            ("repository", "Repository"),
+            ("tag", "Tag"),
+            ("image_id", "ID"),
+            ("created_at", "CreatedAt"),
+            ("virtual_size", "Size"),
+        ],
+        "*formatter.networkContext" => {
+            &[("network_id", "ID"), ("name", "Name"), ("driver", "Driver"), ("scope", "Scope")]
+        }
+        "*formatter.volumeContext" => &[("name", "Name"), ("driver", "Driver")],
+        "*formatter.nodeContext" => &[
+            ("node_id", "ID"),
+            ("hostname", "Hostname"),
+            ("status", "Status"),
+            ("availability", "Availability"),
+            ("manager_status", "ManagerStatus"),
+        ],
+        "*formatter.serviceContext" => &[
+            ("id", "ID"),
+            ("name", "Name"),
+            ("mode", "Mode"),
+            ("replicas", "Replicas"),
+            ("image", "Image"),
+            ("ports", "Ports"),
+        ],
+        "*formatter.taskContext" => &[
+            ("id", "ID"),
+            ("name", "Name"),
+            ("image", "Image"),
+            ("node", "Node"),
+            ("desired_state", "DesiredState"),
+            ("current_state", "CurrentState"),
+            ("error", "Error"),
+            ("ports", "Ports"),
+        ],
+        "*formatter.diskUsageImagesContext" => &[
+            ("type", "Type"),
+            ("total", "TotalCount"),
+            ("active", "Active"),
+            ("size", "Size"),
+            ("reclaimable", "Reclaimable"),
+        ],
+        _ => {
+            let reason = "this list has no raw format: use json or a template".into();
+            return Err(Error::Flag { flag: "--format", value: "raw".into(), reason });
+        }
+    };
+    Ok(lines(fields.iter().map(|(key, field)| format!("{key}:{{{{pad .{field} 1 0}}}}"))))
 }
 
 /// Executes the user's template. Control characters in the template are preserved, and control characters in the data
@@ -296,7 +361,13 @@ mod tests {
         assert_eq!(render("json"), "{\"ID\":\"abc\",\"Names\":\"web\\u001b\",\"Labels\":\"a=1\"}\n");
         assert_eq!(render("{{json .}}"), render("json"));
         assert_eq!(render(r#"{{.ID}}\n{{.Label "a"}}"#), "abc\n1\n");
-        assert!(parse("raw").is_err());
+
+        let volumes = Listing { kind: "*formatter.volumeContext", ..Listing::default() };
+        let row = Value::from(&json!({ "Name": "data", "Driver": "local" }));
+        assert_eq!(
+            volumes.render(&parse("raw").unwrap(), &[row]).unwrap().to_string(),
+            "name: data\ndriver: local\n\n"
+        );
     }
 
     #[test]

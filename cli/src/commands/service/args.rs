@@ -56,6 +56,12 @@ pub struct CommonFlags {
     /// Limit the number of processes and threads per container (0 = unlimited)
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
     pub limit_pids: Option<i64>,
+    /// Limit swap per container, in addition to its memory (-1 for unlimited swap)
+    #[arg(long, value_name = "BYTES", value_parser = flags::memory_swap, allow_hyphen_values = true)]
+    pub memory_swap: Option<i64>,
+    /// Tune memory swappiness (0 to 100, or -1 for the default)
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    pub memory_swappiness: Option<i64>,
     /// Reserve CPUs per container
     #[arg(long, value_name = "CPUS", value_parser = flags::nano_cpus)]
     pub reserve_cpu: Option<u64>,

@@ -90,6 +90,8 @@ impl CommonFlags {
         resources.limits.nano_cpus = self.limit_cpu.or(resources.limits.nano_cpus);
         resources.limits.memory_bytes = self.limit_memory.or(resources.limits.memory_bytes);
         resources.limits.pids = self.limit_pids.or(resources.limits.pids);
+        resources.swap_bytes = self.memory_swap.or(resources.swap_bytes);
+        resources.memory_swappiness = self.memory_swappiness.or(resources.memory_swappiness);
         resources.reservations.nano_cpus = self.reserve_cpu.or(resources.reservations.nano_cpus);
         resources.reservations.memory_bytes = self.reserve_memory.or(resources.reservations.memory_bytes);
         set_if_given(&mut task.placement.max_replicas, self.replicas_max_per_node);
