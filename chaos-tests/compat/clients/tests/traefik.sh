@@ -26,11 +26,14 @@ pid=$(docker inspect -f '{{.State.Pid}}' app-traefik-1)
 
 get() { curl -s -m 5 -H "Host: $1" http://10.98.0.1:8000; }
 
+# Traefik misses a container that starts between its list and its subscription to events, until the next event.
+get_after_event() { docker run --rm --network none busybox true && get "$1"; }
+
 # route NAME COMMAND...: creates a container or service with the command, and waits until Traefik routes to it.
 route() {
   "${@:2}" -d --name "$1" -e "TEXT=$1" -l traefik.enable=true -l "traefik.http.routers.$1.rule=Host(\`$1\`)" \
     -l "traefik.http.services.$1.loadbalancer.server.port=80" web
-  retry prints "$1" get "$1"
+  retry prints "$1" get_after_event "$1"
 }
 
 route container docker run --network app_default
