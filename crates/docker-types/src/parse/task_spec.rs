@@ -190,7 +190,7 @@ fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> Result
     let counts = generic().filter_map(|resource| resource.discrete_resource_spec.as_ref());
     Ok(model::Resources {
         limits: model::Limits {
-            nano_cpus: limits.nano_cpus.and_then(non_zero),
+            nano_cpus: limits.nano_cpus.and_then(non_zero).map(|limit| enforceable_cpus(limit, warnings)),
             memory: limits.memory_bytes.and_then(non_zero),
             pids: limits.pids.filter(|limit| *limit > 0),
             memory_swap: memory_and_swap(limits.memory_bytes.and_then(non_zero), *swap_bytes)?,
@@ -203,6 +203,18 @@ fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>) -> Result
             generic: counts.map(|count| (count.kind.clone(), count.value)).collect(),
         },
     })
+}
+
+/// Raises a limit that Swarm accepts, but that is below the kernel's minimum.
+fn enforceable_cpus(nano_cpus: u64, warnings: &mut Vec<String>) -> u64 {
+    const SWARM_MIN: u64 = 1_000_000;
+    const KERNEL_MIN: u64 = 10_000_000;
+
+    if !(SWARM_MIN..KERNEL_MIN).contains(&nano_cpus) {
+        return nano_cpus;
+    }
+    warnings.push("the CPU limit is raised to 0.01, which is the smallest that the kernel accepts".into());
+    KERNEL_MIN
 }
 
 /// Returns the limit for memory and swap together, as containers have it.
