@@ -55,7 +55,7 @@ fn load_rules(loaded: &LoadedProject) -> Result<Vec<Rule>> {
         }
 
         let context = contexts.get(service.name).cloned().flatten();
-        rules.push(rule(trigger, context)?.with_binds(binds));
+        rules.push(rule(trigger, context)?.with_binds(binds).with_definitions(definitions(loaded, service)));
     }
     Ok(rules)
 }
@@ -71,6 +71,14 @@ fn rule(trigger: Trigger, context: Option<Arc<Context>>) -> Result<Rule> {
 fn real_path(path: &Path) -> PathBuf {
     let through = |base: &Path| Some(base.canonicalize().ok()?.join(path.strip_prefix(base).ok()?));
     path.ancestors().find_map(through).map_or_else(|| path.to_owned(), |real| real.components().collect())
+}
+
+/// Returns the paths of the Compose files and of the service's Dockerfile.
+fn definitions(loaded: &LoadedProject, service: &Service<'_>) -> Vec<PathBuf> {
+    let build = |key: &str| service.node.get_path(&["build", key]).and_then(Node::as_str);
+    let dockerfile = Path::new(build("context").unwrap_or(".")).join(build("dockerfile").unwrap_or("Dockerfile"));
+    let files = loaded.project.files.iter().map(PathBuf::from).chain([dockerfile]);
+    files.map(|file| real_path(&loaded.project.directory.join(file))).collect()
 }
 
 /// Returns the source and the target of each of the service's bind mounts.

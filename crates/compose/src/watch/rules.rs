@@ -47,6 +47,8 @@ pub struct Rule {
     context: Option<Arc<Context>>,
     /// The source and the target of each bind mount of the service.
     binds: Vec<(PathBuf, PathBuf)>,
+    /// The Compose files and the service's Dockerfile.
+    definitions: Vec<PathBuf>,
 }
 
 /// The files to sync, as a map from container path to local path.
@@ -76,12 +78,18 @@ impl Rule {
             is_file,
             context,
             binds: Vec::new(),
+            definitions: Vec::new(),
         })
     }
 
     /// Sets the sources and targets of the service's bind mounts.
     pub(super) fn with_binds(self, binds: Vec<(PathBuf, PathBuf)>) -> Self {
         Self { binds, ..self }
+    }
+
+    /// Sets the files that the initial sync of a directory skips, as in Compose.
+    pub(super) fn with_definitions(self, definitions: Vec<PathBuf>) -> Self {
+        Self { definitions, ..self }
     }
 
     /// Returns whether a change to `path` triggers this rule.
@@ -144,12 +152,14 @@ pub fn plan<'p>(rules: &[Rule], changed: impl IntoIterator<Item = &'p PathBuf>) 
     plan
 }
 
-/// Returns the plan for the initial sync, which copies every file that matches a rule with `initial_sync`.
+/// Returns the plan for the initial sync, which copies the files that match a rule with `initial_sync`.
 pub fn initial_plan<'p>(rules: &[Rule], present: impl IntoIterator<Item = &'p PathBuf>) -> Plan {
     let mut plan = Plan::default();
     for path in present {
         for rule in rules.iter().filter(|rule| rule.trigger.initial_sync && rule.matches(path)) {
-            plan.add_copy(rule, path);
+            if rule.is_file || !rule.definitions.contains(path) {
+                plan.add_copy(rule, path);
+            }
         }
     }
     plan

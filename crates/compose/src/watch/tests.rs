@@ -115,6 +115,15 @@ fn actions_of_multiple_rules_are_combined() {
 }
 
 #[test]
+fn only_the_initial_sync_skips_definitions() {
+    let files = ["/p/src/Dockerfile", "/p/src/compose.yml", "/p/src/a"].map(PathBuf::from);
+    let rules = [rule(Action::Sync, &[], &[]).with_definitions(files[..2].to_vec())];
+
+    assert_eq!(initial_plan(&rules, &files), plan(&rules, &files[2..]));
+    assert_eq!(plan(&rules, &files).sync["web"].len(), 3);
+}
+
+#[test]
 fn topmost_drops_paths_inside_other_paths() {
     let paths: [&[u8]; 6] = [b"/a/b", b"/a-b", b"/a/b/c", b"/d", b"/a/bc", b"/d"];
     let expected: [&[u8]; 4] = [b"/a/b", b"/a/bc", b"/a-b", b"/d"];
