@@ -158,7 +158,7 @@ fn set_standalone(entry: &mut Entry, standalone: bool) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use compose_label::{CONFIG_HASH, CONTAINER_NUMBER, PROJECT, SERVICE, VERSION};
 
     use super::super::create;
@@ -166,7 +166,7 @@ mod tests {
     use crate::db::tests::record;
     use crate::task::StateMachine;
 
-    fn insert(state: &mut State, created_at: u8, task: Option<TaskRef>) -> ContainerRecord {
+    pub fn insert(state: &mut State, created_at: u8, task: Option<TaskRef>) -> ContainerRecord {
         let id = ContainerId::from_random([created_at; 32]);
         let mut record = ContainerRecord { id, task, created_at: model::Timestamp(created_at.into()), ..record() };
         let labels = [(PROJECT, "shop"), (SERVICE, "db"), (CONFIG_HASH, "a"), (VERSION, "5"), (CONTAINER_NUMBER, "3")];

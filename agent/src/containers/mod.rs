@@ -31,6 +31,7 @@ mod shutdown;
 mod start_order;
 mod state;
 mod static_ip;
+mod takeover;
 mod tasks;
 mod update;
 mod view;

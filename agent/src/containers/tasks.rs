@@ -166,6 +166,9 @@ impl ContainerManagerInner {
             Ok(()) => {
                 let created = self.state.lock().by_task(id);
                 if let Some(container) = created {
+                    let has_slot =
+                        |slot| desired.tasks.values().any(|it| it.service == task.service && it.slot == slot);
+                    self.take_over_volumes(container, has_slot);
                     self.dispatch(container, Event::Tick);
                 }
             }

@@ -87,7 +87,8 @@ fn find(state: &State, record: &ContainerRecord, container: &str) -> Result<Cont
     let Some(service) = container.strip_prefix("service:") else { return state.resolve(container) };
     let found =
         state.service_containers(record, service).map(|entry| &entry.record).filter(|other| other.id != record.id);
-    let newest = found.max_by_key(|other| (std::cmp::Reverse(other.task.map(|task| task.slot)), other.created_at));
+    let newest =
+        found.max_by_key(|other| (std::cmp::Reverse(other.task.map_or(u32::MAX, |task| task.slot)), other.created_at));
     newest.map(|other| other.id).ok_or_else(|| Error::NoSuchContainer(format!("container of service {service}")))
 }
 

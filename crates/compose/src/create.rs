@@ -331,13 +331,14 @@ async fn submit(
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.hold_within_timeout(&[removed, replaced].concat(), &mut holds).await?;
 
-    // Until the managers have the stack, only the old containers know which anonymous volumes hold the data.
+    // Until their replacements exist, only the old containers know which anonymous volumes hold the data.
     foreign.set_aside(session).await?;
+    let foreign = if request.renew_volumes { foreign.discard_unless(session, |_| false).await? } else { foreign };
     let submitted_at = now();
     let no_start = request.no_start;
     let orphans = request.remove_orphans.then(|| request.orphans.clone());
     let since = client::services::apply_stack(session.connection(), request).await?;
-    foreign.discard(session).await?;
+    foreign.hand_over(lifecycle, since).await?;
     if let Some(orphans) = orphans {
         down::wait_until_gone(lifecycle, &view, &orphans, since, &mut progress).await?;
     }

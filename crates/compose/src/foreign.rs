@@ -3,6 +3,8 @@
 //! They are standalone containers, which the managers do not know. `up` replaces them, and the other commands act on
 //! them through the node.
 
+use std::time::Duration;
+
 use api::node::{Container, UpdateContainerRequest};
 use client::containers;
 use client::containers::Holds;
@@ -10,8 +12,9 @@ use client::projects::ProjectState;
 use client::projects::containers::{is_foreign, service};
 use futures::future::try_join_all;
 use model::compose_label::DEPENDS_ON;
-use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSpec};
+use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, Task, VolumeSpec};
 
+use crate::converge::WaitStatus;
 use crate::down;
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
@@ -19,6 +22,9 @@ use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
 use crate::session::Session;
+
+/// How long `up` waits for the containers that take over anonymous volumes.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An operation on [`ForeignReplicas`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,10 +93,10 @@ impl ForeignReplicas {
             .without(self.0.iter().map(service).filter(|key| view.service(key).is_none_or(|it| !it.wants_containers())))
     }
 
-    /// Returns the volumes of a service's replicas, as mounts by name.
+    /// Returns the named volumes of a service's replicas, as mounts.
     pub(crate) fn volume_mounts(&self, key: &str) -> Vec<Mount> {
         let points = self.0.iter().filter(|it| service(it) == key).flat_map(|it| &it.mounts);
-        let mounts = points.filter(|point| point.kind == "volume").map(|point| {
+        let mounts = points.filter(|point| point.kind == "volume" && !is_generated(&point.name)).map(|point| {
             let name = Some(point.name.clone());
             let source = MountSource::Volume { name, no_copy: false, subpath: None, spec: VolumeSpec::default() };
             Mount { target: point.target.clone(), read_only: point.read_only, source }
@@ -111,7 +117,7 @@ impl ForeignReplicas {
     }
 
     /// Frees the names of these held replicas as Docker Compose does, and keeps them from starting next to their
-    /// replacements.
+    /// replacements. The node passes on the anonymous volumes of containers with such names.
     pub(crate) async fn set_aside(&self, session: &Session) -> Result<()> {
         for Container { id, name, .. } in &self.0 {
             let restart = Some(model::RestartPolicy::default().into());
@@ -127,10 +133,40 @@ impl ForeignReplicas {
         Ok(())
     }
 
-    /// Removes these stopped replicas, and keeps their volumes.
-    pub(crate) async fn discard(self, session: &Session) -> Result<()> {
-        for Container { id, .. } in self.0 {
+    /// Removes these stopped replicas but not their volumes. Skips and returns those that `stays` accepts.
+    pub(crate) async fn discard_unless(self, session: &Session, stays: impl Fn(&Container) -> bool) -> Result<Self> {
+        let (kept, removed): (Vec<_>, Vec<_>) = self.0.into_iter().partition(stays);
+        for Container { id, .. } in removed {
             containers::remove(session.connection(), id, true, false).await?;
+        }
+        Ok(Self(kept))
+    }
+
+    /// Removes these replicas once the deployment at state version `since` has taken over their anonymous volumes.
+    pub(crate) async fn hand_over(self, lifecycle: Lifecycle<'_>, since: u64) -> Result<()> {
+        let session = lifecycle.session;
+        let has_data = |it: &Container| it.mounts.iter().any(|point| is_generated(&point.name));
+        let waiting = self.discard_unless(session, has_data).await?;
+        if waiting.0.is_empty() {
+            return Ok(());
+        }
+
+        let has_container = |task: &Task| task.status.container.is_some();
+        let has_reported = |task: &Task| has_container(task) || task.status.state.is_terminal();
+        let reported = lifecycle.wait(since, |view| {
+            let is_done = waiting.0.iter().all(|it| all_slots(view, service(it), has_reported));
+            if is_done { WaitStatus::Reached } else { WaitStatus::Pending }
+        });
+        if let Ok(result) = tokio::time::timeout(HANDOVER_TIMEOUT, reported).await {
+            result?;
+        }
+
+        let view = session.state(lifecycle.project).await?;
+        let kept = waiting.discard_unless(session, |it| !all_slots(&view, service(it), has_container)).await?;
+        for Container { id, .. } in kept.0 {
+            session.reporter().warn(&format!(
+                "container {id:.12} is kept because no replacement has its anonymous volumes yet; run `orca up` again"
+            ));
         }
         Ok(())
     }
@@ -178,6 +214,19 @@ impl ForeignReplicas {
         let select = |keys: &Vec<String>| Self::select(&self.0, |service| keys.iter().any(|key| key == service)).0;
         graph.levels().iter().map(select).collect()
     }
+}
+
+/// Returns whether each slot of a service has a current task that passes `check`.
+fn all_slots(view: &ProjectState, key: &str, check: impl Fn(&Task) -> bool) -> bool {
+    let Some(service) = view.service(key).filter(|it| !it.is_scheduled()) else { return true };
+    let is_current = |task: &Task| task.service == service.id && task.spec_version == service.spec_version;
+    let mut slots = service.slots.numbers(service.spec.mode.slots().unwrap_or(0));
+    slots.all(|slot| view.tasks.iter().any(|task| task.slot == slot && is_current(task) && check(task)))
+}
+
+/// Returns whether `volume` is the name of an anonymous volume.
+fn is_generated(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 async fn request(lifecycle: Lifecycle<'_>, container: String, action: Action) -> Result<()> {

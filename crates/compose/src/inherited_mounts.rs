@@ -1,8 +1,7 @@
 //! Keeps the data of a service whose named volume or bind mount was removed from the Compose file.
 //!
 //! If the new container would get an anonymous volume at that path, it keeps the previous mount instead. Source:
-//! `buildContainerMountOptions` in Docker Compose. The anonymous volumes of a replica that Docker Compose has created
-//! are kept in the same way.
+//! `buildContainerMountOptions` in Docker Compose. The node passes on anonymous volumes.
 
 use client::images::find_image;
 use client::projects::ProjectState;
@@ -12,8 +11,7 @@ use crate::error::Result;
 use crate::foreign::ForeignReplicas;
 use crate::session::Session;
 
-/// Copies such mounts from the deployed services and the `foreign` replicas into `stack`. Warns about each that is not
-/// an anonymous volume.
+/// Copies such mounts from the deployed services and the `foreign` replicas into `stack`, and warns about each.
 pub async fn apply(session: &Session, stack: &mut Stack, view: &ProjectState, foreign: &ForeignReplicas) -> Result<()> {
     for spec in &mut stack.services {
         let previous = match view.service(spec.key()).filter(|it| it.wants_containers()) {
@@ -25,17 +23,6 @@ pub async fn apply(session: &Session, stack: &mut Stack, view: &ProjectState, fo
             else {
                 continue;
             };
-            let is_generated = source.len() == 64 && source.bytes().all(|byte| byte.is_ascii_hexdigit());
-
-            // All replicas have the same spec, so they would share the volume.
-            if is_generated && spec.mode.slots().is_some_and(|replicas| replicas > 1) {
-                session.reporter().warn(&format!(
-                    "service {} has several replicas, which get new volumes at {}; the previous data stays in volume {source}",
-                    spec.key(),
-                    old.target
-                ));
-                continue;
-            }
 
             let mounts = &mut spec.container.mounts;
             match mounts.iter().position(|new| new.target == old.target) {
@@ -44,10 +31,6 @@ pub async fn apply(session: &Session, stack: &mut Stack, view: &ProjectState, fo
                     mounts.push(old.clone())
                 }
                 _ => continue,
-            }
-
-            if is_generated {
-                continue;
             }
 
             session.reporter().warn(&format!(

@@ -104,6 +104,30 @@ prints "$ids" docker ps -aq
 docker exec shop-web-1 test -e /scratch/kept
 has_state shop-web-1 '{{range .HostConfig.Mounts}}{{.Target}}{{end}}' /scratch
 
+# After an abandoned recreate, `up` keeps the data of each replica.
+for number in 1 2; do
+  docker exec shop-web-$number sh -c "echo $number >/scratch/row"
+done
+rows() {
+  for id in $(docker ps -aq); do docker exec "$id" cat /scratch/row; done | sort | xargs
+}
+for outcome in renamed-back running rebooted; do
+  name=$(docker ps --format '{{.Names}}' | sort | sed -n 1p)
+  save abandoned "$name"
+  docker stop "$name"
+  docker rename "$name" old
+  docker rm "$(copy abandoned "$name")"
+  case $outcome in
+    renamed-back) docker rename old "$name" ;;
+    running) docker start old ;;
+    rebooted) reboot_host ;;
+  esac
+  "$ORCA" up -d
+  retry prints '1 2' rows
+done
+"$ORCA" up -d --force-recreate
+prints '1 2' rows
+
 # After `down`, the labels give no access to the secret.
 "$ORCA" down
 prints '' docker ps -aq
