@@ -640,7 +640,7 @@ impl Repository {
 }
 
 /// Determines the base URL of a server. For an insecure registry, tries HTTPS first and falls back to HTTP.
-async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
+pub(super) async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
     let base = endpoint.base.clone();
     if base.scheme() == "http" || !(endpoint.insecure || http.detect_insecure(&base).await) {
         return Ok(base);
@@ -659,6 +659,8 @@ async fn base(http: &HttpClient, endpoint: &Endpoint) -> Result<Url> {
     match http.get(&call(&plain)?).await {
         Ok(_) if set.is_ok() => Ok(plain),
         Err(forbidden @ Error::Forbidden { .. }) => Err(forbidden),
+        // The server speaks plain HTTP, which is allowed, so the failure of HTTPS explains nothing.
+        Err(failure) if matches!(error, Error::PlainHttp { .. }) => Err(failure),
         _ => Err(error),
     }
 }

@@ -639,3 +639,23 @@ async fn public_server_cannot_redirect_to_private_address() {
     let refused = HttpClient::new(Arc::new(settings()), Default::default()).get(&call).await.unwrap_err();
     assert!(matches!(refused, Error::Redirect { reason: PRIVATE_REDIRECT, .. }), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn allowed_http_registry_that_drops_connections_reports_them() {
+    const TLS_HANDSHAKE: u8 = 22;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let base = format!("https://{}/", listener.local_addr().unwrap()).parse().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(std::io::Result::ok) {
+            let mut first = [0];
+            if stream.read_exact(&mut first).is_ok() && first == [TLS_HANDSHAKE] {
+                let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+                let _ = std::io::copy(&mut stream, &mut std::io::sink());
+            }
+        }
+    });
+
+    let http = HttpClient::new(Arc::new(settings()), Default::default());
+    let error = super::repository::base(&http, &Endpoint { base, insecure: true, mirror: false }).await.unwrap_err();
+    assert!(matches!(error, Error::Interrupted { .. } | Error::Connect { .. }), "{error}");
+}
