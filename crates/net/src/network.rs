@@ -544,7 +544,7 @@ impl Network {
             }
             Action::Link(network) => {
                 let result = self.ensure_link(network).map(|device| created = device);
-                (format!("bridge or parent interface of network {}", network.name), result)
+                (link_item(&network.name), result)
             }
             Action::Attach { attachment, network, adopt } => {
                 let count = if *adopt { &mut report.adopted } else { &mut report.attached };
@@ -553,7 +553,7 @@ impl Network {
                 if result.is_ok() {
                     return None;
                 }
-                (format!("container {} on network {}", attachment.container.short(), network.name), result)
+                (attachment_item(&attachment.container.short(), &network.name, &report.failures), result)
             }
         };
 
@@ -562,5 +562,30 @@ impl Network {
             report.failures.push(ItemError { item, error });
         }
         created
+    }
+}
+
+fn link_item(network: &str) -> String {
+    format!("bridge or parent interface of network {network}")
+}
+
+/// Describes a failed attachment, with the earlier failure of its network's link. The attachment's own error says only
+/// that the link is missing.
+fn attachment_item(container: &str, network: &str, failures: &[ItemError]) -> String {
+    let link = link_item(network);
+    let cause = failures.iter().find(|failure| failure.item == link);
+    let cause = cause.map(|failure| format!(" ({})", failure.error)).unwrap_or_default();
+    format!("container {container} on network {network}{cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_attachment_names_the_failure_of_its_own_link() {
+        let failures = [ItemError { item: link_item("lan"), error: Error::NoDevice { name: "eth9".into() } }];
+        assert!(attachment_item("c", "lan", &failures).contains("eth9"));
+        assert_eq!(attachment_item("c", "other", &failures), "container c on network other");
     }
 }
