@@ -8,7 +8,7 @@ mod subnets;
 mod tests;
 
 pub use endpoints::network_missing_vip;
-pub use node_blocks::can_lease;
+pub use node_blocks::exhausted_range;
 pub use subnets::{default_pools, exhausted_pools};
 
 use crate::dirty_set::DirtySet;

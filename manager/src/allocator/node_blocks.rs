@@ -25,6 +25,8 @@ const NODE_BLOCK_BITS: u8 = 6;
 const VIP_BLOCK_BITS: u8 = 4;
 /// The number of addresses reserved for standalone containers on each node. Small networks reserve fewer.
 const SPARE_ADDRESSES: u128 = 8;
+/// The size of the largest macvlan or ipvlan range that is leased one address at a time.
+const SMALL_LAN_ADDRESSES: u128 = 256;
 
 /// Leases as many address blocks as each node's tasks need, and releases the leases that workers no longer need.
 pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
@@ -40,10 +42,12 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     }
 
     // A service pinned to a node may run one-off containers there, even when it has no tasks.
+    let mut pinned = BTreeSet::new();
     for service in scope.services(state).filter(|service| !service.removing) {
         let Some(node) = service.spec.placement.node.filter(|node| state.nodes.contains_key(node)) else { continue };
         for attachment in service.spec.network.attachments() {
             if let Some(network) = state.network_of(attachment) {
+                pinned.insert((network.id, node));
                 needs.entry((network.id, node)).or_default();
             }
         }
@@ -67,10 +71,10 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
         let reserved = fixed.iter().copied().chain(network.spec.ipam.reserved()).collect();
 
         for &subnet in &network.subnets {
-            // The node itself uses the first address of its first block.
-            let spare = SPARE_ADDRESSES.min(network.spec.ipam.range_of(subnet).size() / 64);
+            let has_one_offs = network.spec.attachable || pinned.contains(&(network.id, node));
+            let wanted = wanted_addresses(state, network, subnet, tasks, has_one_offs);
             while !exhausted.contains(&subnet) {
-                let missing = (tasks + spare + 1).saturating_sub(usable_addresses(subnet, &blocks, &reserved));
+                let missing = wanted.saturating_sub(usable_addresses(subnet, &blocks, &reserved));
                 if missing == 0 {
                     break;
                 }
@@ -96,6 +100,37 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     }
 }
 
+/// Returns how many addresses of `subnet` a node with this number of tasks should hold.
+fn wanted_addresses(state: &State, network: &Network, subnet: IpSubnet, tasks: u128, has_one_offs: bool) -> u128 {
+    let size = network.spec.ipam.range_of(subnet).size();
+    if !is_small_lan(network, subnet) {
+        // The node itself uses the first address of its first block.
+        return tasks + SPARE_ADDRESSES.min(size / 64) + 1;
+    }
+    if !has_one_offs {
+        return tasks;
+    }
+
+    // Spare addresses must not come out of another node's share.
+    let share = lan_blocks(network, subnet).count() / state.nodes.len().max(1);
+    (share.max(1) as u128).clamp(tasks, tasks + SPARE_ADDRESSES)
+}
+
+/// Returns whether the subnet is leased one address at a time. On a LAN, a block needs neither a gateway nor a route.
+fn is_small_lan(network: &Network, subnet: IpSubnet) -> bool {
+    network.spec.bypasses_host() && network.spec.ipam.range_of(subnet).size() <= SMALL_LAN_ADDRESSES
+}
+
+/// Returns a block for each address of a small LAN range that a container can have.
+fn lan_blocks(network: &Network, subnet: IpSubnet) -> impl Iterator<Item = IpSubnet> {
+    let ipam = &network.spec.ipam;
+    let router = ipam.gateways.iter().copied().find(|gateway| subnet.contains(*gateway)).or_else(|| subnet.nth(1));
+    let width = if subnet.is_ipv4() { 32 } else { 128 };
+    candidate_blocks(ipam.range_of(subnet), width, None).filter(move |block| {
+        subnet.is_usable(block.network()) && !ipam.reserved().chain(router).any(|address| block.contains(address))
+    })
+}
+
 /// Releases the address blocks of workers that no longer qualify for a lease (see [`State::may_hold_lease`]).
 fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     for node in scope.nodes(state).filter(|node| state.is_worker(*node)) {
@@ -112,16 +147,20 @@ fn task_networks<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = N
     task.spec.network.attachments().iter().filter_map(|a| state.network_of(a)).map(|network| network.id)
 }
 
-/// Returns whether `node` already has a lease in `network`, or a free block remains for it.
-pub fn can_lease(network: &Network, node: NodeId) -> bool {
-    network.leases.contains_key(&node) || network.subnets.iter().all(|subnet| has_free_block(network, *subnet))
+/// Returns a range of `network` that has no free block, unless `node` already has a lease.
+pub fn exhausted_range(network: &Network, node: NodeId) -> Option<IpSubnet> {
+    if network.leases.contains_key(&node) {
+        return None;
+    }
+    let full = network.subnets.iter().find(|subnet| !has_free_block(network, **subnet))?;
+    Some(network.spec.ipam.range_of(*full))
 }
 
 /// Returns whether the subnet has a free block. Blocks are disjoint multiples of the smallest block size, so adding up
 /// their sizes is enough.
 fn has_free_block(network: &Network, subnet: IpSubnet) -> bool {
     // Static address reservations may make the remaining blocks unusable.
-    if !network.claims.is_empty() {
+    if !network.claims.is_empty() || is_small_lan(network, subnet) {
         let taken = network.leases.values().flatten().copied().collect();
         return free_block(network, subnet, 1, &taken, &BTreeSet::new()).is_some();
     }
@@ -152,6 +191,12 @@ fn free_block(
     taken: &BTreeSet<IpSubnet>,
     fixed: &BTreeSet<IpAddr>,
 ) -> Option<IpSubnet> {
+    let is_clean = |block: &IpSubnet| !fixed.iter().any(|address| block.contains(*address));
+    if is_small_lan(network, subnet) {
+        let free = || lan_blocks(network, subnet).filter(|block| !is_taken(taken, block));
+        return free().find(is_clean).or_else(|| free().next());
+    }
+
     let range = network.spec.ipam.range_of(subnet);
     let services = network_vip_block(network, &range);
     let least = block_prefix(&range);
@@ -160,7 +205,6 @@ fn free_block(
         candidate_blocks(range, prefix, services)
             .filter(|block| !is_taken(taken, block) && !is_node_address_reserved(network, subnet, block))
     };
-    let is_clean = |block: &IpSubnet| !fixed.iter().any(|address| block.contains(*address));
     let mut prefixes = wanted.max(LARGE_BLOCK_PREFIX).min(least)..=least;
     prefixes.find_map(|prefix| free(prefix).find(is_clean)).or_else(|| free(least).next())
 }

@@ -416,3 +416,24 @@ fn retried_job_is_not_assigned_before_its_worker_has_a_lease() {
     assert_eq!(world.task("migrate").node, Some(node(9)));
     assert!(net(&world, NET).leases.contains_key(&node(9)));
 }
+
+#[test]
+fn small_lan_range_serves_one_node_per_address() {
+    // The second range includes the network address and the router.
+    for (range, nodes) in [("10.7.0.16/30", 4), ("10.7.0.0/29", 6)] {
+        let mut world = TestCluster::new(nodes);
+        let mut lan = network(NET, &["10.7.0.0/24"]);
+        lan.driver = "macvlan".into();
+        lan.options.insert("parent".into(), "eth0".into());
+        lan.ipam.ranges = vec![subnet(range)];
+        let web = ServiceSpec { mode: model::ServiceMode::Global, ..service("web") };
+        world.up(Stack { networks: vec![lan], ..stack([web]) }).unwrap();
+        world.reconcile();
+        assert_eq!(net(&world, NET).leases.len(), world.state.nodes.len());
+
+        report_subnets(&mut world, 9, &[]);
+        world.reconcile();
+        let refused = scheduler::schedule(&world.state).unschedulable;
+        assert!(refused.values().any(|why| why.contains(&format!("no addresses left in {range}"))), "{refused:?}");
+    }
+}

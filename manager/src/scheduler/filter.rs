@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{Availability, Network, Node, NodeId, NodeState, Task};
 
 use super::node_info::AvailableResources;
-use crate::allocator::can_lease;
+use crate::allocator::exhausted_range;
 use crate::state::{BRIDGE, State};
 
 /// Returns the names of the task's cluster-scoped networks. `bridge` is excluded because it is local to each node.
@@ -94,8 +94,15 @@ pub fn rejection_reason(
 
 /// Returns a rejection reason if one of the task's networks has no address block for the node and cannot allocate one.
 fn address_exhaustion(state: &State, task: &Task, node: NodeId) -> Option<String> {
-    let full = networks(task).filter_map(|name| state.network_named(name)).find(|network| !can_lease(network, node))?;
-    Some(format!("network {} has no addresses left; give it a larger subnet", full.spec.name))
+    networks(task).filter_map(|name| state.network_named(name)).find_map(|network| {
+        let range = exhausted_range(network, node)?;
+        let name = &network.spec.name;
+        Some(if network.subnets.contains(&range) {
+            format!("network {name} has no addresses left; give it a larger subnet")
+        } else {
+            format!("network {name} has no addresses left in {range}; give it a larger --ip-range")
+        })
+    })
 }
 
 /// Returns a rejection reason if one of the task's networks overlaps a subnet that the node uses locally.
