@@ -264,6 +264,7 @@ async fn all() {
         message: None,
         platform: None,
         source: "-".into(),
+        unpacker: None,
         now: 1,
     };
 

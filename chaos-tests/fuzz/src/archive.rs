@@ -23,7 +23,7 @@ pub fn run(data: &[u8]) {
     let store = Store::open_with(&data_dir, Limits { entries: 200, bytes: 1 << 20 }).unwrap();
     let unpack = |id: &oci::Digest| store.prepare(&store.get(&id.to_string())?, &Unpacker::InProcess);
     check(store.import(archive.as_slice(), &ImportOptions::default()).and_then(|id| unpack(&id)));
-    let loaded = store.load(archive.as_slice(), None, 0);
+    let loaded = store.load(archive.as_slice(), None, &Unpacker::InProcess, 0);
     check(loaded.and_then(|images| images.iter().try_for_each(|image| unpack(&image.id).map(drop))));
 
     let options = ExtractOptions {

@@ -60,6 +60,7 @@ pub async fn import_image(
         message: header.message,
         platform: platform(header.platform.as_deref())?,
         source: "-".into(),
+        unpacker: Some(service.node().unpacker.clone()),
         now: now_seconds(),
     };
 
@@ -105,7 +106,10 @@ pub async fn load_image(
         Part::Header(_) => None,
     });
     let store = service.node().images.clone();
-    let loaded = blocking("loading images", move || Ok(store.load(upload, platform.as_ref(), now_seconds())?)).await?;
+    let unpacker = service.node().unpacker.clone();
+    let loaded =
+        blocking("loading images", move || Ok(store.load(upload, platform.as_ref(), &unpacker, now_seconds())?))
+            .await?;
     let name = |image: image::store::LoadedImage| {
         if image.names.is_empty() { vec![image.id.to_string()] } else { image.names }
     };

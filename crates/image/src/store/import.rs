@@ -11,6 +11,7 @@ use super::Store;
 use crate::archive::{Compression, Decoder, LimitedReader, TarReader};
 use crate::content::ingest;
 use crate::error::{Error, Result};
+use crate::snapshot::Unpacker;
 
 /// Options for `image import`.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +26,8 @@ pub struct ImportOptions {
     pub platform: Option<Platform>,
     /// The archive's origin, recorded in the image history: a file name or `-`.
     pub source: String,
+    /// Unpacks the layer before the image is added. `None` leaves that to [`Store::prepare`].
+    pub unpacker: Option<Unpacker>,
     /// The current time, in seconds since the Unix epoch.
     pub now: i64,
 }
@@ -58,11 +61,10 @@ impl Store {
             rootfs: RootFs { diff_ids: vec![diff_id], ..RootFs::default() },
             history: vec![History { created: Some(created), comment: Some(comment), ..History::default() }],
         };
-        self.add_image(vec![layer], &config, options.name.as_ref(), options.now)
+        self.add_image(vec![layer], &config, options.name.as_ref(), options.unpacker.as_ref(), options.now)
     }
 
-    /// Reads all entries of a layer, so that an invalid archive is rejected at import rather than when the image is
-    /// first run.
+    /// Reads all entries of a layer, so that an invalid archive is rejected before anything is stored.
     fn check_layer(&self, blob: &crate::content::StagedBlob) -> Result<()> {
         let decoder = Decoder::detect(blob.open()?).map_err(|error| Error::io("read", "the archive", error))?;
         let mut tar = TarReader::new(LimitedReader::new(decoder, self.limits.bytes, "bytes"), self.limits);

@@ -15,10 +15,11 @@ use oci::Digest;
 use oci::manifest::{DOCUMENT_LIMIT, Descriptor, ImageConfig, Manifest, Platform};
 use oci::reference::Reference;
 
-use super::Store;
+use super::{Image, Store};
 use crate::archive::{Decoder, Kind, LimitedReader, Limits, TarReader};
 use crate::content::{ContentStore, Ingested, ingest};
 use crate::error::{Error, Result};
+use crate::snapshot::Unpacker;
 
 /// Maximum number of files in an image archive. Enough for the layers, manifests and configs of a few hundred images.
 const FILE_LIMIT: u64 = 20_000;
@@ -41,7 +42,7 @@ pub struct LoadedImage {
 
 /// A complete, verified image found in an archive.
 pub(crate) struct ArchiveImage {
-    id: Digest,
+    image: Image,
     platform: Platform,
     pub(crate) manifest: Descriptor,
     /// The serialized manifest. Generated for `docker save` archives, which contain none.
@@ -60,7 +61,7 @@ impl ArchiveImage {
         }
 
         Err(Error::Oci(oci::Error::NoPlatform {
-            image: self.names.first().map_or_else(|| self.id.to_string(), Reference::familiar),
+            image: self.names.first().map_or_else(|| self.image.id.to_string(), Reference::familiar),
             wanted: wanted.unwrap_or(&host).to_string(),
             available: vec![self.platform.to_string()],
         }))
@@ -73,9 +74,15 @@ impl Store {
     /// since the Unix epoch.
     ///
     /// # Errors
-    /// Returns [`oci::Error::NoPlatform`] with the available platforms, or an error for a digest mismatch or a
-    /// truncated or malformed archive. On error, none of the archive's images is added.
-    pub fn load(&self, source: impl Read, platform: Option<&Platform>, now: i64) -> Result<Vec<LoadedImage>> {
+    /// Returns [`oci::Error::NoPlatform`] with the available platforms, or an error for a digest mismatch, a
+    /// malformed archive or a layer that cannot be unpacked. On error, none of the archive's images is added.
+    pub fn load(
+        &self,
+        source: impl Read,
+        platform: Option<&Platform>,
+        unpacker: &Unpacker,
+        now: i64,
+    ) -> Result<Vec<LoadedImage>> {
         let mut files = ArchiveFiles::stage(&self.content, source, self.limits)?;
         let candidates = if files.is_layout()? {
             oci_layout::images(&files, platform)?
@@ -88,7 +95,7 @@ impl Store {
             return Err(Error::archive("it contains no images"));
         }
         candidates.iter().try_for_each(|image| image.check_platform(platform))?;
-        self.add_candidates(files, candidates, now)
+        self.add_candidates(files, candidates, unpacker, now)
     }
 
     /// Adds the stored layers that the archive omits, named by their diff IDs. Buildpacks and Bazel omit the layers
@@ -114,23 +121,23 @@ impl Store {
         &self,
         mut files: ArchiveFiles,
         candidates: Vec<ArchiveImage>,
+        unpacker: &Unpacker,
         now: i64,
     ) -> Result<Vec<LoadedImage>> {
-        let _shared = self.gc_lock.read();
-        for digest in candidates.iter().flat_map(|candidate| &candidate.blobs) {
-            if let Some(staged) = files.blobs.remove(digest) {
-                self.publish(staged.blob)?;
-            }
-        }
+        let digests = candidates.iter().flat_map(|candidate| &candidate.blobs);
+        let blobs = digests.filter_map(|digest| files.blobs.remove(digest)).collect();
+        let images: Vec<&Image> = candidates.iter().map(|candidate| &candidate.image).collect();
+        let _lease = self.publish_layers(&images, blobs, Some(unpacker))?;
 
+        let _shared = self.gc_lock.read();
         for candidate in &candidates {
             self.content.put(&candidate.manifest_bytes)?;
         }
 
         self.update_catalog(|catalog| {
             for candidate in &candidates {
-                catalog.add(candidate.id, candidate.manifest.clone(), candidate.sizes.clone(), now);
-                candidate.names.iter().try_for_each(|name| catalog.tag(name, &candidate.id, now))?;
+                catalog.add(candidate.image.id, candidate.manifest.clone(), candidate.sizes.clone(), now);
+                candidate.names.iter().try_for_each(|name| catalog.tag(name, &candidate.image.id, now))?;
             }
             Ok(())
         })?;
@@ -139,7 +146,7 @@ impl Store {
             |names: Vec<Reference>| names.iter().map(|name| name.clone().with_default_tag().familiar()).collect();
         Ok(candidates
             .into_iter()
-            .map(|candidate| LoadedImage { id: candidate.id, names: names(candidate.names) })
+            .map(|candidate| LoadedImage { id: candidate.image.id, names: names(candidate.names) })
             .collect())
     }
 }
@@ -283,7 +290,7 @@ impl ArchiveFiles {
         let digest = Digest::sha256(&manifest_bytes);
         let layers = manifest.layers.iter().map(|layer| layer.digest);
         Ok(ArchiveImage {
-            id: manifest.config.digest,
+            image: Image { id: manifest.config.digest, manifest: manifest.clone(), config: config.clone() },
             platform: config.platform().normalize(),
             manifest: Descriptor::new(oci::manifest::MEDIA_MANIFEST, digest, manifest_bytes.len() as u64),
             blobs: layers.chain([manifest.config.digest]).collect::<HashSet<_>>().into_iter().collect(),

@@ -367,12 +367,14 @@ impl Store {
         Ok(Manifest::parse(&format!("manifest of image {}", id.short()), &bytes)?)
     }
 
-    /// Stores a locally created image with `layers` (bottom first), and tags it if `name` is given.
+    /// Stores a locally created image with `layers` (bottom first), and tags it if `name` is given. With an
+    /// `unpacker`, the image is added only if it can be unpacked.
     fn add_image(
         &self,
         layers: Vec<Ingested>,
         config: &ImageConfig,
         name: Option<&Reference>,
+        unpacker: Option<&Unpacker>,
         now: i64,
     ) -> Result<Digest> {
         let descriptors = layers.iter().map(Ingested::layer_descriptor).collect();
@@ -380,9 +382,11 @@ impl Store {
         let config_bytes = config.to_checked_json()?;
         let id = Digest::sha256(&config_bytes);
         let manifest = Manifest::new(Descriptor::new(MEDIA_CONFIG, id, config_bytes.len() as u64), descriptors);
-        let manifest = to_json("image manifest", &manifest)?;
+        let image = Image { id, manifest, config: config.clone() };
+        let manifest = to_json("image manifest", &image.manifest)?;
+        let _lease = self.publish_layers(&[&image], layers, unpacker)?;
+
         let _shared = self.gc_lock.read();
-        layers.into_iter().try_for_each(|layer| self.publish(layer.blob))?;
         self.content.put(&config_bytes)?;
 
         let digest = self.content.put(&manifest)?;
@@ -392,6 +396,29 @@ impl Store {
             name.map_or(Ok(()), |name| catalog.tag(name, &id, now))
         })?;
         Ok(id)
+    }
+
+    /// Publishes `blobs` and, with an `unpacker`, unpacks `images`, which are not in the catalog yet. The lease keeps
+    /// the content until they are. On error, the new content is deleted.
+    fn publish_layers(
+        &self,
+        images: &[&Image],
+        blobs: Vec<Ingested>,
+        unpacker: Option<&Unpacker>,
+    ) -> Result<lease::Lease> {
+        let snapshots = images.iter().flat_map(|image| chain_ids(&image.config.rootfs.diff_ids));
+        let lease = self.lease(blobs.iter().map(|file| file.blob.digest).chain(snapshots));
+        let stored = blobs.into_iter().try_for_each(|file| self.publish(file.blob)).and_then(|()| match unpacker {
+            Some(unpacker) => images.iter().try_for_each(|image| self.prepare(image, unpacker).map(drop)),
+            None => Ok(()),
+        });
+        let Err(error) = stored else { return Ok(lease) };
+
+        drop(lease);
+        if let Err(error) = self.collect_garbage(&BTreeSet::new()) {
+            tracing::warn!(%error, "failed to delete the layers of a rejected image");
+        }
+        Err(error)
     }
 
     /// Adds and tags an image with a single uncompressed layer, whose content `write` produces.
@@ -406,7 +433,7 @@ impl Store {
         write(&mut writer)?;
         let layer = Ingested::uncompressed(writer.finish()?);
         let config = config(&layer)?;
-        self.add_image(vec![layer], &config, Some(name), now)
+        self.add_image(vec![layer], &config, Some(name), None, now)
     }
 
     fn publish(&self, blob: StagedBlob) -> Result<()> {

@@ -152,7 +152,7 @@ fn load_selects_host_platform_from_oci_layout() {
     let (_dir, store) = open();
     let host_architecture = host().architecture;
     let archive = packed(&layout("docker.io/library/app:1", &["riscv64", "386", &host_architecture]));
-    let loaded = store.load(&gzip(&archive)[..], None, NOW).unwrap();
+    let loaded = store.load(&gzip(&archive)[..], None, &Unpacker::InProcess, NOW).unwrap();
     assert_eq!(loaded[0].names, ["app:1"]);
 
     let image = store.get("app:1").unwrap();
@@ -160,7 +160,7 @@ fn load_selects_host_platform_from_oci_layout() {
     assert_eq!(store.merged_root(&image).read_file("hello", 99).unwrap(), host_architecture.as_bytes());
     let mut compressed = Vec::new();
     bzip2::read::BzEncoder::new(&archive[..], bzip2::Compression::fast()).read_to_end(&mut compressed).unwrap();
-    assert_eq!(store.load(&compressed[..], None, NOW).unwrap(), loaded);
+    assert_eq!(store.load(&compressed[..], None, &Unpacker::InProcess, NOW).unwrap(), loaded);
 
     // Only the blobs of the selected image are stored.
     assert_eq!(store.content.list().unwrap().len(), 3);
@@ -177,7 +177,8 @@ fn load_enforces_oci_layout_requirements() {
         change(&mut document);
         file.1 = serde_json::to_vec(&document).unwrap();
         let (_dir, store) = open();
-        let loaded = store.load(&packed(&files)[..], None, NOW).map_err(|error| error.to_string());
+        let loaded =
+            store.load(&packed(&files)[..], None, &Unpacker::InProcess, NOW).map_err(|error| error.to_string());
         assert!(loaded.is_ok() || is_empty(&store), "a rejected archive must leave the store empty");
         loaded
     };
@@ -203,11 +204,11 @@ fn load_enforces_oci_layout_requirements() {
 fn missing_platform_error_lists_available_platforms() {
     let (_dir, store) = open();
     let archive = packed(&layout("app:1", &["riscv64", "s390x"]));
-    let message = store.load(&archive[..], Some(&host()), NOW).unwrap_err().to_string();
+    let message = store.load(&archive[..], Some(&host()), &Unpacker::InProcess, NOW).unwrap_err().to_string();
     assert!(message.contains("linux/riscv64, linux/s390x"), "{message}");
     assert!(is_empty(&store));
 
-    store.load(&archive[..], None, NOW).unwrap();
+    store.load(&archive[..], None, &Unpacker::InProcess, NOW).unwrap();
     assert_eq!(store.get("app:1").unwrap().config.architecture, "riscv64");
 }
 
@@ -239,7 +240,7 @@ fn loads_docker_archive_with_symlinked_layer() {
     link.set_size(0);
     builder.append_link(&mut link, "b/layer.tar", "../a/layer.tar").unwrap();
 
-    let loaded = store.load(&builder.into_inner().unwrap()[..], None, NOW).unwrap();
+    let loaded = store.load(&builder.into_inner().unwrap()[..], None, &Unpacker::InProcess, NOW).unwrap();
     assert_eq!(
         loaded,
         [LoadedImage { id: Digest::sha256(&config), names: vec!["old:1".to_owned(), "old:2".to_owned()] }]
@@ -254,16 +255,16 @@ fn corrupt_archives_load_nothing() {
     let whole = layout("app:1", &[&architecture]);
     let archive = packed(&whole);
     for length in [0, 300, 700, archive.len() / 2] {
-        assert!(store.load(&archive[..length], None, NOW).is_err(), "{length}");
+        assert!(store.load(&archive[..length], None, &Unpacker::InProcess, NOW).is_err(), "{length}");
     }
 
     for damaged in 0..4 {
         let mut files = whole.clone();
         files[damaged].1[5] ^= 1;
-        let message = store.load(&packed(&files)[..], None, NOW).unwrap_err().to_string();
+        let message = store.load(&packed(&files)[..], None, &Unpacker::InProcess, NOW).unwrap_err().to_string();
         assert!(message.contains("digest mismatch"), "{message}");
         files.remove(damaged);
-        assert!(store.load(&packed(&files)[..], None, NOW).is_err());
+        assert!(store.load(&packed(&files)[..], None, &Unpacker::InProcess, NOW).is_err());
     }
     assert!(is_empty(&store));
 }
@@ -334,8 +335,12 @@ fn save_and_load_preserve_all_tags() {
 
     let load = |archive: Vec<u8>| {
         let (dir, store) = open();
-        let mut names: Vec<String> =
-            store.load(&archive[..], None, NOW).unwrap().into_iter().flat_map(|loaded| loaded.names).collect();
+        let mut names: Vec<String> = store
+            .load(&archive[..], None, &Unpacker::InProcess, NOW)
+            .unwrap()
+            .into_iter()
+            .flat_map(|loaded| loaded.names)
+            .collect();
         names.sort();
         (dir, store, names)
     };
@@ -531,7 +536,9 @@ fn load_limits_size_and_number_of_documents() {
     use serde_json::json;
 
     let (_dir, store) = open();
-    let error = |files: &[(String, Vec<u8>)]| store.load(&packed(files)[..], None, NOW).unwrap_err().to_string();
+    let error = |files: &[(String, Vec<u8>)]| {
+        store.load(&packed(files)[..], None, &Unpacker::InProcess, NOW).unwrap_err().to_string()
+    };
 
     // Three levels of 1,000 entries reference the same empty index a billion times.
     let mut files = vec![("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec())];
@@ -549,7 +556,7 @@ fn load_limits_size_and_number_of_documents() {
     let tags = json!([{"Config": "c", "Layers": [], "RepoTags": vec!["a:1"; 20_000]}]);
     assert!(error(&manifest(tags.to_string().into_bytes())).contains("20000 images and tags"));
     assert!(is_empty(&store));
-    store.load(&packed(&layout("app:1", &[&host().architecture]))[..], None, NOW).unwrap();
+    store.load(&packed(&layout("app:1", &[&host().architecture]))[..], None, &Unpacker::InProcess, NOW).unwrap();
 }
 
 #[test]
@@ -563,4 +570,31 @@ fn build_cannot_store_a_config_that_is_too_large_to_read() {
     ));
     assert!(is_empty(&store));
     store.finish_build(Writer::Admin, &config(1), &[], &[], NOW).unwrap();
+}
+
+#[test]
+fn layer_that_cannot_be_unpacked_moves_no_tag() {
+    let mut builder = tar::Builder::new(Vec::new());
+    let mut link = tar::Header::new_gnu();
+    link.set_entry_type(tar::EntryType::Link);
+    link.set_size(0);
+    builder.append_link(&mut link, "link", "missing").unwrap();
+    let layer = builder.into_inner().unwrap();
+
+    let rootfs = RootFs { diff_ids: vec![Digest::sha256(&layer)], ..RootFs::default() };
+    let config = ImageConfig { architecture: host().architecture, os: host().os, rootfs, ..ImageConfig::default() };
+    let config = serde_json::to_vec(&config).unwrap();
+    let manifest = br#"[{"Config": "config.json", "RepoTags": ["app:1"], "Layers": ["layer.tar"]}]"#;
+    let archive = tar_of(&[("config.json", &config), ("layer.tar", &layer), ("manifest.json", manifest)]);
+
+    let (_dir, store) = open();
+    let options = ImportOptions { unpacker: Some(Unpacker::InProcess), ..options("app:1", &[]) };
+    let id = store.import(&tar_of(&[("hello", b"world")])[..], &options).unwrap();
+    let blobs = store.content.list().unwrap().len();
+
+    let imported = store.import(&layer[..], &options).unwrap_err();
+    let loaded = store.load(&archive[..], None, &Unpacker::InProcess, NOW).unwrap_err();
+    assert_eq!(imported.to_string(), loaded.to_string());
+    assert_eq!(store.get("app:1").unwrap().id, id);
+    assert_eq!(store.content.list().unwrap().len(), blobs);
 }

@@ -185,7 +185,7 @@ fn name_from_docker(files: &ArchiveFiles, candidates: &mut [ArchiveImage]) -> Re
 
     for saved in docker::saved_images(files)? {
         let id = saved.id(files);
-        if let Some(candidate) = candidates.iter_mut().find(|candidate| Some(candidate.id) == id) {
+        if let Some(candidate) = candidates.iter_mut().find(|candidate| Some(candidate.image.id) == id) {
             candidate.names.extend(saved.names()?);
         }
     }

@@ -97,7 +97,9 @@ mod tests {
 
         for (image, platform) in images.iter().zip(["linux/amd64", "linux/arm64"]) {
             let other = Store::open(&dir.path().join(platform.replace('/', "-"))).unwrap();
-            let loaded = other.load(&archive[..], Some(&platform.parse::<Platform>().unwrap()), 1).unwrap();
+            let loaded = other
+                .load(&archive[..], Some(&platform.parse::<Platform>().unwrap()), &crate::Unpacker::InProcess, 1)
+                .unwrap();
             assert_eq!((loaded[0].id, loaded[0].names.as_slice()), (image.id, &["app:1".to_owned()][..]));
         }
     }

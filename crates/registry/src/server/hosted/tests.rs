@@ -58,6 +58,7 @@ fn store(dir: &Path, name: &str) -> Arc<Store> {
         message: None,
         platform: None,
         source: "-".into(),
+        unpacker: None,
         now: 1,
     };
 
