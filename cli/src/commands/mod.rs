@@ -284,7 +284,7 @@ type Augment = fn(clap::Command) -> clap::Command;
 
 /// The commands that are parsed without building the whole tree, which takes longer than the rest of `orca ps`.
 /// clap's `defer` does not work here, because deferred flags cannot be given Docker's syntax.
-const FREQUENT_COMMANDS: [(&str, Augment); 13] = [
+const FREQUENT_COMMANDS: [(&str, Augment); 14] = [
     ("up", Up::augment_args),
     ("down", Down::augment_args),
     ("compose", compose::ComposeArgs::augment_args),
@@ -296,6 +296,7 @@ const FREQUENT_COMMANDS: [(&str, Augment); 13] = [
     ("stop", container::stop::StopArgs::augment_args),
     ("rm", container::remove::RemoveArgs::augment_args),
     ("inspect", inspect::InspectArgs::augment_args),
+    ("build", build::BuildArgs::augment_args),
     ("images", image::ListArgs::augment_args),
     ("service", |it| service::Command::augment_subcommands(it).subcommand_required(true).arg_required_else_help(true)),
 ];
