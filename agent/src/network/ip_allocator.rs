@@ -9,7 +9,9 @@ use model::IpSubnet;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
     /// All addresses in the node's address blocks are in use.
-    #[error("no available {0} addresses on this network's address pools; stop containers, or use a larger subnet")]
+    #[error(
+        "no available {0} addresses on this network's address pools; stop containers, or use a larger subnet or --ip-range"
+    )]
     Exhausted(&'static str),
     /// The requested static address is already in use.
     #[error("Address already in use: {0}")]
