@@ -1,9 +1,12 @@
-//! A service grows and shrinks on a network whose settings come from the nodes (ADR 102).
+//! Services on macvlan networks (ADR 102).
 
 use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
-use model::{AttachmentSpec, NetworkMode, NetworkSpec, ServiceKind, ServiceMode, ServiceSpec, TaskState, UpdateConfig};
+use model::{
+    AttachmentSpec, Availability, IpSubnet, NetworkMode, NetworkSpec, ServiceKind, ServiceMode, ServiceSpec, TaskState,
+    UpdateConfig,
+};
 use testkit::Random;
 
 use crate::RunConfig;
@@ -14,24 +17,12 @@ use crate::world::World;
 const NETWORK: &str = "lan";
 const SERVICE: &str = "dns";
 
-/// Runs the scenario.
+/// Grows and shrinks a service on a network whose settings come from the nodes.
 ///
 /// # Errors
 /// Returns the violated invariant, or what did not converge.
 pub fn run(seed: u64) -> Result<(), String> {
-    let mut world = World::new(RunConfig { seed, nodes: Some(3), mutant: None });
-    world.disable_chaos();
-    world.run_until(Duration::from_secs(1));
-    crate::malicious::init_swarm(&mut world);
-
-    let spec = NetworkSpec {
-        name: NETWORK.into(),
-        driver: "macvlan".into(),
-        config_from: Some("site".into()),
-        ..NetworkSpec::default()
-    };
-    world.commit(Author::User, vec![Command::CreateNetwork { spec: Box::new(spec), ids: IdSource::new(1) }]);
-
+    let mut world = start(seed, NetworkSpec { config_from: Some("site".into()), ..NetworkSpec::default() });
     let mut random = Random::new(seed);
     for _ in 0..6 {
         let replicas = random.pick(&[0, 1, 2, 5]).unwrap_or_default();
@@ -40,6 +31,50 @@ pub fn run(seed: u64) -> Result<(), String> {
         converge(&mut world, |world| divergence(world.state(), replicas))?;
     }
     Ok(())
+}
+
+/// Drains or cuts off the node of a task that has the only address of its network, several times. The network is
+/// attachable, so a node keeps the address until another needs it.
+///
+/// # Errors
+/// Returns the violated invariant, or what did not converge.
+pub fn fail_over(seed: u64) -> Result<(), String> {
+    let mut spec = NetworkSpec { attachable: true, ..NetworkSpec::default() };
+    spec.options.insert("parent".into(), "eth0".into());
+    spec.subnets.extend(IpSubnet::new([10, 7, 0, 0].into(), 24));
+    spec.ipam.ranges.extend(IpSubnet::new([10, 7, 0, 16].into(), 32));
+    let mut world = start(seed, spec);
+    world.commit(Author::User, vec![scale(world.state(), 1)]);
+    converge(&mut world, |world| divergence(world.state(), 1))?;
+
+    let holder = |world: &World| world.state().network_named(NETWORK)?.leases.keys().next().copied();
+    for _ in 0..4 {
+        let index = world.nodes.iter().position(|node| Some(node.id) == holder(&world)).ok_or("no node has a lease")?;
+        let node = world.nodes[index].id;
+        match index {
+            0 => world.set_availability(node, Availability::Drain),
+            _ => world.toggle_partition(index),
+        }
+
+        converge(&mut world, |world| match holder(world) == Some(node) {
+            true => Some(format!("node {node} keeps the address")),
+            false => divergence(world.state(), 1),
+        })?;
+        world.heal();
+        converge(&mut world, |world| divergence(world.state(), 1))?;
+    }
+    Ok(())
+}
+
+fn start(seed: u64, network: NetworkSpec) -> World {
+    let mut world = World::new(RunConfig { seed, nodes: Some(3), mutant: None });
+    world.disable_chaos();
+    world.run_until(Duration::from_secs(1));
+    crate::malicious::init_swarm(&mut world);
+
+    let spec = Box::new(NetworkSpec { name: NETWORK.into(), driver: "macvlan".into(), ..network });
+    world.commit(Author::User, vec![Command::CreateNetwork { spec, ids: IdSource::new(1) }]);
+    world
 }
 
 fn scale(state: &State, replicas: u32) -> Command {

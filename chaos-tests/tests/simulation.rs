@@ -107,6 +107,11 @@ fn network_that_nodes_configure_follows_its_tasks() {
 }
 
 #[test]
+fn only_lan_address_follows_its_task() {
+    assert_eq!(parallel_filter_map(5, |seed| chaos_tests::lan_network::fail_over(seed).err()), [""; 0]);
+}
+
+#[test]
 fn stalled_leader_marks_only_the_dead_node_down() {
     use chaos_tests::stalls::{Bug, run};
 

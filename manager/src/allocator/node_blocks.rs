@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use model::{IpSubnet, Network, NetworkId, NodeId, Task};
 
 use super::endpoints::fixed_addresses;
+use super::lan::{is_small_lan, lan_blocks};
 use crate::dirty_set::DirtySet;
 use crate::state::{Command, State};
 
@@ -25,8 +26,6 @@ const NODE_BLOCK_BITS: u8 = 6;
 const VIP_BLOCK_BITS: u8 = 4;
 /// The number of addresses reserved for standalone containers on each node. Small networks reserve fewer.
 const SPARE_ADDRESSES: u128 = 8;
-/// The size of the largest macvlan or ipvlan range that is leased one address at a time.
-const SMALL_LAN_ADDRESSES: u128 = 256;
 
 /// Leases as many address blocks as each node's tasks need, and releases the leases that workers no longer need.
 pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
@@ -116,21 +115,6 @@ fn wanted_addresses(state: &State, network: &Network, subnet: IpSubnet, tasks: u
     (share.max(1) as u128).clamp(tasks, tasks + SPARE_ADDRESSES)
 }
 
-/// Returns whether the subnet is leased one address at a time. On a LAN, a block needs neither a gateway nor a route.
-fn is_small_lan(network: &Network, subnet: IpSubnet) -> bool {
-    network.spec.bypasses_host() && network.spec.ipam.range_of(subnet).size() <= SMALL_LAN_ADDRESSES
-}
-
-/// Returns a block for each address of a small LAN range that a container can have.
-fn lan_blocks(network: &Network, subnet: IpSubnet) -> impl Iterator<Item = IpSubnet> {
-    let ipam = &network.spec.ipam;
-    let router = ipam.gateways.iter().copied().find(|gateway| subnet.contains(*gateway)).or_else(|| subnet.nth(1));
-    let width = if subnet.is_ipv4() { 32 } else { 128 };
-    candidate_blocks(ipam.range_of(subnet), width, None).filter(move |block| {
-        subnet.is_usable(block.network()) && !ipam.reserved().chain(router).any(|address| block.contains(address))
-    })
-}
-
 /// Releases the address blocks of workers that no longer qualify for a lease (see [`State::may_hold_lease`]).
 fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     for node in scope.nodes(state).filter(|node| state.is_worker(*node)) {
@@ -147,12 +131,12 @@ fn task_networks<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = N
     task.spec.network.attachments().iter().filter_map(|a| state.network_of(a)).map(|network| network.id)
 }
 
-/// Returns a range of `network` that has no free block, unless `node` already has a lease.
+/// Returns a range of `network` that has no free block, unless `node` already has a lease. Ignores small LAN ranges.
 pub fn exhausted_range(network: &Network, node: NodeId) -> Option<IpSubnet> {
     if network.leases.contains_key(&node) {
         return None;
     }
-    let full = network.subnets.iter().find(|subnet| !has_free_block(network, **subnet))?;
+    let full = network.subnets.iter().find(|it| !is_small_lan(network, **it) && !has_free_block(network, **it))?;
     Some(network.spec.ipam.range_of(*full))
 }
 
@@ -160,7 +144,7 @@ pub fn exhausted_range(network: &Network, node: NodeId) -> Option<IpSubnet> {
 /// their sizes is enough.
 fn has_free_block(network: &Network, subnet: IpSubnet) -> bool {
     // Static address reservations may make the remaining blocks unusable.
-    if !network.claims.is_empty() || is_small_lan(network, subnet) {
+    if !network.claims.is_empty() {
         let taken = network.leases.values().flatten().copied().collect();
         return free_block(network, subnet, 1, &taken, &BTreeSet::new()).is_some();
     }

@@ -437,3 +437,80 @@ fn small_lan_range_serves_one_node_per_address() {
         assert!(refused.values().any(|why| why.contains(&format!("no addresses left in {range}"))), "{refused:?}");
     }
 }
+
+/// Starts `count` replicas on a LAN range with as many addresses, in a cluster of three managers.
+fn full_lan(count: u32, order: model::UpdateOrder, attachable: bool) -> TestCluster {
+    let mut world = TestCluster::new(3);
+    let mut lan = NetworkSpec { driver: "macvlan".into(), attachable, ..network(NET, &["10.7.0.0/24"]) };
+    lan.options.insert("parent".into(), "eth0".into());
+    lan.ipam.ranges = vec![subnet(&format!("10.7.0.16/{}", 32 - count.ilog2()))];
+
+    let web = rolling("web", |update| (update.order, update.parallelism) = (order, 2));
+    world.up(Stack { networks: vec![lan], ..stack([ServiceSpec { mode: replicas(count), ..web }]) }).unwrap();
+    world
+}
+
+/// Runs agents that give each task an address of their lease, until nothing changes. Returns the running tasks.
+fn settle_lan(world: &mut TestCluster) -> Vec<model::Task> {
+    let active = |world: &TestCluster| {
+        Vec::from_iter(world.tasks("web").into_iter().filter(|task| task.node.is_some() && task.needs_networks()))
+    };
+    let address = |task: &model::Task| task.status.container.as_ref()?.attachments.first()?.addresses.first().copied();
+
+    for _ in 0..100 {
+        let version = world.state.version;
+        world.reconcile();
+        let lan = net(world, NET).clone();
+        for task in active(world) {
+            let here = active(world).iter().filter(|other| other.node == task.node).count();
+            assert!(here <= lan.leases[&task.node.unwrap()].len(), "{} would be rejected", task.name);
+            assert!(address(&task).is_none_or(|at| lan.leases[&task.node.unwrap()].iter().any(|it| it.contains(at))));
+        }
+
+        world.run_agents();
+        for task in active(world).iter().filter(|task| task.status.container.is_some() && address(task).is_none()) {
+            let used = Vec::from_iter(active(world).iter().filter_map(address));
+            let free = lan.leases[&task.node.unwrap()].iter().map(IpSubnet::network).find(|at| !used.contains(at));
+            let mut container = task.status.container.clone().unwrap();
+            container.attachments = vec![model::Attachment { network: lan.id, addresses: vec![free.unwrap()] }];
+            world.report(task, task.status.state, |status| status.container = Some(container));
+        }
+        if world.state.version == version && !world.advance_to_deadline() {
+            break;
+        }
+    }
+    active(world).into_iter().filter(|task| task.status.state == model::TaskState::Running).collect()
+}
+
+#[test]
+fn full_lan_range_survives_an_update_a_drain_and_a_lost_manager() {
+    use model::UpdateOrder::{StartFirst, StopFirst};
+
+    for (count, order, attachable) in
+        [(1, StopFirst, false), (1, StartFirst, true), (4, StartFirst, false), (8, StopFirst, true)]
+    {
+        let mut world = full_lan(count, order, attachable);
+        let settle = |world: &mut TestCluster| {
+            let running = settle_lan(world);
+            assert_eq!(running.len(), count as usize);
+            running
+        };
+        settle(&mut world);
+
+        world.update("web", |spec| spec.container.image = "two".into());
+        let running = settle(&mut world);
+        assert!(running.iter().all(|task| task.spec.container.image == "two"));
+
+        let drained = world.state.nodes[&running[0].node.unwrap()].clone();
+        let spec = model::NodeSpec { availability: model::Availability::Drain, ..drained.spec.clone() };
+        world.apply([Command::UpdateNode { node: drained.id, spec, expected_version: drained.meta.version }]);
+        let running = settle(&mut world);
+        assert!(running.iter().all(|task| task.node != Some(drained.id)));
+
+        world.apply([Command::SetNodeState { node: running[0].node.unwrap(), state: model::NodeState::Down }]);
+        assert!(settle(&mut world).iter().all(|task| task.node != running[0].node));
+
+        world.update("web", |spec| spec.mode = replicas(count + 2));
+        settle(&mut world);
+    }
+}

@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{Availability, Network, Node, NodeId, NodeState, Task};
 
 use super::node_info::AvailableResources;
-use crate::allocator::exhausted_range;
+use crate::allocator::{exhausted_range, full_range};
 use crate::state::{BRIDGE, State};
 
 /// Returns the names of the task's cluster-scoped networks. `bridge` is excluded because it is local to each node.
@@ -26,13 +26,14 @@ pub fn unallocated_network<'a>(state: &State, task: &'a Task) -> Option<&'a str>
 }
 
 /// Returns the reason why the task cannot run on the node, or `None` if it can. `service_tasks` is the number of tasks
-/// of the same service on the node.
+/// of the same service on the node. `placed` lists the tasks that this scheduling pass has assigned to any node.
 pub fn rejection_reason(
     state: &State,
     task: &Task,
     node: NodeId,
     free: Option<&AvailableResources<'_>>,
     service_tasks: usize,
+    placed: &[&Task],
 ) -> Option<String> {
     let service = state.services.get(&task.service);
     let placement = service.map(|service| service.placement_for(task.spec_version));
@@ -88,14 +89,14 @@ pub fn rejection_reason(
             let port = free.conflicting_port(task)?;
             Some(format!("host port {}/{} is already in use", port.published.unwrap_or_default(), port.protocol))
         })
-        .or_else(|| address_exhaustion(state, task, node.id))
+        .or_else(|| address_exhaustion(state, task, node.id, placed))
         .or_else(|| overlap(state, task, node))
 }
 
-/// Returns a rejection reason if one of the task's networks has no address block for the node and cannot allocate one.
-fn address_exhaustion(state: &State, task: &Task, node: NodeId) -> Option<String> {
+/// Returns a rejection reason if one of the task's networks has no address for it on the node.
+fn address_exhaustion(state: &State, task: &Task, node: NodeId, placed: &[&Task]) -> Option<String> {
     networks(task).filter_map(|name| state.network_named(name)).find_map(|network| {
-        let range = exhausted_range(network, node)?;
+        let range = exhausted_range(network, node).or_else(|| full_range(state, network, task, node, placed))?;
         let name = &network.spec.name;
         Some(if network.subnets.contains(&range) {
             format!("network {name} has no addresses left; give it a larger subnet")

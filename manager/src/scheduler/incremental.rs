@@ -54,7 +54,18 @@ pub fn may_unblock(before: &State, after: &State) -> bool {
         || !before.services.ptr_eq(&after.services)
         || !before.networks.ptr_eq(&after.networks)
         || (&before.cluster, &before.volumes, &before.moves) != (&after.cluster, &after.volumes, &after.moves)
-        || before.tasks.changes(&after.tasks).any(|(old, new)| affects_placement(old, new))
+        || before
+            .tasks
+            .changes(&after.tasks)
+            .any(|(old, new)| affects_placement(old, new) || has_lan_address(after, old) != has_lan_address(after, new))
+}
+
+/// Returns whether a task has reported its address on a LAN, which shows that its node's other addresses are idle.
+fn has_lan_address(state: &State, task: Option<&Task>) -> bool {
+    let mut attachments = task.iter().flat_map(|task| &task.status.container).flat_map(|it| &it.attachments);
+    attachments.any(|on| {
+        !on.addresses.is_empty() && state.networks.get(&on.network).is_some_and(|network| network.spec.bypasses_host())
+    })
 }
 
 /// Returns `false` for the progress of an assigned task, which is most of all changes.

@@ -126,7 +126,7 @@ pub fn fits_elsewhere(state: &State, task: &Task) -> bool {
 
 fn fits_on(state: &State, task: &Task, node: &model::Node) -> bool {
     let own = state.tasks_on(node.id).filter(|it| it.service == task.service && !it.status.state.is_terminal());
-    rejection_reason(state, task, node.id, Some(&AvailableResources::new(state, node)), own.count()).is_none()
+    rejection_reason(state, task, node.id, Some(&AvailableResources::new(state, node)), own.count(), &[]).is_none()
 }
 
 /// Returns the state as it will be when `tasks` have stopped.
@@ -199,6 +199,8 @@ struct Nodes<'a> {
     images: ImageLocality<'a>,
     /// The volume records, including the slots that this pass has bound.
     volumes: Volumes,
+    /// The tasks that this pass has assigned.
+    placed: Vec<&'a Task>,
 }
 
 impl<'a> Nodes<'a> {
@@ -209,7 +211,7 @@ impl<'a> Nodes<'a> {
     fn with_order(state: &'a State, order: OrdSet<OrderKey>) -> Self {
         let resources = BTreeMap::new();
         let images = ImageLocality::new(state);
-        Self { state, resources, order, images, volumes: state.volumes.clone() }
+        Self { state, resources, order, images, volumes: state.volumes.clone(), placed: Vec::new() }
     }
 
     fn resources(&self, node: NodeId) -> Option<Cow<'_, AvailableResources<'a>>> {
@@ -329,13 +331,14 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
         let own = self.task_counts.get(&node).copied().unwrap_or_default();
-        rejection_reason(self.nodes.state, task, node, self.nodes.resources(node).as_deref(), own)
+        rejection_reason(self.nodes.state, task, node, self.nodes.resources(node).as_deref(), own, &self.nodes.placed)
     }
 
     /// Assigns a task to a node, or returns the reason why no node is suitable.
     fn place(&mut self, task: &'a Task) -> Result<NodeId, String> {
         let node = self.find(task)?;
         self.assign(task, node);
+        self.nodes.placed.push(task);
         Ok(node)
     }
 

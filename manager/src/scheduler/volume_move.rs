@@ -202,7 +202,7 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
         // The serving revision follows its data to any node that the candidate's constraints allow.
         let newest = state.services.get(&task.service).filter(|service| service.spec.placement.unmet(target).is_none());
         let moved = Task { spec_version: newest.map_or(task.spec_version, |it| it.spec_version), ..task.clone() };
-        if let Some(reason) = rejection_reason(state, &moved, target.id, Some(&free), replicas) {
+        if let Some(reason) = rejection_reason(state, &moved, target.id, Some(&free), replicas, &[]) {
             let service = state.services.get(&task.service).map_or("", |service| &service.spec.name);
             return Err(format!("{reason} for service {service}"));
         }

@@ -118,6 +118,10 @@ pub enum Event {
     Certificates,
 }
 
+fn is_attached(mode: &model::NetworkMode, network: &Network) -> bool {
+    mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name)
+}
+
 impl State {
     /// Returns the current spec of every service, and the previous spec that it can roll back to.
     pub fn service_specs(&self) -> impl Iterator<Item = &ServiceSpec> {
@@ -226,17 +230,21 @@ impl State {
             return false;
         }
 
-        let is_attached = |mode: &model::NetworkMode| {
-            mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name)
-        };
         let is_pinned = |service: &Service| {
-            !service.removing && service.spec.placement.node == Some(node) && is_attached(&service.spec.network)
+            !service.removing
+                && service.spec.placement.node == Some(node)
+                && is_attached(&service.spec.network, network)
         };
 
         !self.is_worker(node)
             || self.may_attach(network, node)
-            || self.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network))
+            || self.has_task_on(network, node)
             || self.services_on(&network.spec.name).any(is_pinned)
+    }
+
+    /// Returns whether `node` has a task that needs `network`.
+    fn has_task_on(&self, network: &Network, node: NodeId) -> bool {
+        self.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network, network))
     }
 
     /// Returns the services that mount the local volume with this [key](model::SlotVolume::sharing_key).

@@ -158,7 +158,12 @@ impl Draft<'_> {
         let network = self.state.networks.get(&id).ok_or_else(not_found)?;
         check_version("network", id, network.meta, expected_version, self.version)?;
         self.check_blocks(network, node, blocks)?;
-        let is_needed = blocks.is_empty() && self.state.may_hold_lease(network, node);
+        let is_needed = blocks.is_empty()
+            && match network.spec.bypasses_host() && network.spec.config_from.is_none() {
+                // Any node gives up its last LAN address if another needs it.
+                true => self.state.has_task_on(network, node),
+                false => self.state.may_hold_lease(network, node),
+            };
         // A retry may have put a task on the node since the allocator decided, which leaves the network unchanged.
         if is_needed && network.spec.config_from.is_none() {
             let current_version = self.state.version;
