@@ -13,7 +13,7 @@ use crate::events::Events;
 use crate::identity::Origin;
 use crate::lease::Lease;
 use crate::node::Node;
-use crate::proxy::config::{LocalFacts, proxy_config, stored_proxy_config};
+use crate::proxy::config::{LocalFacts, isolation, proxy_config, stored_proxy_config};
 use crate::session::{ManagerUpdates, MessageId, SessionStatus, Source, Submitted};
 use crate::volume_mover::VolumeMover;
 use crate::worker::{is_of_project, refresh_own_backends};
@@ -59,7 +59,7 @@ impl AssignmentLoop {
                     self.save(&update);
                     self.node.proxy.reserve_ports(&update.assignments);
                     routed = self.apply_network(&before, &update, &unreachable).await;
-                    applied = Some((update.assignments.clone(), unreachable));
+                    applied = Some((update.assignments.clone(), unreachable.clone()));
                 } else if update.primary.is_stored {
                     routed = self.routed(&update, &unreachable);
                     if routed.endpoints != self.node.networks.assignments().endpoints {
@@ -67,7 +67,7 @@ impl AssignmentLoop {
                     }
                 }
 
-                self.configure_proxy(&update, &routed, has_changed);
+                self.configure_proxy(&update, &routed, &unreachable, has_changed);
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if has_changed && update.primary.message != MessageId::default() {
                     self.mover.assign(update.node, &update.assignments.moves);
@@ -178,7 +178,13 @@ impl AssignmentLoop {
         avoid_unreachable(&Arc::new(current), unreachable)
     }
 
-    fn configure_proxy(&self, update: &ManagerUpdates, routed: &Assignments, has_changed: bool) {
+    fn configure_proxy(
+        &self,
+        update: &ManagerUpdates,
+        routed: &Assignments,
+        unreachable: &BTreeSet<NodeId>,
+        has_changed: bool,
+    ) {
         let Node { containers, networks, proxy, .. } = &*self.node;
         let has_routes = update.assignments.endpoints.values().any(|endpoint| !endpoint.routes.is_empty());
         if !has_routes && !has_changed {
@@ -190,7 +196,8 @@ impl AssignmentLoop {
         if update.primary.is_stored && (update.projects.is_stored || update.has_stored_routes(Source::Primary)) {
             proxy.configure_stored(stored_proxy_config(&update.assignments, local));
         } else {
-            proxy.configure(proxy_config(routed, local));
+            let outage = isolation(routed, unreachable);
+            proxy.configure(model::proxy::ProxyConfig { outage, ..proxy_config(routed, local) });
         }
     }
 
@@ -208,7 +215,8 @@ impl AssignmentLoop {
 
 /// Returns the parts of the assignments that determine the node's network configuration.
 fn network_inputs(of: &Assignments) -> impl PartialEq {
-    (of.data_path_port, of.proxy_ports, &of.firewall, &of.networks, &of.endpoints, &of.peers, &of.peer_endpoints)
+    let proxy = (of.proxy_ports, &of.edge);
+    (of.data_path_port, proxy, &of.firewall, &of.networks, &of.endpoints, &of.peers, &of.peer_endpoints)
 }
 
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::containers::PROPAGATION_DELAY;
 use crate::node::Node;
@@ -18,9 +18,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub async fn stop_node(node: &Node, has_session: bool) -> Vec<String> {
     node.containers.suspend_starts();
     node.conditions.send_modify(|conditions| conditions.stopping = true);
+    let noticed_at = Instant::now() + node.proxy.announce_stop();
     if has_session && node.barrier.is_in_cluster() {
         evacuate(node).await;
     }
+    sleep_until(noticed_at).await;
 
     let mut failures = node.containers.interrupt_all().await;
     node.proxy.stop().await;

@@ -61,6 +61,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         data_path_port: data_path_port(state),
         hosts: routes::credentials(state, node, state.route_hosts()),
         proxy_ports: state.proxy_ports(),
+        edge: state.edge(),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
     }
 }

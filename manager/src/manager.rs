@@ -9,7 +9,6 @@ use api::control::control_server::ControlServer;
 use api::dispatcher::dispatcher_server::DispatcherServer;
 use api::swarm::membership_server::MembershipServer;
 use api::swarm::raft_server::RaftServer;
-use model::proxy::ProxyPorts;
 use model::{ClusterId, ClusterSpec, Firewall, FirewallMatch, FirewallRule, NodeId, NodeRole, RootCa, UnlockKey};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -278,12 +277,12 @@ impl Manager {
     ///
     /// # Errors
     /// Fails if a change is rejected or cannot be committed.
-    pub async fn inherit_settings(&self, proxy_ports: ProxyPorts, firewall: &Firewall) -> Result<(), Error> {
+    pub async fn inherit_settings(&self, assigned: &model::Assignments) -> Result<(), Error> {
         let state = self.store.snapshot();
         let Some(cluster) = &state.cluster else { return Ok(()) };
 
         // If two rules become identical, the one with precedence is inserted last and wins.
-        let rules = firewall.rules().iter().rev().filter(|_| !state.services.is_empty());
+        let rules = assigned.firewall.rules().iter().rev().filter(|_| !state.services.is_empty());
         let wanted: Firewall =
             rules.map(|it| FirewallRule { clients: FirewallMatch { node: None, ..it.clients }, ..*it }).collect();
         if cluster.firewall != wanted {
@@ -293,10 +292,10 @@ impl Manager {
             self.store.propose(commands.collect()).await?;
         }
 
-        if cluster.spec.proxy_ports != proxy_ports {
-            self.store
-                .propose(vec![Command::UpdateCluster { spec: ClusterSpec { proxy_ports, ..cluster.spec.clone() } }])
-                .await?;
+        let spec =
+            ClusterSpec { proxy_ports: assigned.proxy_ports, edge: assigned.edge.clone(), ..cluster.spec.clone() };
+        if cluster.spec != spec {
+            self.store.propose(vec![Command::UpdateCluster { spec }]).await?;
         }
         Ok(())
     }

@@ -350,6 +350,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         hosts: _,
         pull_credentials: _,
         proxy_ports,
+        edge,
         networks,
         endpoints,
         peers,
@@ -372,6 +373,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         volumes,
         images,
         proxy_ports,
+        edge,
         ..Assignments::default()
     };
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use model::proxy::{ProxyBackend, ProxyConfig, RelayConfig, RoutedService, TlsTerminator};
+use model::proxy::{Outage, ProxyBackend, ProxyConfig, RelayConfig, RoutedService, TlsTerminator};
 use model::{Assignments, Attachment, Backend, NodeId, RouteTls, ServiceEndpoint, Task, TaskId, TaskStatus};
 use net::peers::{ConntrackZone, TRANSIT_SOURCE, assign_zones};
 use net::plan::Family;
@@ -56,7 +56,25 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
     }
 
     let relay = if services.is_empty() { RelayConfig::default() } else { relay_config(assigned, &zones) };
-    ProxyConfig { ports: assigned.proxy_ports, ingress_device, services, hosts: assigned.hosts.clone(), relay }
+    ProxyConfig {
+        ports: assigned.proxy_ports,
+        ingress_device,
+        services,
+        hosts: assigned.hosts.clone(),
+        relay,
+        edge: Box::new(assigned.edge.clone()),
+        outage: None,
+    }
+}
+
+/// Returns an outage if all ready tasks are on `unreachable` nodes. A service without tasks is ignored, because it
+/// would make every node fail its health check.
+pub fn isolation(assigned: &Assignments, unreachable: &BTreeSet<NodeId>) -> Option<Outage> {
+    let routed = assigned.endpoints.values().filter(|it| !it.routes.is_empty());
+    let mut ready = routed.flat_map(|it| &it.backends).filter(|it| it.accepts_requests()).peekable();
+
+    ready.peek()?;
+    ready.all(|it| unreachable.contains(&it.node)).then_some(Outage::Isolated)
 }
 
 fn relay_config(assigned: &Assignments, zones: &BTreeMap<NodeId, ConntrackZone>) -> RelayConfig {
@@ -91,7 +109,20 @@ pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConf
         endpoint.backends.retain(|backend| backend.node == local.node);
         refresh_own_backends(endpoint, stored, local.node, &local.statuses);
     }
-    proxy_config(&own, local)
+
+    let config = proxy_config(&own, local);
+    ProxyConfig { outage: is_incomplete(&config, stored).then_some(Outage::Starting), ..config }
+}
+
+/// Returns whether `config` lacks the tasks or keys for routes that worked with the `stored` assignments.
+fn is_incomplete(config: &ProxyConfig, stored: &Assignments) -> bool {
+    let has_keys = config.hosts.values().any(|host| host.certificate.is_some());
+
+    config.services.iter().any(|service| {
+        let had_tasks = stored.endpoints.get(&service.id).is_some_and(|it| !it.backends.is_empty());
+        let needs_keys = service.routes.iter().any(|route| route.tls != RouteTls::Off);
+        (had_tasks && service.backends.is_empty()) || (needs_keys && !has_keys)
+    })
 }
 
 /// Returns the proxy's ports that a project's container publishes, each with the container's name. A swarm may get its
@@ -139,6 +170,24 @@ mod tests {
             attachments,
         };
         TaskStatus { state: TaskState::Running, container: Some(container), ..TaskStatus::default() }
+    }
+
+    #[test]
+    fn outage_is_a_fault_of_the_node_and_not_of_a_service() {
+        let routes = vec![RouteSpec { tls: RouteTls::Off, ..RouteSpec::default() }];
+        let web = ServiceEndpoint { routes, ..endpoint(EndpointMode::Vip, Vec::new()) };
+        let idle = ServiceEndpoint { backends: Vec::new(), ..web.clone() };
+        let others = BTreeSet::from_iter(web.backends.iter().map(|backend| backend.node));
+
+        for (service, fails) in [(web, true), (idle, false)] {
+            let assigned = Assignments { endpoints: [(service.service, service)].into(), ..Assignments::default() };
+            assert_eq!(isolation(&assigned, &others).is_some(), fails);
+            assert_eq!(isolation(&assigned, &BTreeSet::new()), None);
+
+            let local =
+                LocalFacts { node: NodeId::from_random(99), ingress_device: String::new(), statuses: BTreeMap::new() };
+            assert_eq!(stored_proxy_config(&assigned, local).outage.is_some(), fails);
+        }
     }
 
     #[test]

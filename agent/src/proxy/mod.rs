@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::proxy::control::{Reply, Request};
-use model::proxy::{CanaryStats, ProxyConfig, ProxyStatus, RouteStats};
+use model::proxy::{CanaryStats, Outage, ProxyConfig, ProxyStatus, RouteStats};
 use model::{Metric, TaskId};
 use tokio::sync::watch;
 
@@ -42,6 +42,7 @@ struct Desired {
     config: Arc<ProxyConfig>,
     /// Whether `config` was read from disk, because no manager has responded yet.
     is_stored: bool,
+    is_node_stopping: bool,
     is_stopped: bool,
     /// See [`config::reserved_ports`].
     reserved_ports: BTreeMap<u16, String>,
@@ -54,6 +55,10 @@ impl Desired {
         for service in &mut config.services {
             service.backends.retain(|backend| !self.stopping.contains(&backend.task));
         }
+        if self.is_node_stopping {
+            config.outage = Some(Outage::Stopping);
+        }
+
         let has_changed = config != *self.config;
         if has_changed {
             (self.config, self.revision) = (Arc::new(config), self.revision + 1);
@@ -99,6 +104,7 @@ impl ProxySupervisor {
             stopping,
             config,
             is_stored: true,
+            is_node_stopping: false,
             is_stopped: false,
             reserved_ports: BTreeMap::new(),
         };
@@ -178,6 +184,17 @@ impl ProxySupervisor {
                 tokio::time::sleep(IN_FLIGHT_POLL_INTERVAL).await;
             }
         }
+    }
+
+    /// Makes the health check fail from now on. Returns how long load balancers need to notice that.
+    pub(crate) fn announce_stop(&self) -> Duration {
+        self.desired.send_if_modified(|desired| {
+            desired.is_node_stopping = true;
+            desired.refresh()
+        });
+
+        let desired = self.desired.borrow();
+        if desired.has_routes() { desired.config.edge.stop_delay } else { Duration::ZERO }
     }
 
     /// Kills all proxies. No proxy starts afterwards.

@@ -69,6 +69,63 @@ fn wait_for_route(cluster: &Cluster, name: &str) {
 }
 
 #[test]
+fn worker_serves_behind_haproxy_and_announces_its_stop() {
+    const VISITOR: &str = "127.0.0.9";
+    let mut cluster = cluster::start(2);
+    with_busybox(&cluster);
+    // A setting of a single host must survive `swarm init`.
+    run(cluster.host(1), "swarm update --proxy-protocol-from", CLIENT);
+    cluster.form(1, 1);
+    cluster.outside(&format!("{CLIENT}/24"), "fd77::200/64");
+
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
+    run(manager, "swarm update --proxy-default-host a.test --proxy-stop-delay 2m --proxy-trusted", CLIENT);
+    let create = format!(
+        "service create -d --name web --hostname web --constraint node.hostname==host1 \
+        --route host=a.test,target=80,allow={VISITOR} --stop-grace-period 0s busybox sh -c"
+    );
+    run(manager, &create, WHOAMI);
+
+    // HAProxy ends with the cluster's namespaces.
+    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/haproxy.cfg");
+    let started = cluster.outside_command("haproxy").env("NODE", worker.address()).args(["-D", "-f", config]).status();
+    assert!(started.unwrap().success());
+
+    let curl = |from: &str, url: &str| {
+        let mut curl = cluster.outside_command("curl");
+        curl.args([
+            "-skm30",
+            "--noproxy",
+            "*",
+            "-w%{http_code}",
+            "-HX-Forwarded-For:127.0.0.9",
+            "--interface",
+            from,
+            url,
+        ]);
+        String::from_utf8(curl.output().unwrap().stdout).unwrap()
+    };
+    for balancer in ["https://127.0.0.1:8001", "https://127.0.0.1:8002", "http://127.0.0.1:8003"] {
+        let url = format!("{balancer}/cgi-bin/who");
+        cluster.wait_for(&format!("{url} sees the visitor"), || curl(VISITOR, &url) == format!("web\n{VISITOR}\n200"));
+        cluster.wait_for(&format!("{url} ignores a forged header"), || curl("127.0.0.8", &url).ends_with("403"));
+    }
+    cluster.wait_for("the log names the client", || run(manager, "route logs --format", "json").contains("127.0.0.8"));
+
+    let mut stop = worker.orca_command(&["system", "stop"]).spawn().unwrap();
+    let direct = |path: &str| curl(CLIENT, &format!("https://{}{path}", worker.address()));
+    let health = format!("http://{}/.well-known/orca/health", worker.address());
+    cluster.wait_for("the health check fails", || curl(CLIENT, &health) == "the node is stopping\n503");
+    cluster.wait_for("HAProxy avoids the node", || curl(VISITOR, "http://127.0.0.1:8003").contains("No server"));
+    cluster.wait_for("the node still serves", || direct("/cgi-bin/who").ends_with("200"));
+
+    cluster.kill_daemon(2);
+    let _ = stop.kill();
+    stop.wait().unwrap();
+}
+
+#[test]
 fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
     let cluster = start(1);
     let first = cluster.host(1);

@@ -25,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct RouteTable {
     pub routes: Vec<RouteStatus>,
     pub failures: Vec<ProxyFailure>,
+    pub edge: model::EdgeSettings,
 }
 
 /// A route and its current state.
@@ -53,10 +54,10 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
     type Error = api::Error;
 
     fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
-        let ListRoutesResponse { services, ports, certificates, failures, tls_nodes } = reply;
+        let ListRoutesResponse { services, ports, certificates, failures, tls_nodes, edge } = reply;
         let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
-        let mut table = Self { routes: Vec::new(), failures };
+        let mut table = Self { routes: Vec::new(), failures, edge: edge.unwrap_or_default().try_into()? };
         for ServiceRoutes { name, stack, routes, backends } in services {
             let backends: Arc<[RouteBackend]> = backends.into();
             for spec in routes {

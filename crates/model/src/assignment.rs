@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::proxy::{HostCredentials, ProxyPorts};
 use crate::{
-    AddressClaim, Attachment, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, LoadBalancingPolicy,
-    NetworkId, NodeId, PortSpec, RouteSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task,
-    TaskId, TaskState, VolumeBinding, VolumeMove, WireGuardEndpoint,
+    AddressClaim, Attachment, ConfigId, ContainerPhase, EdgeSettings, EndpointMode, Firewall, IpSubnet,
+    LoadBalancingPolicy, NetworkId, NodeId, PortSpec, RouteSpec, SecretData, SecretId, ServiceId, StackMember,
+    StandaloneEndpoint, Task, TaskId, TaskState, VolumeBinding, VolumeMove, WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -46,6 +46,8 @@ pub struct Assignments {
     pub hosts: BTreeMap<String, HostCredentials>,
     /// The ports on which the HTTP proxy listens while any endpoint has routes.
     pub proxy_ports: ProxyPorts,
+    /// How the HTTP proxy treats load balancers.
+    pub edge: EdgeSettings,
 }
 
 /// The configuration that a node needs to set up a cluster network.
@@ -272,6 +274,8 @@ pub struct AssignmentsDiff {
     pub removed_images: Vec<String>,
     /// The new ports of the HTTP proxy, if they changed.
     pub proxy_ports: Option<ProxyPorts>,
+    /// The new settings for load balancers, if they changed.
+    pub edge: Option<EdgeSettings>,
     /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
     pub data_path_port: Option<Option<u16>>,
     /// The new firewall rules, if they changed.
@@ -307,6 +311,7 @@ impl Assignments {
             images,
             hosts,
             proxy_ports,
+            edge,
         } = self;
 
         AssignmentsDiff {
@@ -326,6 +331,7 @@ impl Assignments {
                 images: Arc::new(upserts(images, &next.images)),
                 hosts: upserts(hosts, &next.hosts),
                 proxy_ports: ProxyPorts::default(),
+                edge: EdgeSettings::default(),
             },
             removed_tasks: removed(tasks, &next.tasks),
             removed_networks: removed(networks, &next.networks),
@@ -339,6 +345,7 @@ impl Assignments {
             removed_volumes: removed(volumes, &next.volumes),
             removed_images: removed(images, &next.images),
             proxy_ports: (proxy_ports != &next.proxy_ports).then_some(next.proxy_ports),
+            edge: (edge != &next.edge).then(|| next.edge.clone()),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
             moves: (moves != &next.moves).then(|| next.moves.clone()),
@@ -364,6 +371,7 @@ impl Assignments {
             removed_volumes,
             removed_images,
             proxy_ports,
+            edge,
         } = diff;
 
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
@@ -382,6 +390,9 @@ impl Assignments {
 
         self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
+        if let Some(edge) = edge {
+            self.edge = edge;
+        }
         if let Some(firewall) = firewall {
             self.firewall = firewall;
         }

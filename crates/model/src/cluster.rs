@@ -106,6 +106,7 @@ pub struct ClusterSpec {
     /// Whether services are rebalanced when a node joins or recovers.
     pub rebalance: bool,
     pub proxy_ports: ProxyPorts,
+    pub edge: crate::EdgeSettings,
     pub recorded: RecordedSettings,
 }
 
@@ -130,6 +131,7 @@ impl Default for ClusterSpec {
             certificate_expiry: Duration::from_secs(90 * 24 * 3600),
             rebalance: false,
             proxy_ports: ProxyPorts::default(),
+            edge: crate::EdgeSettings::default(),
             recorded: RecordedSettings::default(),
         }
     }

@@ -26,10 +26,10 @@ use crate::counts::GaugeGuard;
 use crate::handler::Handler;
 use crate::memory::Reservation;
 use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX, Scheme};
-use crate::proxy_protocol;
+use crate::proxy_protocol::{self, Ends};
 use crate::relay::Relay;
 use crate::source::Source;
-use crate::state::{Activity, Client, Local};
+use crate::state::{Client, Local};
 use crate::tls::{self, ALPN_ACME, ALPN_HTTP2};
 use crate::transport::{self, LocalExecutor};
 
@@ -73,26 +73,35 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
     let server = stream.local_addr()?;
 
     let shared = Arc::clone(&local.shared);
-    let is_relayed =
-        server.ip().to_canonical().is_loopback() && shared.table.read().trusted_source == Some(accepted.address);
-    if is_relayed {
-        accepted.address = proxy_protocol::read_client(&mut stream).await?;
-        let source = shared.sources.admit(accepted.address, accepted.others, shared.limits.max_connections);
-        accepted.source = source.ok_or(io::ErrorKind::QuotaExceeded)?;
+    let (is_relayed, may_name_client) = {
+        let table = shared.table.read();
+        let is_relayed = server.ip().to_canonical().is_loopback() && table.trusted_source == Some(accepted.address);
+        (is_relayed, is_relayed || table.edge.accepts_protocol_from(accepted.address))
+    };
+
+    let named = if may_name_client { proxy_protocol::read(&mut stream).await? } else { None };
+    if let Some(ends) = named {
+        accepted.address = ends.client.ip().to_canonical();
+        accepted.source = shared.admit(accepted.address, accepted.others).ok_or(io::ErrorKind::QuotaExceeded)?;
+    } else if is_relayed {
+        return Err(io::ErrorKind::InvalidData.into());
     }
+    let ends = named.unwrap_or(Ends { client: (accepted.address, 0).into(), server });
 
     let client = Client {
         local,
         source: accepted.source,
         address: accepted.address,
         address_field: HeaderValue::try_from(accepted.address.to_string()).map_err(io::Error::other)?,
-        port_field: server.port().into(),
+        port_field: ends.server.port().into(),
         scheme: accepted.scheme,
+        is_tls: accepted.scheme == Scheme::Https,
         server_name: None,
         is_relayed,
+        is_behind_balancer: may_name_client && !is_relayed,
         accepted: Instant::now(),
-        activity: Activity::default(),
-        _open: accepted.open,
+        activity: Rc::default(),
+        _open: Rc::new(accepted.open),
     };
 
     let mut start = [0; 4];
@@ -103,11 +112,15 @@ async fn negotiate(local: Rc<Local>, mut accepted: Accepted) -> io::Result<Local
         return Ok(session(Box::new(stream), client, &start == b"PRI "));
     }
 
-    Box::pin(negotiate_tls(stream, client)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
+    Box::pin(negotiate_tls(stream, client, ends)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))
 }
 
 /// Performs the TLS handshake, or finds a node that can. A relayed connection is not relayed again.
-async fn negotiate_tls(mut stream: TcpStream, mut client: Client) -> io::Result<LocalBoxFuture<'static, ()>> {
+async fn negotiate_tls(
+    mut stream: TcpStream,
+    mut client: Client,
+    ends: Ends,
+) -> io::Result<LocalBoxFuture<'static, ()>> {
     let (hello, received) = tls::read_hello(&mut stream).await?;
     let (allows_relay, has_key) = {
         let table = client.local.shared.table.read();
@@ -119,7 +132,7 @@ async fn negotiate_tls(mut stream: TcpStream, mut client: Client) -> io::Result<
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     if !client.is_relayed && allows_relay && !has_key {
-        let opening = [proxy_protocol::header(stream.peer_addr()?, stream.local_addr()?), received].concat();
+        let opening = [proxy_protocol::header(ends), received].concat();
         let relay = Relay::open(&client, &opening).await;
         if let Some(relay) = relay {
             return Ok(Box::pin(relay.serve(stream, client)));

@@ -13,7 +13,7 @@ use crate::access_log::{self, Entry};
 use crate::balancer::Backend;
 use crate::counts::GaugeGuard;
 use crate::memory;
-use crate::options::BUFFER_MAX;
+use crate::options::{BUFFER_MAX, HEALTH_PATH};
 use crate::outcome::{End, Observer};
 use crate::pool::Upstream;
 use crate::rejection::Rejection;
@@ -165,7 +165,9 @@ impl Drop for Exchange {
         activity.buffered_bytes.update(|total| total - self.request_bytes);
         activity.last_progress.set(Some(now));
         activity.cancellations.update(|count| count.saturating_add_signed(if is_cancelled { 1 } else { -1 }));
-        if let Some(log) = &self.client.local.log {
+        if let Some(log) = &self.client.local.log
+            && self.uri.path() != HEALTH_PATH
+        {
             log.push(&self.log_entry(now));
         }
     }

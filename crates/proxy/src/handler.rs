@@ -13,12 +13,12 @@ use model::RouteTls;
 
 use crate::exchange::{Content, Exchange, ResponseBody};
 use crate::forward::forward;
-use crate::options::Scheme;
+use crate::options::{HEALTH_PATH, Scheme};
 use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::{Host, Route, Table};
-use crate::{headers, tunnel, upload};
+use crate::{forwarded, headers, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -50,6 +50,10 @@ async fn respond(
     head: &mut request::Parts,
     body: &mut Option<Incoming>,
 ) -> Result<Response<Content>, Rejection> {
+    if head.uri.path() == HEALTH_PATH {
+        return Ok(health(&exchange.client));
+    }
+
     let authority = headers::authority(head)?;
     let host = headers::host_name(&authority)?;
     exchange.authority = Some(authority.clone());
@@ -85,6 +89,16 @@ async fn respond(
     Ok(forward(exchange, &route, &mut request).await?.map(Content::Task))
 }
 
+/// Answers a load balancer's health check, which may have no `Host` field.
+fn health(client: &Client) -> Response<Content> {
+    let mut response = match client.local.shared.table.read().outage {
+        Some(outage) => text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{outage}\n")),
+        None => text_response(StatusCode::OK, "ok\n".into()),
+    };
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
 fn validate(head: &request::Parts) -> Result<(), Rejection> {
     if head.method == Method::CONNECT {
         Err(Rejection::Connect)
@@ -98,16 +112,22 @@ fn validate(head: &request::Parts) -> Result<(), Rejection> {
 }
 
 /// Returns the route if this connection may use it. Breaks with an ACME response or a redirect to HTTPS.
+///
+/// Behind a trusted proxy, `exchange.client` is the original client afterwards.
 fn find_route(
     exchange: &mut Exchange,
     head: &request::Parts,
     name: &str,
 ) -> Result<ControlFlow<Response<Content>, Arc<Route>>, Rejection> {
+    let peer = Rc::clone(&exchange.client);
+    let table = peer.local.shared.table.read();
+    if let Some(client) = forwarded::client(&peer, &table.edge, &head.headers, exchange.authority.as_ref()) {
+        exchange.client = Rc::new(client);
+    }
+
     let client = &exchange.client;
-    let table = client.local.shared.table.read();
-    let host = table.host(name).ok_or(Rejection::NoRoute)?;
-    if client.scheme == Scheme::Https && client.server_name.as_deref() != Some(name) && !may_reuse(client, &table, host)
-    {
+    let host = table.host(name).or_else(|| table.default_host()).ok_or(Rejection::NoRoute)?;
+    if client.is_tls && client.server_name.as_deref() != Some(name) && !may_reuse(client, &table, host) {
         return Err(Rejection::Misdirected);
     }
     if let Some((_, body)) = host.http_challenge.as_ref().filter(|(path, _)| path == head.uri.path()) {
@@ -116,7 +136,7 @@ fn find_route(
 
     let route = host.route(head.uri.path())?;
     let has_tls = route.spec.tls != RouteTls::Off;
-    if client.scheme == Scheme::Https && !has_tls {
+    if client.is_tls && !has_tls {
         return Err(Rejection::NoRoute);
     }
 
@@ -126,7 +146,14 @@ fn find_route(
     }
 
     if client.scheme == Scheme::Http && route.spec.requires_https() {
-        let port = if table.https_port == 443 { String::new() } else { format!(":{}", table.https_port) };
+        // No certificate is valid for an unknown name, unless a trusted proxy has one.
+        let keeps_name = table.host(name).is_some() || table.edge.trusts(peer.address);
+        let name = if keeps_name { name } else { table.edge.default_host.as_str() };
+        let port = if table.https_port == 443 || client.is_behind_balancer {
+            String::new()
+        } else {
+            format!(":{}", table.https_port)
+        };
         let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?;
         return redirect(format!("https://{name}{port}{target}")).map(ControlFlow::Break);
     }
@@ -135,9 +162,13 @@ fn find_route(
 
 /// Returns whether a TLS connection for another name may carry requests for `host` (RFC 9113, section 9.1.1).
 fn may_reuse(client: &Client, table: &Table, host: &Host) -> bool {
-    let presented = client.server_name.as_ref().and_then(|name| table.host(name)?.certificate.as_ref());
+    let named = client.server_name.as_ref().and_then(|name| table.host(name));
+    // A balancer that sends no server name uses one connection for all hosts.
+    let is_default = named.is_none() && table.default_host().is_some();
+
+    let presented = named.and_then(|named| named.certificate.as_ref());
     let is_shared = presented.zip(host.certificate.as_ref()).is_some_and(|(one, other)| Arc::ptr_eq(one, other));
-    is_shared && (host.allows_relay || !client.is_relayed)
+    (is_shared || is_default) && (host.allows_relay || !client.is_relayed)
 }
 
 /// Passes the exchange to the response body, or to the tunnel after a WebSocket handshake.

@@ -32,7 +32,7 @@ pub fn authority(head: &request::Parts) -> Result<HeaderValue, Rejection> {
 pub fn host_name(authority: &HeaderValue) -> Result<Cow<'_, str>, Rejection> {
     let text = authority.to_str().map_err(|_| Rejection::InvalidHost)?;
     if text.starts_with('[') {
-        return Err(Rejection::NoRoute);
+        return ipv6_literal(text).map(Cow::Borrowed).ok_or(Rejection::NoRoute);
     }
 
     let (name, port) = text.split_once(':').unwrap_or((text, ""));
@@ -47,8 +47,15 @@ pub fn host_name(authority: &HeaderValue) -> Result<Cow<'_, str>, Rejection> {
     Ok(if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() })
 }
 
+/// Returns the bracketed address of a valid authority such as `[::1]:80`.
+fn ipv6_literal(authority: &str) -> Option<&str> {
+    let (literal, port) = authority.split_at(authority.find(']')? + 1);
+    let port = if port.is_empty() { ":0" } else { port };
+    [literal, port].concat().parse::<std::net::SocketAddrV6>().is_ok().then_some(literal)
+}
+
 /// Returns the trimmed elements of all fields called `name`.
-fn elements(headers: &HeaderMap, name: HeaderName, separator: u8) -> impl Iterator<Item = &[u8]> {
+pub fn elements(headers: &HeaderMap, name: HeaderName, separator: u8) -> impl DoubleEndedIterator<Item = &[u8]> {
     let values = headers.get_all(name).into_iter();
     values.flat_map(move |value| value.as_bytes().split(move |byte| *byte == separator)).map(<[u8]>::trim_ascii)
 }

@@ -119,7 +119,7 @@ async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, thre
                 let Some(thread) = threads.iter().min_by_key(|thread| thread.connections.get()) else { return };
                 let address = peer.ip().to_canonical();
                 let others = open_connections(&threads);
-                let Some(source) = shared.sources.admit(address, others, limit) else { continue };
+                let Some(source) = shared.admit(address, others) else { continue };
                 let open = thread.connections.enter();
                 shared.accepted_connections.add(1);
                 thread.send(Command::Serve(Accepted { stream, source, address, scheme, others, open }));

@@ -4,7 +4,7 @@
 //!
 //! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
 //!    Without the host's key, `relay` passes the connection to another node instead.
-//! 2. `handler` finds the route in `table` and applies its rules.
+//! 2. `handler` finds the route in `table` and applies its rules. Behind a trusted proxy, `forwarded` names the client.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
 //!
@@ -19,6 +19,7 @@ mod counts;
 mod exchange;
 mod fingerprint;
 mod forward;
+mod forwarded;
 mod handler;
 mod headers;
 mod io_thread;

@@ -10,6 +10,9 @@ pub(crate) const FIELDS_MAX: usize = 1000;
 /// The most bytes of one body that are buffered in each direction.
 pub(crate) const BUFFER_MAX: u32 = 256 << 10;
 
+/// The path of the health check, on every host and address.
+pub(crate) const HEALTH_PATH: &str = "/.well-known/orca/health";
+
 /// The protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {

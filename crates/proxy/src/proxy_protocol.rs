@@ -1,17 +1,42 @@
-//! The header that carries a client's address between nodes: version 2 of the PROXY protocol.
+//! The PROXY protocol, with which a load balancer or another node names the client of a connection.
 //!
-//! Only one form is used: TCP over IPv6, without extensions. IPv4 addresses are mapped.
+//! Versions 1 and 2 are read. Nodes send version 2, with IPv4 addresses mapped to IPv6. The caller sets the timeout.
+//! Specification: <https://www.haproxy.org/download/2.6/doc/proxy-protocol.txt>.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+
+const TEXT_SIGNATURE: &[u8] = b"PROXY ";
+const BINARY_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The longest line of version 1.
+const TEXT_MAX: usize = 107;
+/// The most bytes of addresses and extensions in version 2.
+const BINARY_MAX: usize = 4096;
+/// The pause before an incomplete header is examined again. A socket with unread bytes is always ready.
+const PEEK_PAUSE: Duration = Duration::from_millis(50);
+
+// The version with the command, and the address family with the transport.
+const LOCAL: u8 = 0x20;
+const PROXY: u8 = 0x21;
+const TCP4: u8 = 0x11;
+const TCP6: u8 = 0x21;
 
 /// The signature, the version and command, the protocol, and the length of the rest.
 const PREFIX: [u8; 16] = *b"\r\n\r\n\0\r\nQUIT\n\x21\x21\0\x24";
 
+/// The two ends of a client's connection.
+#[derive(Clone, Copy)]
+pub struct Ends {
+    pub client: SocketAddr,
+    pub server: SocketAddr,
+}
+
 /// Returns the header for a connection from `client` to `server`.
-pub fn header(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
+pub fn header(Ends { client, server }: Ends) -> Vec<u8> {
     let mut header = PREFIX.to_vec();
     for end in [client, server] {
         header.extend(match end.ip() {
@@ -25,14 +50,84 @@ pub fn header(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     header
 }
 
-/// Reads exactly one header, and returns the client's address.
-pub async fn read_client(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<IpAddr> {
-    if stream.read_u128().await?.to_be_bytes() != PREFIX {
-        return Err(io::ErrorKind::InvalidData.into());
+/// Reads at most one header, and nothing after it. Returns `None` if there is no header, or if it names no client, as
+/// in a health check.
+pub async fn read(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
+    let mut buffer = [0; TEXT_MAX];
+    loop {
+        let length = stream.peek(&mut buffer).await?;
+        let start = &buffer[..length];
+        let may_be = |signature: &[u8]| start.starts_with(signature) || signature.starts_with(start);
+
+        if start.starts_with(BINARY_SIGNATURE) {
+            return read_binary(stream).await;
+        }
+        if start.is_empty() || ![TEXT_SIGNATURE, BINARY_SIGNATURE].into_iter().any(may_be) {
+            return Ok(None);
+        }
+
+        if start.starts_with(TEXT_SIGNATURE)
+            && let Some(end) = start.windows(2).position(|pair| pair == b"\r\n")
+        {
+            stream.read_exact(&mut buffer[..end + 2]).await?;
+            return parse_text(&String::from_utf8_lossy(&buffer[..end]));
+        }
+        if length == TEXT_MAX {
+            return Err(invalid());
+        }
+        tokio::time::sleep(PEEK_PAUSE).await;
+    }
+}
+
+fn parse_text(line: &str) -> io::Result<Option<Ends>> {
+    let end = |address: &str, port: &str| {
+        address.parse::<IpAddr>().ok().zip(port.parse::<u16>().ok()).map(SocketAddr::from).ok_or_else(invalid)
+    };
+
+    let words: Vec<&str> = line.split(' ').collect();
+    match words[..] {
+        [_, "UNKNOWN", ..] => Ok(None),
+        [_, "TCP4" | "TCP6", client, server, client_port, server_port] => {
+            Ok(Some(Ends { client: end(client, client_port)?, server: end(server, server_port)? }))
+        }
+        _ => Err(invalid()),
+    }
+}
+
+async fn read_binary(stream: &mut TcpStream) -> io::Result<Option<Ends>> {
+    let [.., command, protocol, high, low] = stream.read_u128().await?.to_be_bytes();
+    let length = usize::from(u16::from_be_bytes([high, low]));
+    if length > BINARY_MAX {
+        return Err(invalid());
     }
 
-    let client = Ipv6Addr::from_bits(stream.read_u128().await?);
-    let mut server_and_ports = [0; 20];
-    stream.read_exact(&mut server_and_ports).await?;
-    Ok(client.to_canonical())
+    let mut rest = vec![0; length];
+    stream.read_exact(&mut rest).await?;
+
+    match (command, protocol) {
+        (PROXY, TCP4) => parse_binary::<4>(&rest).map(Some).ok_or_else(invalid),
+        (PROXY, TCP6) => parse_binary::<16>(&rest).map(Some).ok_or_else(invalid),
+        (LOCAL | PROXY, _) => Ok(None),
+        _ => Err(invalid()),
+    }
+}
+
+/// Parses two addresses of `N` bytes and their ports, and ignores the extensions (TLVs) after them.
+fn parse_binary<const N: usize>(bytes: &[u8]) -> Option<Ends>
+where
+    [u8; N]: Into<IpAddr>,
+{
+    let (&client, rest) = bytes.split_first_chunk::<N>()?;
+    let (&server, rest) = rest.split_first_chunk::<N>()?;
+    let (&client_port, rest) = rest.split_first_chunk::<2>()?;
+    let server_port = *rest.first_chunk::<2>()?;
+
+    Some(Ends {
+        client: SocketAddr::new(client.into(), u16::from_be_bytes(client_port)),
+        server: SocketAddr::new(server.into(), u16::from_be_bytes(server_port)),
+    })
+}
+
+fn invalid() -> io::Error {
+    io::ErrorKind::InvalidData.into()
 }

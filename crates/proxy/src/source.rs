@@ -20,30 +20,41 @@ pub struct Source {
     pub login: tokio::sync::Mutex<()>,
 }
 
-/// The sources that have connections. Each connection holds one strong reference.
+/// The sources in use. Each connection, and each request through a trusted proxy, holds one strong reference.
 #[derive(Default)]
-pub struct Sources(Mutex<HashMap<IpAddr, Weak<Source>>>);
+pub struct Sources(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    by_address: HashMap<IpAddr, Weak<Source>>,
+    /// The number of entries that the last cleanup kept.
+    kept: usize,
+}
 
 impl Sources {
     /// Registers a connection, unless its source already has too many of the `open` ones.
     pub fn admit(&self, address: IpAddr, open: u64, limit: usize) -> Option<Arc<Source>> {
+        let source = self.get(address);
+        let held = Arc::strong_count(&source) as u64 - 1;
+        (!exceeds_share(held, open, limit)).then_some(source)
+    }
+
+    /// Returns the source that `address` belongs to.
+    pub fn get(&self, address: IpAddr) -> Arc<Source> {
         let key = match address {
             IpAddr::V4(_) => address,
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
         };
         let mut sources = self.0.lock();
-        if sources.len() as u64 > 2 * open + 1024 {
-            sources.retain(|_, source| source.strong_count() > 0);
+        if sources.by_address.len() > 2 * sources.kept + 1024 {
+            sources.by_address.retain(|_, source| source.strong_count() > 0);
+            sources.kept = sources.by_address.len();
         }
 
-        let entry = sources.entry(key).or_default();
-        if exceeds_share(entry.strong_count() as u64, open, limit) {
-            return None;
-        }
-
+        let entry = sources.by_address.entry(key).or_default();
         let source = entry.upgrade().unwrap_or_default();
         *entry = Arc::downgrade(&source);
-        Some(source)
+        source
     }
 }
 
@@ -77,6 +88,6 @@ mod tests {
         for number in 0..3000_u32 {
             sources.admit(number.to_be_bytes().into(), 0, 8);
         }
-        assert!(sources.0.lock().len() <= 1025);
+        assert!(sources.0.lock().by_address.len() <= 1025);
     }
 }

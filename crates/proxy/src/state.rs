@@ -39,6 +39,18 @@ pub struct Shared {
     pub retries: Counter,
 }
 
+impl Shared {
+    /// Registers a connection, unless its source already has too many of the `open` ones. A balancer carries many
+    /// clients, so each of its connections is a separate source.
+    pub fn admit(&self, address: IpAddr, open: u64) -> Option<Arc<Source>> {
+        let table = self.table.read();
+        if table.edge.trusts(address) || table.edge.accepts_protocol_from(address) {
+            return Some(Arc::default());
+        }
+        self.sources.admit(address, open, self.limits.max_connections)
+    }
+}
+
 /// The state of one I/O thread.
 pub struct Local {
     pub shared: Arc<Shared>,
@@ -48,22 +60,29 @@ pub struct Local {
 }
 
 /// A client connection. It counts as open until its last request or WebSocket has ended.
+///
+/// A request from a trusted proxy has a copy with the source, address, port and scheme of the original client.
+#[derive(Clone)]
 pub struct Client {
     pub local: Rc<Local>,
     pub source: Arc<Source>,
     pub address: IpAddr,
     /// `address` as text.
     pub address_field: HeaderValue,
-    /// The port of the listener.
+    /// The port to which the client connected.
     pub port_field: HeaderValue,
     pub scheme: Scheme,
+    /// Whether the connection to this proxy uses TLS, whatever `scheme` is.
+    pub is_tls: bool,
     /// The lowercase TLS server name.
     pub server_name: Option<String>,
     /// Whether another node's proxy reported `address`.
     pub is_relayed: bool,
+    /// Whether the client connected to a balancer, whose ports may differ from the proxy's.
+    pub is_behind_balancer: bool,
     pub accepted: Instant,
-    pub activity: Activity,
-    pub _open: GaugeGuard,
+    pub activity: Rc<Activity>,
+    pub _open: Rc<GaugeGuard>,
 }
 
 /// What the requests of a connection are doing. The connection derives its timeouts from this, with a single timer.

@@ -57,9 +57,9 @@ pub async fn read_hello(stream: &mut TcpStream) -> io::Result<(Accepted, Vec<u8>
     }
 }
 
-/// Returns the host that a client asks for.
+/// Returns the host that a client asks for, or else the default host.
 pub fn host<'a>(table: &'a Table, hello: &ClientHello<'_>) -> Option<&'a Host> {
-    table.host(hello.server_name()?.trim_end_matches('.'))
+    hello.server_name().and_then(|name| table.host(name.trim_end_matches('.'))).or_else(|| table.default_host())
 }
 
 /// Returns the certificate and key for a handshake, if this node has them.

@@ -97,7 +97,7 @@ pub fn token(identity: &RootCa, role: NodeRole) -> Result<JoinToken, Error> {
 /// Validates cluster settings.
 ///
 /// # Errors
-/// Fails if the heartbeat or the certificate expiry is below its minimum.
+/// Fails if the heartbeat or the certificate expiry is below its minimum, or a setting of the proxy is invalid.
 pub fn validate_cluster_spec(spec: &ClusterSpec) -> Result<(), Status> {
     if spec.heartbeat < HEARTBEAT_MIN {
         return Err(Status::invalid_argument("the dispatcher heartbeat must be at least 500 ms"));
@@ -106,6 +106,7 @@ pub fn validate_cluster_spec(spec: &ClusterSpec) -> Result<(), Status> {
     if http == 0 || https == 0 || http == https {
         return Err(Status::invalid_argument("the proxy needs two different ports from 1 to 65535 for HTTP and HTTPS"));
     }
+    spec.edge.validate().map_err(|error| Status::invalid_argument(format!("invalid proxy settings: {error}")))?;
     if spec.certificate_expiry < ca::EXPIRY_MIN {
         return Err(Status::invalid_argument("the certificate expiry must be at least one hour"));
     }

@@ -27,6 +27,7 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
     ListRoutesResponse {
         services: services().map(|service| describe(state, service)).collect(),
         ports: Some(state.proxy_ports().into()),
+        edge: Some(state.edge().into()),
         failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(ProxyFailure::of).collect(),
         tls_nodes: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(TlsNode::of).collect(),
         certificates: hosts.into_iter().filter_map(certificate).collect(),

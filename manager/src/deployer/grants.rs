@@ -93,7 +93,7 @@ impl Claims<'_> {
 
             (ports.find_map(|port| self.address(port).or_else(|| self.port(port))))
                 .or_else(|| self.assigned_port(service, spec).filter(|_| service.wants_containers()))
-                .or_else(|| routes.find_map(|route| self.route(route)))
+                .or_else(|| routes.find_map(|route| self.route(route).or_else(|| self.default_host(route))))
                 .or_else(|| attachments.find_map(|on| self.static_address(on)))
         })
     }
@@ -157,6 +157,19 @@ impl Claims<'_> {
 
         let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
         Some((Grant::Route(grant), "another stack has a grant on that host"))
+    }
+
+    /// The default host gets the requests for all unknown hosts, so it is not free while it has no route.
+    fn default_host(&self, route: &RouteSpec) -> Option<Missing> {
+        let is_default = host_covers(&route.host, &self.after.cluster.as_ref()?.spec.edge.default_host);
+        let is_held =
+            || self.before.routes_of_host(&route.host).any(|(it, _)| it.spec.owning_stack() == Some(self.stack));
+        if !is_default || is_held() || self.after.route_grant(self.stack, route).is_some() {
+            return None;
+        }
+
+        let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
+        Some((Grant::Route(grant), "that is the proxy's default host"))
     }
 
     /// On a shared network, a static address could take over a neighbour's VIP or former address.

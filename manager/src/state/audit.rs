@@ -310,6 +310,14 @@ fn task(old: Option<&Task>, new: Option<&Task>) -> ObjectChange {
     Some((action, new.name.clone(), Changes::default()))
 }
 
+fn edge(old: &model::EdgeSettings, new: &model::EdgeSettings, changes: &mut Changes) {
+    let list = |ranges: &[model::IpSubnet]| Vec::from_iter(ranges.iter().map(ToString::to_string)).join(",");
+    changes.record("proxy-trusted", list(&old.trusted_proxies), list(&new.trusted_proxies));
+    changes.record("proxy-protocol-from", list(&old.protocol_sources), list(&new.protocol_sources));
+    changes.record("proxy-default-host", &old.default_host, &new.default_host);
+    changes.record("proxy-stop-delay", format!("{:?}", old.stop_delay), format!("{:?}", new.stop_delay));
+}
+
 fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
     let old = old?;
     let new = new?;
@@ -322,6 +330,7 @@ fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
     changes.record("rebalance", old.spec.rebalance, new.spec.rebalance);
     changes.record("proxy-http-port", old.spec.proxy_ports.http, new.spec.proxy_ports.http);
     changes.record("proxy-https-port", old.spec.proxy_ports.https, new.spec.proxy_ports.https);
+    edge(&old.spec.edge, &new.spec.edge, &mut changes);
     firewall(&old.firewall, &new.firewall, &mut changes);
 
     match (&old.identity, &new.identity) {

@@ -1,7 +1,7 @@
 //! Queries for HTTP routes.
 
 use model::proxy::ProxyPorts;
-use model::{RouteSpec, Service};
+use model::{EdgeSettings, RouteSpec, Service};
 
 use super::State;
 
@@ -16,6 +16,11 @@ impl State {
     /// Returns the ports on which the proxy listens while any route exists.
     pub fn proxy_ports(&self) -> ProxyPorts {
         self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports).unwrap_or_default()
+    }
+
+    /// Returns how the proxy treats load balancers.
+    pub fn edge(&self) -> EdgeSettings {
+        self.cluster.as_ref().map(|cluster| cluster.spec.edge.clone()).unwrap_or_default()
     }
 
     /// Returns the host of every route, in order and without duplicates.

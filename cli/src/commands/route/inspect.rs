@@ -55,6 +55,12 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
         "Backends": Vec::from_iter(backends),
         "Certificate": certificate,
         "TLSNodes": Vec::from_iter(tls_nodes),
+        "Proxy": {
+            "Trusted": table.edge.trusted_proxies,
+            "ProtocolFrom": table.edge.protocol_sources,
+            "DefaultHost": table.edge.default_host,
+            "StopDelay": table.edge.stop_delay.as_nanos() as u64,
+        },
         "ProxyErrors": Vec::from_iter(failures),
     })
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::control::{UnlockKeyChange, UpdateClusterRequest};
+use api::control::{EdgeChange, UnlockKeyChange, UpdateClusterRequest};
 use api::types;
-use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
+use model::{AddressPool, Cluster, ClusterSpec, EdgeSettings, IpSubnet, RouteError, RouteSpec};
 
 use super::acme::AcmeFlags;
 use super::external_ca::{ExternalCa, rotation_request};
@@ -22,18 +22,44 @@ pub struct Settings {
     /// Time without a heartbeat after which a node is marked as down, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
+    /// Host that serves requests for unknown hosts and TLS without a server name, or none
+    #[arg(long, value_name = "HOST")]
+    proxy_default_host: Option<String>,
     /// Port on which the proxy serves routes over HTTP (default 80)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     proxy_http_port: Option<u16>,
     /// Port on which the proxy serves routes over HTTPS (default 443)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     proxy_https_port: Option<u16>,
+    /// Addresses or subnets of the load balancers that send the PROXY protocol, or none
+    #[arg(long, value_name = "SUBNET,…", value_parser = parse_ranges)]
+    proxy_protocol_from: Vec<Ranges>,
+    /// Time for which a stopping node fails the proxy's health check but still serves, such as 15s
+    #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
+    proxy_stop_delay: Option<Duration>,
+    /// Addresses or subnets of the HTTP proxies whose X-Forwarded-For and X-Forwarded-Proto apply, or none
+    #[arg(long, value_name = "SUBNET,…", value_parser = parse_ranges)]
+    proxy_trusted: Vec<Ranges>,
     /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<bool>,
     /// Task history retention limit: number of finished tasks to keep per slot
     #[arg(long, value_name = "NUMBER")]
     task_history_limit: Option<u32>,
+}
+
+/// One value of a flag that lists subnets.
+#[derive(Debug, Clone)]
+struct Ranges(Vec<IpSubnet>);
+
+fn parse_ranges(text: &str) -> std::result::Result<Ranges, RouteError> {
+    EdgeSettings::parse_ranges(text).map(Ranges)
+}
+
+/// Joins the values of a flag. Returns `None` if the flag was not given.
+fn subnet_list(values: &[Ranges]) -> Option<types::SubnetList> {
+    let subnets = values.iter().flat_map(|ranges| &ranges.0).map(ToString::to_string).collect();
+    (!values.is_empty()).then_some(types::SubnetList { subnets })
 }
 
 /// Arguments of `orca swarm update`.
@@ -64,7 +90,19 @@ impl Settings {
             ..defaults
         };
         let [http, https] = [self.proxy_http_port, self.proxy_https_port].map(|port| port.map_or(0, u32::from));
-        types::ClusterSpec { proxy_ports: Some(types::ProxyPorts { http, https }), ..spec.into() }
+        let edge = self.edge_change().map(|change| change.apply_to(types::EdgeSettings::default()));
+        types::ClusterSpec { proxy_ports: Some(types::ProxyPorts { http, https }), edge, ..spec.into() }
+    }
+
+    fn edge_change(&self) -> Option<EdgeChange> {
+        let host = |name: &str| if name == "none" { String::new() } else { RouteSpec::named(name).name() };
+        let change = EdgeChange {
+            trusted_proxies: subnet_list(&self.proxy_trusted),
+            protocol_sources: subnet_list(&self.proxy_protocol_from),
+            default_host: self.proxy_default_host.as_deref().map(host),
+            stop_delay: self.proxy_stop_delay.map(nanos),
+        };
+        (change != EdgeChange::default()).then_some(change)
     }
 
     /// Returns a request that contains only the given flags, so that concurrent changes to other settings are
@@ -78,6 +116,7 @@ impl Settings {
             rebalance: self.rebalance,
             proxy_http_port: self.proxy_http_port.map(Into::into),
             proxy_https_port: self.proxy_https_port.map(Into::into),
+            edge: self.edge_change(),
         }
     }
 }
@@ -107,9 +146,9 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     }
 
     let cluster = client.control.cluster().await?.cluster;
-    // On a standalone node, accept only the proxy's ports, because a later `swarm init` would discard the other
+    // On a standalone node, accept only the proxy's settings, because a later `swarm init` would discard the other
     // settings. `swarm init` has its own flags for them.
-    let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes.clone() };
+    let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, edge: None, ..changes.clone() };
     let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
 
@@ -147,6 +186,20 @@ mod tests {
         assert_eq!(changes.changes(), request);
         let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };
         assert_eq!(request.apply_to(before.clone()).unwrap(), ClusterSpec { rebalance: true, ..before });
+    }
+
+    #[test]
+    fn proxy_settings_change_separately_and_survive_a_docker_update() {
+        let update = |settings: Settings, before| settings.changes().apply_to(before).unwrap();
+        let trusting = |text| Settings { proxy_trusted: vec![parse_ranges(text).unwrap()], ..Settings::default() };
+
+        let spec = update(trusting("10.0.0.1"), ClusterSpec::default());
+        let spec = update(Settings { proxy_default_host: Some("A.test".into()), ..Settings::default() }, spec);
+        let spec = docker_types::parse::swarm::cluster_spec(&Default::default(), &spec).unwrap();
+        assert!(spec.edge.trusts([10, 0, 0, 1].into()));
+
+        let cleared = update(trusting("none"), spec).edge;
+        assert_eq!(cleared, EdgeSettings { default_host: "a.test".into(), ..EdgeSettings::default() });
     }
 
     #[test]

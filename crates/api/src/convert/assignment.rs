@@ -106,6 +106,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_volumes,
             removed_images,
             proxy_ports,
+            edge,
         } = diff;
 
         // The ports, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
@@ -124,6 +125,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             volumes,
             images,
             proxy_ports: _,
+            edge: _,
             pull_credentials,
         } = upserts;
 
@@ -161,6 +163,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_volumes,
             removed_images,
             proxy_ports: proxy_ports.map(Into::into),
+            edge: edge.map(Into::into),
             volumes: volumes.into_iter().map(|(name, binding)| (name, binding.into())).collect(),
             images: Arc::unwrap_or_clone(images),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
@@ -202,6 +205,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_volumes,
             removed_images,
             proxy_ports,
+            edge,
         } = diff;
 
         let rules = |firewall: types::FirewallRules| {
@@ -239,6 +243,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
                 .collect::<Result<_, Error>>()?,
             hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
             proxy_ports: model::proxy::ProxyPorts::default(),
+            edge: model::EdgeSettings::default(),
             peer_endpoints: index_by_id(
                 "assignments.peer_endpoints",
                 peer_endpoints.into_iter().map(node_endpoints).collect::<Result<_, _>>()?,
@@ -265,6 +270,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_volumes,
             removed_images,
             proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
+            edge: edge.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
         })
     }

@@ -33,7 +33,15 @@ messages! {
         certificate_expiry: Nanos,
         rebalance,
         proxy_ports: OmitDefault,
+        edge: OmitDefault,
         recorded: OmitDefault,
+    }
+
+    EdgeSettings as "edge" {
+        trusted_proxies: List<Text>,
+        protocol_sources: List<Text>,
+        default_host,
+        stop_delay: Nanos,
     }
 
     RecordedSettings as "recorded" {
@@ -236,17 +244,37 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
     }
 }
 
+impl control::EdgeChange {
+    /// Returns `before` with the given fields replaced.
+    pub fn apply_to(self, before: types::EdgeSettings) -> types::EdgeSettings {
+        types::EdgeSettings {
+            trusted_proxies: self.trusted_proxies.map_or(before.trusted_proxies, |list| list.subnets),
+            protocol_sources: self.protocol_sources.map_or(before.protocol_sources, |list| list.subnets),
+            default_host: self.default_host.unwrap_or(before.default_host),
+            stop_delay: self.stop_delay.unwrap_or(before.stop_delay),
+        }
+    }
+}
+
 impl control::UpdateClusterRequest {
     /// Applies the request to `before` and returns the new settings.
     ///
     /// A request carries either individual changes or a complete `spec`, which is ignored if any other field is set.
     ///
     /// # Errors
-    /// Returns an error if `spec` or a port is invalid.
+    /// Returns an error if `spec`, a port or a subnet is invalid.
     pub fn apply_to(self, before: model::ClusterSpec) -> Result<model::ClusterSpec, Error> {
-        let Self { spec, task_history, heartbeat, certificate_expiry, rebalance, proxy_http_port, proxy_https_port } =
-            self;
-        let has_changes = Self { spec: None, ..self } != Self::default();
+        let has_changes = Self { spec: None, ..self.clone() } != Self::default();
+        let Self {
+            spec,
+            task_history,
+            heartbeat,
+            certificate_expiry,
+            rebalance,
+            proxy_http_port,
+            proxy_https_port,
+            edge,
+        } = self;
         let before = spec.filter(|_| !has_changes).map_or(Ok(before), TryInto::try_into)?;
         Ok(model::ClusterSpec {
             task_history: task_history.unwrap_or(before.task_history),
@@ -258,6 +286,7 @@ impl control::UpdateClusterRequest {
                 https: proxy_https_port.unwrap_or(before.proxy_ports.https.into()),
             }
             .try_into()?,
+            edge: edge.unwrap_or_default().apply_to(before.edge.into()).try_into()?,
             recorded: before.recorded,
         })
     }

@@ -96,6 +96,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             pull_credentials,
             removed_pull_credentials,
             proxy_ports,
+            edge,
         } = self;
 
         let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Redacted(data))).collect();
@@ -126,6 +127,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("pull_credentials", &pull_credentials.keys())
             .field("removed_pull_credentials", removed_pull_credentials)
             .field("proxy_ports", proxy_ports)
+            .field("edge", edge)
             .finish()
     }
 }

@@ -107,12 +107,12 @@ impl ClusterNode {
         })
     }
 
-    /// Copies the proxy's ports and the firewall rules that apply on this node to the project manager.
+    /// Copies the proxy's settings and the firewall rules that apply on this node to the project manager.
     pub(super) async fn copy_settings_to_projects(&self, running: &Components) {
         let Some(projects) = &running.projects else { return };
 
         let assigned = self.networks.assignments();
-        let copied = projects.inherit_settings(assigned.proxy_ports, &assigned.firewall);
+        let copied = projects.inherit_settings(&assigned);
         if let Ok(Err(error)) = tokio::time::timeout(SETTINGS_TIMEOUT, copied).await {
             tracing::warn!(%error, "failed to record the swarm's settings for this node's projects");
         }

@@ -107,7 +107,8 @@ impl ClusterNode {
         let addresses = address_flags.clone().merge_daemon_flags(&self.flags)?.resolve(&[], None)?;
         let warning = addresses.check_advertised()?;
         let advertised = addresses.advertised;
-        let spec = initial_spec(request.spec, manager.store().snapshot().proxy_ports())?;
+        let spec =
+            initial_spec(request.spec, manager.store().snapshot().proxy_ports(), manager.store().snapshot().edge())?;
         control::validate_cluster_spec(&spec)?;
 
         let pools: Result<Vec<AddressPool>, api::Error> =
@@ -426,10 +427,16 @@ impl ClusterNode {
     }
 }
 
-/// Returns the settings of a new swarm. A proxy port that is absent or 0 keeps the value of the standalone node.
-fn initial_spec(given: Option<api::types::ClusterSpec>, current: ProxyPorts) -> Result<ClusterSpec, api::Error> {
+/// Returns the settings of a new swarm. A proxy setting that is absent or 0 keeps the value of the standalone node.
+fn initial_spec(
+    given: Option<api::types::ClusterSpec>,
+    current: ProxyPorts,
+    edge: model::EdgeSettings,
+) -> Result<ClusterSpec, api::Error> {
     let ProxyPorts { http, https } = given.as_ref().and_then(|spec| spec.proxy_ports).unwrap_or_default().try_into()?;
     let or = |port, current| if port == 0 { current } else { port };
     let proxy_ports = ProxyPorts { http: or(http, current.http), https: or(https, current.https) };
-    Ok(ClusterSpec { proxy_ports, ..given.map(ClusterSpec::try_from).transpose()?.unwrap_or_default() })
+
+    let given = given.map(ClusterSpec::try_from).transpose()?.unwrap_or_default();
+    Ok(ClusterSpec { proxy_ports, edge: given.edge.or(edge), ..given })
 }

@@ -39,6 +39,7 @@ pub fn cluster_spec(given: &SwarmSpec, before: &ClusterSpec) -> Result<ClusterSp
                 .unwrap_or(old.log_entries_for_slow_followers),
             force_rotate: non_zero(given.ca_config.force_rotate).unwrap_or(old.force_rotate),
         },
+        edge: before.edge.clone(),
         ..*before
     })
 }

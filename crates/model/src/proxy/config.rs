@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{RouteSpec, SecretData, ServiceId, TaskId};
+use crate::{EdgeSettings, RouteSpec, SecretData, ServiceId, TaskId};
 
 /// The complete configuration of one node's proxy. It contains private keys and must not be written to disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +18,21 @@ pub struct ProxyConfig {
     /// The credentials of each host, keyed by [`RouteSpec::host`].
     pub hosts: BTreeMap<String, HostCredentials>,
     pub relay: RelayConfig,
+    pub edge: Box<EdgeSettings>,
+    /// Set while the health check must fail. The proxy still serves what it can.
+    pub outage: Option<Outage>,
+}
+
+/// The reason why a load balancer should avoid a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outage {
+    #[error("the node is stopping")]
+    Stopping,
+    #[error("the node needs a manager before it can serve all routes")]
+    Starting,
+    #[error("the node cannot reach any task")]
+    Isolated,
 }
 
 /// How TLS connections pass from nodes without a host's key to nodes that have it (ADR 95).

@@ -1,5 +1,6 @@
 //! The HTTP routes of a service (`x-orca-routes`).
 
+mod edge;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ServiceSpec};
+pub use edge::EdgeSettings;
 pub use validate::MAX_CLUSTER_ROUTES;
 
 /// The Compose attribute that holds a service's routes.

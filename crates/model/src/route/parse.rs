@@ -154,7 +154,7 @@ fn parse_tls(text: &str) -> Option<RouteTls> {
     }
 }
 
-fn parse_range(text: &str) -> Option<IpSubnet> {
+pub(super) fn parse_range(text: &str) -> Option<IpSubnet> {
     match text.parse::<IpAddr>() {
         Ok(address) => IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }),
         Err(_) => text.parse().ok(),

@@ -128,7 +128,7 @@ fn is_dns_name(name: &str) -> bool {
     name.split('.').all(is_label)
 }
 
-fn check_host(host: &str) -> Result<(), RouteError> {
+pub(super) fn check_host(host: &str) -> Result<(), RouteError> {
     require(!host.is_empty(), "host", "a route needs a host")?;
     require(host.len() <= 253, "host", "a host can have at most 253 characters")?;
     let name = host.strip_prefix("*.").unwrap_or(host);

@@ -19,7 +19,12 @@ use crate::path::Prefix;
 impl Table {
     /// Returns the table for `config`, and a warning for each secret that cannot be used.
     pub fn build(config: &ProxyConfig, previous: &Table) -> (Table, Vec<String>) {
-        let table = Table { https_port: config.ports.https, ..Table::default() };
+        let table = Table {
+            https_port: config.ports.https,
+            edge: config.edge.clone(),
+            outage: config.outage,
+            ..Table::default()
+        };
         let mut builder = Builder { config, previous, table, warnings: Vec::new() };
         for (name, credentials) in &config.hosts {
             builder.add_host(name, credentials);

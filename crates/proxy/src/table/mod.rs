@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::proxy::{CanaryStats, RouteStats, TlsTerminator};
-use model::{RouteSpec, ServiceId};
+use model::proxy::{CanaryStats, Outage, RouteStats, TlsTerminator};
+use model::{EdgeSettings, RouteSpec, ServiceId};
 use rustls::sign::CertifiedKey;
 
 use crate::auth::Users;
@@ -22,6 +22,8 @@ pub use terminator::Terminator;
 #[derive(Default)]
 pub struct Table {
     pub https_port: u16,
+    pub edge: Box<EdgeSettings>,
+    pub outage: Option<Outage>,
     /// The address from which the proxies of other nodes connect.
     pub trusted_source: Option<IpAddr>,
     terminators: HashMap<TlsTerminator, Arc<Terminator>>,
@@ -79,6 +81,11 @@ impl Table {
             let (_, parent) = name.split_once('.').filter(|(label, _)| !label.is_empty())?;
             self.hosts.get(&["*.", parent].concat())
         })
+    }
+
+    /// Returns the host that serves unknown names, if one is set and has a route.
+    pub fn default_host(&self) -> Option<&Host> {
+        self.host(&self.edge.default_host)
     }
 
     /// Returns the current backends of a route that may belong to an earlier table.

@@ -4,6 +4,7 @@ mod access;
 mod backend;
 mod balancing;
 mod client;
+mod edge;
 mod fixture;
 mod lifecycle;
 mod limits;

@@ -129,6 +129,18 @@ fn path_grant_shares_only_that_path_of_a_host() {
 }
 
 #[test]
+fn default_host_needs_a_grant() {
+    let mut world = TestCluster::new(1);
+    world.state.cluster_mut().spec.edge.default_host = "www.a.test".into();
+    for route in ["www.a.test/x:80", "*.a.test:80"] {
+        assert_denied(deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]), "default host");
+    }
+
+    grant(&mut world, STACK, "route www.a.test");
+    deploy_web(&mut world, |it| it.routes = vec!["www.a.test:80".parse().unwrap()]).unwrap();
+}
+
+#[test]
 fn path_grant_holds_in_every_letter_case() {
     let mut world = TestCluster::new(1);
     grant(&mut world, STACK, "route a.test");

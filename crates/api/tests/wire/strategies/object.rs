@@ -47,7 +47,8 @@ prop_compose! {
         });
         let recorded = model::RecordedSettings { force_rotate: (expiry % 3).into(), ..Default::default() };
         let proxy_ports = proxy::ProxyPorts { http: 80, https: if rebalance { 443 } else { data_path_port } };
-        let spec = ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded };
+        let edge = if rebalance { edge(data_path_port) } else { Default::default() };
+        let spec = ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, edge, recorded };
         Cluster {
             id, meta, address_pools, spec,
             identity, removed, data_path_port, level, firewall, outstanding_leases, certificates_expire_by,
@@ -454,6 +455,7 @@ prop_compose! {
             images: Arc::new(hosts.keys().map(|name| (name.clone(), "web".into())).collect()),
             hosts,
             proxy_ports: Default::default(),
+            edge: Default::default(),
         }
     }
 }
@@ -483,6 +485,7 @@ prop_compose! {
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
             removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,
             proxy_ports: proxy_ports.map(|(http, https)| model::proxy::ProxyPorts { http, https }),
+            edge: proxy_ports.map(|(http, _)| edge(http)),
         }
     }
 }
@@ -517,5 +520,14 @@ prop_compose! {
         services in few(service_spec()), networks in few(network_spec()), keep_replicas in few(text()),
     ) -> Release {
         Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged }
+    }
+}
+
+fn edge(number: u16) -> model::EdgeSettings {
+    model::EdgeSettings {
+        trusted_proxies: vec!["10.0.0.0/8".parse().unwrap()],
+        protocol_sources: vec!["fd00::/8".parse().unwrap()],
+        default_host: format!("h{number}.test"),
+        stop_delay: std::time::Duration::from_millis(number.into()),
     }
 }
