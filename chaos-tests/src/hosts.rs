@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
+use model::confinement::CONFINED_LABEL;
 use model::{RouteSpec, STACK_LABEL, ServiceKind, ServiceSpec, UpdateConfig};
 use testkit::Random;
 
@@ -12,7 +13,7 @@ use crate::mutant::Mutant;
 use crate::rollout::converge;
 use crate::world::World;
 
-/// The part of a name before the underscore is the service's stack.
+/// The part of a name before the underscore is the service's stack. A deployer owns `blog`, and admins own the rest.
 const SERVICES: [&str; 4] = ["shop_web", "shop_api", "blog_web", "solo"];
 const ROUTES: [&str; 6] = ["a.x.test", "a.x.test/api", "b.x.test", "*.x.test", "x.test", "y.test"];
 const CHANGES: u128 = 60;
@@ -42,7 +43,9 @@ fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
     let name = choose(&SERVICES);
     let routes = vec![RouteSpec { target: 80, ..RouteSpec::named(choose(&ROUTES)) }];
     let Some(found) = state.service_named(name) else {
-        let labels = name.split_once('_').map(|(stack, _)| (STACK_LABEL.into(), stack.into())).into_iter().collect();
+        let stack = name.split_once('_').map(|(stack, _)| stack);
+        let labels = [(STACK_LABEL, stack), (CONFINED_LABEL, stack.filter(|stack| *stack == "blog"))];
+        let labels = labels.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.to_owned()))).collect();
         let kind = ServiceKind::Swarm(UpdateConfig::default());
         let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, kind, ..ServiceSpec::default() });
         return Command::CreateService { spec, ids };

@@ -82,7 +82,7 @@ fn every_mutant_is_caught() {
 }
 
 #[test]
-fn host_belongs_to_one_stack() {
+fn only_admins_share_a_host() {
     let errors = |mutant| parallel_filter_map(20, move |seed| chaos_tests::hosts::run(seed, mutant).err());
     assert_eq!(errors(None), [""; 0]);
     let found = errors(Some(Mutant::ReclaimsHosts));

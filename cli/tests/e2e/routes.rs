@@ -106,6 +106,32 @@ fn conflicts_are_rejected_with_file_and_line() {
 }
 
 #[test]
+fn stacks_share_a_host_and_outlive_each_other() {
+    let node = Node::start().with_busybox();
+    for (stack, root, route) in
+        [("site", "/etc", "a.x.localhost"), ("api", "/", "a.x.localhost/etc"), ("rest", "/etc", "*.x.localhost")]
+    {
+        let text = format!(
+            "services:
+  web:
+    image: busybox
+    command: httpd -f -h {root}
+    stop_grace_period: 0s
+    x-orca-routes: ['{route}:80']
+"
+        );
+        node.ok(&["stack", "deploy", "--detach", "-c", &write(&node, "stack.yml", &text), stack]);
+    }
+    for url in ["https://a.x.localhost/hosts", "https://a.x.localhost/etc/hosts", "https://b.x.localhost/hosts"] {
+        wait_for_status(&node, url, "200");
+    }
+
+    node.ok(&["stack", "rm", "site"]);
+    wait_for_status(&node, "https://a.x.localhost/hosts", "404");
+    wait_for_status(&node, "https://a.x.localhost/etc/hosts", "200");
+}
+
+#[test]
 fn service_flags_add_and_remove_routes() {
     let node = Node::start_with_demo();
     let route = "--route=host=a.localhost,target=80,tls=off";

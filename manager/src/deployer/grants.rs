@@ -93,7 +93,13 @@ impl Claims<'_> {
 
             (ports.find_map(|port| self.address(port).or_else(|| self.port(port))))
                 .or_else(|| self.assigned_port(service, spec).filter(|_| service.wants_containers()))
-                .or_else(|| routes.find_map(|route| self.route(route).or_else(|| self.default_host(route))))
+                .or_else(|| {
+                    routes.find_map(|route| {
+                        self.route(route)
+                            .or_else(|| self.default_host(route))
+                            .or_else(|| self.shared_host(service, route))
+                    })
+                })
                 .or_else(|| attachments.find_map(|on| self.static_address(on)))
         })
     }
@@ -157,6 +163,18 @@ impl Claims<'_> {
 
         let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
         Some((Grant::Route(grant), "another stack has a grant on that host"))
+    }
+
+    /// The state machine lets an admin's specs share a host, and a deployer's rollback can restore such a spec.
+    fn shared_host(&self, service: &Service, route: &RouteSpec) -> Option<Missing> {
+        let mut others =
+            self.after.routes_overlapping(&route.host).filter(|(it, _)| it.spec.owning_stack() != Some(self.stack));
+        if others.all(|other| self.after.is_divided((service, route), other)) {
+            return None;
+        }
+
+        let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
+        Some((Grant::Route(grant), "another stack uses that host"))
     }
 
     /// The default host gets the requests for all unknown hosts, so it is not free while it has no route.

@@ -31,6 +31,21 @@ impl State {
         others.flat_map(|(_, grants)| &grants.ports).any(|granted| granted.overlaps(ports))
     }
 
+    /// Returns whether grants let two services of different stacks have these routes, whose hosts overlap.
+    pub fn is_divided(&self, one: (&Service, &RouteSpec), other: (&Service, &RouteSpec)) -> bool {
+        self.is_set_apart(one, other.1) || self.is_set_apart(other, one.1)
+    }
+
+    /// Returns whether a grant gives `route` to the stack of `service`, and leaves `held` to others.
+    fn is_set_apart(&self, (service, route): (&Service, &RouteSpec), held: &RouteSpec) -> bool {
+        let Some(stack) = service.spec.owning_stack() else { return false };
+        let Some(grant) = self.route_grant(stack, route) else { return false };
+
+        // An exact host hides a wildcard for all paths, so only a grant of that host allows it.
+        let may_overlap = route.host == held.host || !grant.host.starts_with("*.");
+        may_overlap && self.route_grant(stack, held).is_none()
+    }
+
     /// Returns the grant that gives `route` to `stack`. As in the proxy, an exact host takes precedence over a
     /// wildcard, and then the longest path does, so another stack's more specific grant takes the route away.
     pub fn route_grant(&self, stack: &str, route: &RouteSpec) -> Option<&RouteGrant> {

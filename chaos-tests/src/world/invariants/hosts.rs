@@ -1,4 +1,4 @@
-//! The requests for a host can reach the services of only one stack, and each route has only one service. A
+//! Without grants, a deployer shares no host with another stack, and each route has only one service. A
 //! service takes requests from another one of its stack only when it has a task that serves.
 
 use super::{Invariant, Observation};
@@ -16,14 +16,16 @@ impl Invariant for HostOwnership {
             for (other, held) in
                 routes.iter().filter(|(other, held)| other.id != one.id && covers(&held.host, &route.host))
             {
-                if one.spec.owning_stack() != other.spec.owning_stack() || route.name() == held.name() {
+                let is_shared = one.spec.owning_stack() != other.spec.owning_stack();
+                let has_deployer = one.confined_to().or(other.confined_to()).is_some();
+                if (is_shared && has_deployer) || route.name() == held.name() {
                     return Err(format!("{} and {} both claim {}", one.spec.name, other.spec.name, route.name()));
                 }
 
                 let had = |id, route| {
                     before.services.get(id).is_some_and(|it| it.active_routes().any(|it| it.has_same_name(route)))
                 };
-                let is_taken = one.spec.stack.is_some() && had(&other.id, held) && !had(&one.id, route);
+                let is_taken = !is_shared && one.spec.stack.is_some() && had(&other.id, held) && !had(&one.id, route);
                 if is_taken && !base_state.tasks_of(one.id).any(|task| task.status.is_serving()) {
                     return Err(format!("{} took over {} without a serving task", one.spec.name, route.name()));
                 }

@@ -96,6 +96,11 @@ pub enum RouteTls {
 string_enum!(BackendProtocol, "http or h2c", Http = "http", H2c = "h2c");
 
 impl RouteTls {
+    /// Returns whether the setting selects the certificate for all stacks that share the host.
+    pub const fn names_certificate(&self) -> bool {
+        matches!(self, Self::Local | Self::Secrets { .. })
+    }
+
     /// Returns the name used in output.
     pub const fn as_str(&self) -> &'static str {
         match self {

@@ -141,6 +141,36 @@ fn default_host_needs_a_grant() {
 }
 
 #[test]
+fn path_grant_does_not_include_the_certificate() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].routes = vec!["a.test:80".parse().unwrap()];
+    world.up(other).unwrap();
+    grant(&mut world, STACK, "route a.test/shop");
+
+    let route = "host=a.test,path=/shop,target=80,tls=local";
+    let error = deploy_web(&mut world, |it| it.routes = vec![route.parse().unwrap()]).unwrap_err().to_string();
+    assert!(error.contains("does not include the certificate"), "{error}");
+}
+
+#[test]
+fn deployer_cannot_inherit_or_restore_a_path_that_an_admin_shared() {
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
+    other.services[0].routes = vec!["a.test:80".parse().unwrap()];
+    let routed = |route: &str| stack([web(|it| it.routes = vec![route.parse().unwrap()])]);
+    world.up(other).unwrap();
+    world.up(routed("a.test/login:80")).unwrap();
+
+    let error = deploy(&mut world, routed("a.test/login:80")).unwrap_err().to_string();
+    assert!(error.contains("--route a.test/login"), "{error}");
+
+    world.up(routed("b.test:80")).unwrap();
+    let rollback = Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(77) };
+    assert_denied(run(&mut world, rollback), "another stack uses that host");
+}
+
+#[test]
 fn path_grant_holds_in_every_letter_case() {
     let mut world = TestCluster::new(1);
     grant(&mut world, STACK, "route a.test");

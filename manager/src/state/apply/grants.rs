@@ -59,7 +59,7 @@ impl Draft<'_> {
             return Err(invalid(stack, format!("{STACKS_MAX} stacks already have grants; use --reset on unused ones")));
         }
 
-        // If two stacks shared a host without a grant, neither could be deployed again.
+        // If a deployer shared a host without a grant, neither stack could be deployed again.
         let routes = before.routes.symmetric_difference(&after.routes);
         let holders = routes.flat_map(|route| self.state.routes_overlapping(&route.host));
         let holders = BTreeSet::from_iter(holders.filter(|(it, _)| !it.removing).map(|(it, _)| it.id));

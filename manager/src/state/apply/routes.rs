@@ -1,5 +1,5 @@
-//! Checks for HTTP routes. A host belongs to one stack unless grants divide it, and no service may publish a
-//! port that the proxy needs.
+//! Checks for HTTP routes. A deployer shares a host with other stacks only as granted, a host has one certificate, and
+//! no service may publish a port that the proxy needs.
 
 use std::collections::BTreeSet;
 
@@ -22,14 +22,13 @@ pub(super) fn reject(spec: &ServiceSpec, route: &RouteSpec, reason: impl ToStrin
     ApplyError::Route { service: spec.name.clone(), route, reason: reason.to_string() }
 }
 
-/// Describes the owner of `held`, a route of `holder`.
-pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
-    let owner = match holder.owning_stack() {
+/// Describes the stack or project of `holder`.
+fn owner(holder: &ServiceSpec) -> String {
+    match holder.owning_stack() {
         Some(stack) if holder.is_swarm() => format!("stack {stack} (service {})", holder.name),
         Some(project) => format!("project {project} (service {})", holder.name),
         None => format!("service {}", holder.name),
-    };
-    format!("host {} belongs to {owner}; use another host, or remove its routes there first", held.host)
+    }
 }
 
 /// Names the grant with which the stack of `spec` could share a host with `held`. No grant takes `held` away.
@@ -46,25 +45,60 @@ fn grant_hint(spec: &ServiceSpec, route: &RouteSpec, held: &RouteSpec) -> Option
     Some(format!("; an admin can divide the host with `{}`", command(stack, "route", &part)))
 }
 
-/// Returns whether a grant gives `route` to the stack of `service`, and leaves `held` to others.
-fn is_set_apart(state: &State, service: &Service, route: &RouteSpec, held: &RouteSpec) -> bool {
-    let Some(stack) = service.spec.owning_stack() else { return false };
-    let Some(grant) = state.route_grant(stack, route) else { return false };
+/// Returns whether `route` names a certificate although its deployer controls only a path of the host.
+fn imposes_certificate(state: &State, service: &Service, route: &RouteSpec) -> bool {
+    let lacks_host = |stack: &str| state.route_grant(stack, &RouteSpec::named(&route.host)).is_none();
+    route.tls.names_certificate() && !route.path.is_empty() && service.confined_to().is_some_and(lacks_host)
+}
 
-    // An exact host hides a wildcard for all paths, so only a grant of that host allows it.
-    let may_overlap = route.host == held.host || !grant.host.starts_with("*.");
-    may_overlap && state.route_grant(stack, held).is_none()
+/// Like [`conflict`], for services of different stacks (ADR 112).
+fn conflict_between_stacks(
+    state: &State,
+    service: &Service,
+    route: &RouteSpec,
+    other: &Service,
+    held: &RouteSpec,
+) -> Option<String> {
+    let owner = owner(&other.spec);
+    let host = &held.host;
+
+    // In a cluster, a stack would take the whole host from a project.
+    let is_same_kind = service.spec.is_swarm() == other.spec.is_swarm();
+    let needs_grant = !is_same_kind || service.confined_to().or(other.confined_to()).is_some();
+    if needs_grant && !state.is_divided((service, route), (other, held)) {
+        let hint = grant_hint(&service.spec, route, held).unwrap_or_default();
+        return Some(format!(
+            "host {host} belongs to {owner}; use another host, or remove its routes there first{hint}"
+        ));
+    }
+
+    if route.host != held.host || !keeps(service, route) {
+        return None;
+    }
+    if route.path == held.path {
+        return Some(format!("it belongs to {owner}; use another host or path, or remove it there first"));
+    }
+
+    if route.tls == held.tls {
+        None
+    } else if imposes_certificate(state, service, route) {
+        Some(format!(
+            "a grant for a path does not include the certificate of {host}, which {owner} also uses; set tls to auto"
+        ))
+    } else if imposes_certificate(state, other, held) {
+        Some(format!("a deployer chose the certificate of {host} in {owner}; set tls to auto there first"))
+    } else {
+        (route.tls.names_certificate() && held.tls.names_certificate())
+            .then(|| format!("{owner} chooses the certificate of {host}; set tls to auto to use that certificate"))
+    }
 }
 
 /// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
 fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
     let is_handed_over = are_in_one_stack(service, other) && !keeps(other, held);
-    let holder = &other.spec;
-    let name = &holder.name;
-    let is_divided = || is_set_apart(state, service, route, held) || is_set_apart(state, other, held, route);
-    if service.spec.owning_stack() != holder.owning_stack() && !is_divided() {
-        let hint = grant_hint(&service.spec, route, held).unwrap_or_default();
-        Some(format!("{}{hint}", taken_by(holder, held)))
+    let name = &other.spec.name;
+    if service.spec.owning_stack() != other.spec.owning_stack() {
+        conflict_between_stacks(state, service, route, other, held)
     } else if route.host != held.host || !keeps(service, route) || is_handed_over {
         // Within a stack, two services have a route while one hands it over to the other.
         None

@@ -9,9 +9,16 @@ use super::{CertificateError, inspect};
 use crate::state::State;
 
 impl State {
-    /// Returns the route that selects the certificate of `host`.
+    /// Returns the route that selects the certificate of `host`. On a shared host, that is the route of the stack
+    /// that names a certificate, if one does.
     fn tls_route<'a>(&'a self, host: &'a str) -> Option<&'a RouteSpec> {
-        self.routes_of_host(host).map(|(_, route)| route).find(|route| route.tls != RouteTls::Off)
+        let with_tls = |state: &'a Self| state.routes_of_host(host).filter(|(_, route)| route.tls != RouteTls::Off);
+        let (_, first) = with_tls(self).next()?;
+
+        // Only a stack's first route counts, so that a candidate does not override its serving revision.
+        let mut seen = BTreeSet::new();
+        let choices = with_tls(self.whole()).filter(|&(service, _)| seen.insert(service.spec.owning_stack()));
+        choices.map(|(_, route)| route).find(|route| route.tls.names_certificate()).or(Some(first))
     }
 
     /// Returns the source of the certificate of `host`, or `None` if the host has no route with TLS.

@@ -1,7 +1,8 @@
 //! Tests of host ownership, the proxy's ports and the secrets of routes.
 
+use model::confinement::CONFINED_LABEL;
 use model::proxy::ProxyPorts;
-use model::{ClusterSpec, Health, ServiceSpec, Stack, StackMember};
+use model::{CertificateSource, ClusterSpec, Health, ServiceSpec, Stack, StackMember};
 
 use crate::state::{ApplyError, Command, Event, IdSource};
 use crate::test_fixture::{STACK, TestCluster, port, replicas, rolling, secret, stack};
@@ -32,17 +33,52 @@ fn assert_rejected(result: Result<Vec<Event>, ApplyError>, expected: &str) {
 }
 
 #[test]
-fn host_belongs_to_one_stack_until_it_is_removed() {
+fn stacks_of_admins_share_a_host_but_not_a_route() {
     for (held, wanted) in [("a.test:1", "a.test/x:1"), ("*.a.test:1", "b.a.test:1"), ("b.a.test:1", "*.a.test:1")] {
         let mut world = TestCluster::new(1);
-        world.up(stack([ServiceSpec { mode: replicas(0), ..routed("web", held) }])).unwrap();
+        world.up(stack([routed("web", held)])).unwrap();
+        assert_rejected(world.up(blog(held)), "belongs to stack shop");
+        world.up(blog(wanted)).unwrap();
+        world.up(stack([routed("web", held)])).unwrap();
+    }
+}
+
+#[test]
+fn one_stack_chooses_the_certificate_which_outlives_it() {
+    const HOST: &str = "example.com";
+    let web = routed("web", "host=example.com,target=1,certificate=pair,key=pair");
+    let shop = Stack { secrets: vec![secret("pair", "key")], ..stack([web]) };
+    let follower = blog("example.com/blog:1");
+
+    for order in [[&shop, &follower], [&follower, &shop]] {
+        let mut world = TestCluster::new(1);
+        for stack in order {
+            world.up(stack.clone()).unwrap();
+        }
+        let certificate = world.state.host_credentials(HOST).certificate.unwrap();
+        assert_rejected(world.up(blog("host=example.com,path=/blog,target=1,tls=local")), "chooses the certificate");
+
+        world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+        assert_eq!(world.state.certificate_source(HOST), Some(CertificateSource::Acme));
+        assert_eq!(world.state.host_credentials(HOST).certificate, Some(certificate));
+    }
+}
+
+#[test]
+fn host_of_a_deployer_belongs_to_one_stack_until_it_is_removed() {
+    let confined =
+        |route| ServiceSpec { labels: [(CONFINED_LABEL.into(), STACK.into())].into(), ..routed("web", route) };
+
+    for (held, wanted) in [("a.test:1", "a.test/x:1"), ("*.a.test:1", "b.a.test:1"), ("b.a.test:1", "*.a.test:1")] {
+        let mut world = TestCluster::new(1);
+        world.up(stack([ServiceSpec { mode: replicas(0), ..confined(held) }])).unwrap();
         assert_rejected(world.up(blog(wanted)), "belongs to stack shop");
         let spec = Box::new(ServiceSpec { stack: None, ..routed("solo", wanted) });
         assert_rejected(world.try_apply([Command::CreateService { spec, ids: IdSource::new(5) }]), "belongs to");
         world.up(blog("c.b.a.test:1")).unwrap();
         world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
         world.up(blog(wanted)).unwrap();
-        assert_rejected(world.up(stack([routed("web", held)])), "belongs to stack blog");
+        assert_rejected(world.up(stack([confined(held)])), "belongs to stack blog");
     }
 }
 
