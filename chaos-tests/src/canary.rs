@@ -74,10 +74,11 @@ fn release_good_version(world: &mut World) -> Result<(), String> {
 }
 
 fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpec {
-    let (weight, promote) = if random.chance(25) { (0, Promotion::Manual) } else { (50, Promotion::Auto) };
+    let (weight, promote) = if random.chance(25) { (0, Promotion::Manual) } else { (75, Promotion::Auto) };
+    let steps = "25/75".parse().ok().filter(|_| weight > 0 && random.chance(50));
     let duration = Some(Duration::from_secs(3));
     let start_timeout = Duration::from_secs(20);
-    let canary = Some(CanaryConfig { weight, promote, duration, start_timeout, ..CanaryConfig::default() });
+    let canary = Some(CanaryConfig { weight, steps, promote, duration, start_timeout, ..CanaryConfig::default() });
     let rollback = UpdateConfig { order: UpdateOrder::StartFirst, monitor: REPORT_INTERVAL, ..UpdateConfig::default() };
     let mut spec = ServiceSpec {
         name: NAME.into(),

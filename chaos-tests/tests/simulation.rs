@@ -160,6 +160,7 @@ fn canaries_replace_no_task_before_their_promotion() {
         (Bug::StopsStableTasks, "stopped for no reason"),
         (Bug::PromotesWithoutTraffic, "without enough requests"),
         (Bug::IgnoresErrors, "despite its errors"),
+        (Bug::SkipsSteps, "before its last step"),
     ] {
         let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Canary(bug))));
         assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");

@@ -14,6 +14,8 @@ pub enum Bug {
     PromotesWithoutTraffic,
     /// A canary that serves errors is promoted.
     IgnoresErrors,
+    /// A canary is promoted after its first step.
+    SkipsSteps,
 }
 
 impl Bug {
@@ -21,6 +23,9 @@ impl Bug {
         let Some(service) = state.services.values().find(|service| service.stable().is_some()) else { return };
         let is_verdict = |command: &Command| match (self, command) {
             (Self::PromotesWithoutTraffic, Command::SetUpdate { status, .. }) => status.state.is_paused(),
+            (Self::SkipsSteps, Command::SetUpdate { status, .. }) => {
+                status.canary.as_ref().is_some_and(|it| it.is_growing)
+            }
             (Self::IgnoresErrors, Command::RollbackService { .. }) => true,
             _ => false,
         };

@@ -72,26 +72,21 @@ fn bad_canary_is_rolled_back_and_good_canary_is_promoted() {
     assert_eq!(tasks(), stable);
     wait_for_version(&host, "v1");
 
-    let good = stack_file(&host, "v3", 200, "weight: 50, duration: 3s, min_requests: 1");
+    let good = stack_file(&host, "v3", 200, "steps: [30, 50], duration: 1s, min_requests: 1");
     let output = run(&host, 122, &["stack", "deploy", "-c", &good, "shop"]);
     assert!(output.contains("too little traffic"), "{output}");
     host.wait_for("the canary is promoted", || {
         assert!((0..5).all(|_| host.get(ROUTED).is_some()), "a request was lost\n{}", host.daemon_log());
-        let state = update_state(&host);
-        // Each deployment repeats the observation, so a slow machine only needs more attempts.
-        if state == "paused" {
-            host.ok(&["stack", "deploy", "-d", "-c", &good, "shop"]);
-        }
-        state == "completed"
+        update_state(&host) == "completed"
     });
-    assert!(run(&host, 0, &["service", "wait", "shop_web"]).contains("canary promoted"));
+    assert!(run(&host, 0, &["service", "wait", "shop_web"]).contains("canary promoted in step 2"));
     wait_for_version(&host, "v3");
 }
 
 #[test]
 fn blue_green_release_waits_for_a_user() {
     let host = start();
-    let green = stack_file(&host, "v2", 200, "weight: 0, promote: manual");
+    let green = stack_file(&host, "v2", 200, "weight: 0, promote: manual, preview: open");
     assert!(
         String::from_utf8_lossy(&host.orca(&["plan", "-f", &green, "--stack", "shop"]).stdout)
             .contains("manual promotion")
@@ -102,6 +97,10 @@ fn blue_green_release_waits_for_a_user() {
         assert!(output.contains("orca service promote shop_web"), "{output}");
         assert!(host.ok(&["service", "ls"]).contains("(canary 1/1)"));
         assert!(host.ok(&["service", "ps", "shop_web"]).contains("shop_web.canary1"));
+        host.wait_for("the preview is served", || {
+            let args = ["-s", "--max-time", "30", "-H", "Orca-Preview: open", ROUTED];
+            host.host_command("curl").args(args).output().unwrap().stdout == b"v2"
+        });
         for url in [ROUTED, PUBLISHED].repeat(4) {
             assert_eq!(host.get(url).as_deref(), Some("v1"));
         }

@@ -4,6 +4,7 @@ use model::{CanaryConfig, ServiceSpec, setting_label};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
+use crate::node::Node;
 
 const KEY: &str = "x-orca-canary";
 
@@ -18,7 +19,7 @@ pub fn read(section: &Fields, diagnostics: &mut Diagnostics) -> Option<CanaryCon
     let mut config = CanaryConfig::default();
     let mut is_valid = true;
     let known =
-        Vec::from_iter(CanaryConfig::KEYS.into_iter().filter_map(|key| Some((key, fields.take(key)?.scalar_text()))));
+        Vec::from_iter(CanaryConfig::KEYS.into_iter().filter_map(|key| Some((key, text(key, fields.take(key)?)))));
 
     for (key, value) in known.into_iter().chain(fields.unread().into_iter().map(|key| (key, None))) {
         if let Err(reason) = config.set(key, &value.unwrap_or_default()) {
@@ -26,7 +27,19 @@ pub fn read(section: &Fields, diagnostics: &mut Diagnostics) -> Option<CanaryCon
             is_valid = false;
         }
     }
+
+    if config.steps.is_some() && fields.take("weight").is_some() {
+        fields.invalid("steps", "set either weight or steps", diagnostics);
+        return None;
+    }
     is_valid.then_some(config)
+}
+
+/// Returns a value as `--update-canary` spells it.
+fn text(key: &str, value: &Node) -> Option<String> {
+    let Some(steps) = value.as_list().filter(|_| key == "steps") else { return value.scalar_text() };
+    let steps: Option<Vec<String>> = steps.iter().map(Node::scalar_text).collect();
+    Some(steps?.join("/"))
 }
 
 /// Checks the canary settings against the rest of the translated service.

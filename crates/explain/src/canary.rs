@@ -8,10 +8,16 @@ use model::{CanaryEvidence, CanaryPhase, Service, ServiceSpec};
 /// Formats the canary settings as a value of `--update-canary`.
 pub fn settings(spec: &ServiceSpec) -> Option<String> {
     let config = spec.canary()?;
+    let replicas = spec.canary_replicas();
+    let share = match config.steps {
+        Some(steps) if config.replicas.is_none() => format!("steps={steps}"),
+        Some(steps) => format!("replicas={replicas},steps={steps}"),
+        None => format!("replicas={replicas},weight={}", config.weight),
+    };
+
     Some(format!(
-        "replicas={},weight={}{},max-error-rate={}%,max-latency-increase={}%,min-requests={},start-timeout={:?},promote={}",
-        spec.canary_replicas(),
-        config.weight,
+        "{share}{}{},max-error-rate={}%,max-latency-increase={}%,min-requests={},start-timeout={:?},promote={}",
+        config.preview.map(|value| format!(",preview={value}")).unwrap_or_default(),
         config.observation().map(|duration| format!(",duration={duration:?}")).unwrap_or_default(),
         f64::from(config.max_error_rate) / 1e4,
         f64::from(config.max_latency_increase) / 1e4,
@@ -25,14 +31,26 @@ pub fn settings(spec: &ServiceSpec) -> Option<String> {
 pub fn phase(service: &Service) -> Option<String> {
     let canary = service.canary()?;
     let config = service.spec.canary().unwrap_or_default();
+    let weight = config.weight_at(canary.step);
+    let number = canary.step.saturating_add(1);
+    // After a rollback, the spec has the settings of the stable version.
+    let step = match service.stable().and(config.steps) {
+        Some(steps) => format!(" in step {number} of {}", steps.weights().len()),
+        None if canary.step > 0 => format!(" in step {number}"),
+        None => String::new(),
+    };
+
     Some(match canary.phase {
         CanaryPhase::Starting => "starting".into(),
+        CanaryPhase::Observing if canary.is_growing => {
+            format!("passed with {weight}% of requests{step}, starting the tasks for {}%", config.weight_at(number))
+        }
         CanaryPhase::Observing => {
             let duration = config.observation().map(|duration| format!(" for {duration:?}")).unwrap_or_default();
-            format!("receiving {}% of requests{duration}", config.weight)
+            format!("receiving {weight}% of requests{duration}{step}")
         }
         CanaryPhase::Waiting => format!("waiting for promotion: {}", canary.reason),
-        phase => format!("{phase}: {}", canary.reason),
+        phase => format!("{phase}{step}: {}", canary.reason),
     })
 }
 
@@ -64,6 +82,12 @@ pub fn report(service: &Service) -> Option<String> {
         }
     }
 
+    if service.traffic_split().is_some_and(|split| split.preview.is_some()) {
+        lines.push("  To try the canary, send the value of `preview` in the header Orca-Preview.".into());
+    }
+    if canary.phase == CanaryPhase::Inconclusive {
+        lines.push("  The release continues when enough requests have arrived. You can also decide now:".into());
+    }
     if matches!(canary.phase, CanaryPhase::Waiting | CanaryPhase::Inconclusive) {
         lines.push(format!("  Run `orca service promote {name}` or `orca service rollback {name}`."));
     }

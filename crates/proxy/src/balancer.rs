@@ -8,13 +8,17 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use model::TaskId;
+use http::{HeaderMap, HeaderName};
+use model::{PreviewValue, TaskId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::counts::{Counter, Gauge, Recorder};
 use crate::fingerprint::fingerprint;
+
+/// Selects the canary in a request, and confirms the choice in the response.
+pub const PREVIEW: HeaderName = HeaderName::from_static("orca-preview");
 
 /// Identifies a backend. The address alone does not, because a new task may reuse it.
 pub type BackendKey = (TaskId, SocketAddr, Option<Ipv4Addr>);
@@ -119,13 +123,14 @@ impl Version {
     }
 
     fn choice(&self, backend: &Arc<Backend>) -> Choice {
-        Choice { backend: Arc::clone(backend), recorder: self.recorder.clone() }
+        Choice { backend: Arc::clone(backend), recorder: self.recorder.clone(), is_preview: false }
     }
 }
 
 /// A backend, and the counts of its version during a canary release.
 pub struct Choice {
     pub backend: Arc<Backend>,
+    pub is_preview: bool,
     pub recorder: Option<Arc<Recorder>>,
 }
 
@@ -135,14 +140,27 @@ pub struct Balancer {
     pub canary: Version,
     /// The canary's percentage of requests.
     pub weight: u8,
+    pub preview: Option<PreviewValue>,
     pub turn: Arc<Counter>,
 }
 
 impl Balancer {
     /// Chooses a backend for a request that has already `failed` to connect to some tasks.
-    pub fn choose(&self, cookie: Option<&[u8]>, failed: &[TaskId], ejection_time: Duration) -> Option<Choice> {
+    pub fn choose(
+        &self,
+        headers: &HeaderMap,
+        cookie: Option<&[u8]>,
+        failed: &[TaskId],
+        ejection_time: Duration,
+    ) -> Option<Choice> {
         let is_untried = |backend: &Backend| !failed.contains(&backend.task);
         let is_healthy = |backend: &Backend| is_untried(backend) && backend.admit(ejection_time);
+        if self.is_preview(headers) {
+            // The client chose the version, so the request is neither counted nor retried on a stable task.
+            let choice = self.canary.next(is_healthy).or_else(|| self.canary.next(is_untried))?;
+            return Some(Choice { recorder: None, is_preview: true, ..choice });
+        }
+
         if let Some(choice) = cookie.and_then(|cookie| self.sticky(cookie)).filter(|choice| is_healthy(&choice.backend))
         {
             return Some(choice);
@@ -159,6 +177,10 @@ impl Balancer {
         let versions = || std::iter::once(&self.stable).chain((self.weight > 0).then_some(&self.canary));
         let healthy = versions().find_map(|version| version.next(is_healthy));
         healthy.or_else(|| versions().find_map(|version| version.next(is_untried)))
+    }
+
+    fn is_preview(&self, headers: &HeaderMap) -> bool {
+        self.preview.as_ref().is_some_and(|value| headers.get(PREVIEW).is_some_and(|it| value.matches(it.as_bytes())))
     }
 
     fn sticky(&self, cookie: &[u8]) -> Option<Choice> {

@@ -10,7 +10,7 @@ use hyper::body::{Body, Incoming};
 use model::{BackendProtocol, TaskId};
 use tokio::time::Instant;
 
-use crate::balancer::{Backend, Choice};
+use crate::balancer::{Backend, Choice, PREVIEW};
 use crate::exchange::{Exchange, Lease};
 use crate::options::Scheme;
 use crate::outbound::Outbound;
@@ -58,7 +58,8 @@ pub async fn forward(
 
     let mut forwarder = Forwarder { client: &client, route, request, failed: Vec::new() };
     let mut last_error = Rejection::NoBackend;
-    let mut next = route.balancer.choose(forwarder.cookie(), &[], shared.limits.ejection_time);
+    let mut next =
+        route.balancer.choose(&forwarder.request.headers, forwarder.cookie(), &[], shared.limits.ejection_time);
     while let Some(choice) = next {
         let backend = &choice.backend;
         let _in_flight = [backend.in_flight.enter(), own.enter(), total.enter()];
@@ -69,7 +70,7 @@ pub async fn forward(
         observe(lease, &result);
 
         match result {
-            Ok(response) => return Ok(forwarder.rewrite(response, backend)),
+            Ok(response) => return Ok(forwarder.rewrite(response, &choice)),
             Err(Failure::Task(error) | Failure::External(error)) => return Err(error),
             Err(Failure::Removed) => {}
             Err(Failure::Connect(error)) => {
@@ -115,7 +116,7 @@ impl Forwarder<'_> {
         let shared = &self.client.local.shared;
         let table = shared.table.read();
         let balancer = table.current_balancer(self.route).filter(|_| self.failed.len() < ATTEMPTS_MAX)?;
-        balancer.choose(self.cookie(), &self.failed, shared.limits.ejection_time)
+        balancer.choose(&self.request.headers, self.cookie(), &self.failed, shared.limits.ejection_time)
     }
 
     /// Sends the request to one backend: on a pooled connection, and on a new one if the pooled one was stale.
@@ -225,7 +226,8 @@ impl Forwarder<'_> {
         !headers::has_unsupported_encoding(response.headers())
     }
 
-    fn rewrite(&self, mut response: Response<Incoming>, backend: &Backend) -> Response<Incoming> {
+    fn rewrite(&self, mut response: Response<Incoming>, choice: &Choice) -> Response<Incoming> {
+        let backend = &choice.backend;
         *response.version_mut() = Version::HTTP_11;
         // hyper writes the length that it decoded. A response to HEAD has no body and keeps the task's field.
         if !response.body().is_end_stream() || response.status() == StatusCode::NO_CONTENT {
@@ -233,7 +235,11 @@ impl Forwarder<'_> {
         }
 
         headers::remove_hop_by_hop(response.headers_mut());
-        if let Some(name) = &self.route.spec.sticky_cookie
+        if choice.is_preview {
+            // Neither a cache nor a sticky cookie may give the preview to a request without the header.
+            response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response.headers_mut().insert(PREVIEW, HeaderValue::from_static("canary"));
+        } else if let Some(name) = &self.route.spec.sticky_cookie
             && self.cookie() != Some(backend.cookie.as_bytes())
         {
             let secure = if self.client.scheme == Scheme::Https { "; Secure" } else { "" };

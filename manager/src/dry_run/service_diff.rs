@@ -132,7 +132,10 @@ fn canary_release(service: &Service) -> Option<FieldDiff> {
     let count = service.spec.canary_replicas();
     let tasks = if count == 1 { "task" } else { "tasks" };
     let duration = config.observation().map(|duration| format!(" for {duration:?}")).unwrap_or_default();
-    let first = format!("{count} extra {tasks} with {}% of requests{duration}", config.weight);
+    let first = match config.steps {
+        Some(steps) => format!("up to {count} extra {tasks} with {steps}% of requests{duration} each"),
+        None => format!("{count} extra {tasks} with {}% of requests{duration}", config.weight),
+    };
     Some(FieldDiff { key: "canary", values: Some((first, format!("{} promotion", config.promote))) })
 }
 

@@ -2,8 +2,8 @@
 //! spec runs only in additional slots.
 
 use model::{
-    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, ErrorText, Promotion, Service, SlotKey, Task, TaskState,
-    Timestamp,
+    CANARY_SLOT_BASE, CanaryConfig, CanaryEvidence, CanaryPhase, CanaryStatus, ErrorText, Promotion, Service, SlotKey,
+    Task, TaskState, Timestamp,
 };
 
 use super::dependencies::{self, DependencyStatus};
@@ -36,7 +36,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
 /// rolling update completes.
 fn canary_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec<Slot<'a>> {
     let is_running = service.unfinished_canary().is_some_and(|canary| !canary.phase.is_rejected());
-    let count = if is_running { service.spec.canary_replicas() } else { 0 };
+    let count = if is_running { service.wanted_canaries() } else { 0 };
     let numbers = CANARY_SLOT_BASE + 1..=CANARY_SLOT_BASE.saturating_add(count);
     let is_wanted = |task: &&Task| {
         numbers.contains(&task.slot) && task.spec_version == service.spec_version && task.desired < TaskState::Remove
@@ -88,7 +88,11 @@ impl Release<'_> {
         match self.status.phase {
             _ if !self.slots.iter().all(is_ready) => None,
             CanaryPhase::Starting => Some((CanaryPhase::Observing, ErrorText::default())),
+            CanaryPhase::Observing if self.status.is_growing => Some((CanaryPhase::Observing, ErrorText::default())),
             CanaryPhase::Observing => self.conclude(plan),
+            CanaryPhase::Inconclusive if verdict::has_enough_requests(&self.config, &self.status.evidence) => {
+                Some(self.judge()).filter(|(phase, _)| *phase != CanaryPhase::Inconclusive)
+            }
             _ => None,
         }
     }
@@ -104,15 +108,23 @@ impl Release<'_> {
             return Some((CanaryPhase::Waiting, "its tasks are ready, and its traffic has not been judged".into()));
         }
 
+        Some(self.judge())
+    }
+
+    /// Returns the phase that follows from the requests of the current step.
+    fn judge(&self) -> (CanaryPhase, ErrorText) {
         let passed = if self.config.promote == Promotion::Auto { CanaryPhase::Promoted } else { CanaryPhase::Waiting };
-        Some(match verdict::judge(&self.config, &self.status.evidence) {
+        match verdict::judge(&self.config, &self.status.evidence) {
+            Verdict::Pass if !self.config.is_last_step(self.status.step) => {
+                (CanaryPhase::Observing, ErrorText::default())
+            }
             Verdict::Pass => (passed, "no increase in error rate or latency beyond the limits".into()),
             Verdict::Fail(reason) => (CanaryPhase::Failed, ErrorText::public(reason)),
             Verdict::Inconclusive(reason) => (
                 CanaryPhase::Inconclusive,
                 ErrorText::public(format!("too little traffic to judge the canary: {reason}")),
             ),
-        })
+        }
     }
 
     /// Describes the failure of the slot's task. The loss of its node is not a failure of the new version.
@@ -141,8 +153,24 @@ impl Release<'_> {
         }
         let mut status = self.service.update.clone()?.with_canary_phase(phase, reason);
         if phase == CanaryPhase::Observing {
-            status.canary.as_mut()?.observed_since = self.now;
+            self.advance(status.canary.as_deref_mut()?);
         }
         Some(Command::SetUpdate { service, status, expected_version })
+    }
+
+    /// Moves the observation forward. A step that has passed keeps its share until the next step's tasks are ready.
+    fn advance(&self, canary: &mut CanaryStatus) {
+        if self.status.phase == CanaryPhase::Starting {
+            canary.observed_since = self.now;
+        } else if canary.is_growing {
+            canary.is_growing = false;
+            canary.step = canary.step.saturating_add(1);
+            canary.observed_since = self.now;
+            canary.evidence = CanaryEvidence::default();
+            // Each step takes a state version, so no later release can start with this number.
+            canary.release += 1;
+        } else {
+            canary.is_growing = true;
+        }
     }
 }

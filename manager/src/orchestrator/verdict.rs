@@ -51,7 +51,8 @@ pub fn judge(config: &CanaryConfig, evidence: &CanaryEvidence) -> Verdict {
     }
 }
 
-fn has_enough_requests(config: &CanaryConfig, evidence: &CanaryEvidence) -> bool {
+/// Returns whether both versions have answered `min_requests`.
+pub fn has_enough_requests(config: &CanaryConfig, evidence: &CanaryEvidence) -> bool {
     evidence.canary.requests().min(evidence.stable.requests()) >= u64::from(config.min_requests.max(1))
 }
 

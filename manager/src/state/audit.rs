@@ -243,6 +243,9 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     changes.record("updatestate", state(old), state(new));
     let canary = |service: &Service| service.canary().map_or("none", |canary| canary.phase.as_str());
     changes.record("canary", canary(old), canary(new));
+    if let Some((old, new)) = old.canary().zip(new.canary()) {
+        changes.record("canarystep", old.step.saturating_add(1), new.step.saturating_add(1));
+    }
     changes.record("quarantined", old.quarantine.is_some(), new.quarantine.is_some());
     (!changes.0.is_empty()).then_some(("update", name, changes))
 }

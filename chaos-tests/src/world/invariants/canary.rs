@@ -1,7 +1,7 @@
 //! Until its promotion, a new version runs only in canary tasks, and gets no traffic from the kernel's load balancers.
-//! The leader promotes only a version that has answered enough requests without errors.
+//! The leader promotes only a version that has answered enough requests without errors, in every step.
 
-use model::{CanaryPhase, Promotion, Service, ServiceEndpoint};
+use model::{CanaryConfig, CanaryPhase, CanaryStatus, Promotion, Service, ServiceEndpoint};
 
 use super::{Invariant, Observation};
 use crate::event::Author;
@@ -31,6 +31,8 @@ fn check_step(world: &World, before: &Service) -> Result<(), String> {
     let name = &before.spec.name;
     let counts = status.evidence.canary;
     if status.phase != CanaryPhase::Promoted {
+        check_share(world, before, status, &config)?;
+
         let early =
             world.state().tasks_of(before.id).find(|it| !it.is_canary() && it.spec_version == before.spec_version);
         early.map_or(Ok(()), |task| Err(format!("{} runs a version that was not promoted", task.name)))
@@ -40,6 +42,26 @@ fn check_step(world: &World, before: &Service) -> Result<(), String> {
         Err(format!("{name} was promoted despite its errors"))
     } else if counts.requests() < config.min_requests.into() {
         Err(format!("{name} was promoted without enough requests"))
+    } else if !config.is_last_step(status.step) {
+        Err(format!("{name} was promoted before its last step"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that the share rises one step at a time, on that step's own evidence, and after its tasks were started.
+fn check_share(world: &World, before: &Service, new: &CanaryStatus, config: &CanaryConfig) -> Result<(), String> {
+    let Some(old) = before.canary().filter(|old| old.step != new.step) else { return Ok(()) };
+    let name = &before.spec.name;
+    let counts = old.evidence.canary;
+    let tasks = world.state().tasks_of(before.id).filter(|task| task.is_canary()).count();
+
+    if new.step != old.step + 1 || counts.errors() > 0 || counts.requests() < u64::from(config.min_requests) {
+        Err(format!("{name} left a step that it had not passed"))
+    } else if new.release == old.release || new.evidence.requests() > 0 {
+        Err(format!("{name} began a step with the requests of another"))
+    } else if tasks < before.spec.canary_replicas_at(new.step) as usize {
+        Err(format!("{name} has too few tasks for its share"))
     } else {
         Ok(())
     }

@@ -142,7 +142,7 @@ pub type Argv = Vec<String>;
 /// Flags that configure rolling updates.
 #[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub struct UpdateFlags {
-    /// Try each new version as a canary first, such as weight=10,duration=5m,promote=auto ("none" to disable)
+    /// Try each new version as a canary first, such as steps=5/25,duration=5m,promote=auto ("none" to disable)
     #[arg(long, value_name = "SETTINGS")]
     pub update_canary: Option<String>,
     /// Delay between updates

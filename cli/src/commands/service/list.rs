@@ -97,7 +97,7 @@ fn replicas(service: &Service, counts: TaskCounts) -> String {
     let max = service.spec.placement.max_replicas;
     match service.spec.mode {
         ServiceMode::Replicated { .. } if service.unfinished_canary().is_some() => {
-            format!("{running}/{desired} (canary {ready}/{})", service.spec.canary_replicas())
+            format!("{running}/{desired} (canary {ready}/{})", service.wanted_canaries())
         }
         ServiceMode::Replicated { .. } if max > 0 => format!("{running}/{desired} (max {max} per node)"),
         ServiceMode::Replicated { .. } | ServiceMode::Global => format!("{running}/{desired}"),

@@ -3,7 +3,7 @@
 use model::CanaryEvidence;
 use model::proxy::{CanaryStats, RequestCounts, TrafficSplit};
 
-use super::encoding::{Encoding, Enum, Nanos, Optional, OrDefault, Time, messages};
+use super::encoding::{Encoding, Enum, Nanos, Narrow, Optional, OrDefault, Text, Time, messages};
 use super::{or_default, parse_field};
 use crate::{Error, types};
 
@@ -11,6 +11,8 @@ messages! {
     CanaryConfig as "canary" {
         replicas,
         weight: Percent,
+        steps: Optional<Text>,
+        preview: Optional<Text>,
         duration: Optional<Nanos>,
         max_error_rate,
         max_latency_increase,
@@ -19,7 +21,9 @@ messages! {
         promote: Enum,
     }
 
-    CanaryStatus as "canary" { release, phase: Enum, observed_since: Time, evidence: OrDefault, reason & public_reason }
+    CanaryStatus as "canary" {
+        release, phase: Enum, step: Narrow, is_growing, observed_since: Time, evidence: OrDefault, reason & public_reason
+    }
 
     CanaryEvidence as "evidence" { stable: OrDefault, canary: OrDefault }
 }
@@ -63,8 +67,8 @@ impl TryFrom<types::RequestCounts> for RequestCounts {
 
 impl From<TrafficSplit> for types::TrafficSplit {
     fn from(split: TrafficSplit) -> Self {
-        let TrafficSplit { release, weight } = split;
-        Self { release, weight: weight.into() }
+        let TrafficSplit { release, weight, preview } = split;
+        Self { release, weight: weight.into(), preview: preview.map(|value| value.to_string()) }
     }
 }
 
@@ -72,8 +76,9 @@ impl TryFrom<types::TrafficSplit> for TrafficSplit {
     type Error = Error;
 
     fn try_from(split: types::TrafficSplit) -> Result<Self, Error> {
-        let types::TrafficSplit { release, weight } = split;
-        Ok(Self { release, weight: Percent::decode("canary.weight", weight)? })
+        let types::TrafficSplit { release, weight, preview } = split;
+        let preview = preview.map(|value| parse_field("canary.preview", value)).transpose()?;
+        Ok(Self { release, weight: Percent::decode("canary.weight", weight)?, preview })
     }
 }
 

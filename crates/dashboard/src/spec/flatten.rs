@@ -161,6 +161,8 @@ impl Settings {
         if let Some(canary) = config.canary.take() {
             let percent = |millionths: u32| Value::from(format!("{}%", f64::from(millionths) / 1e4));
             let mut fields = to_json(&canary);
+            fields["steps"] = Value::from(canary.steps.map(|steps| steps.to_string()));
+            fields["preview"] = Value::from(canary.preview.map(|value| value.to_string()));
             fields["max_error_rate"] = percent(canary.max_error_rate);
             fields["max_latency_increase"] = percent(canary.max_latency_increase);
             self.walk(&format!("{key}.x-orca-canary"), &fields, &Value::Null);

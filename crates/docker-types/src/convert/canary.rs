@@ -9,6 +9,8 @@ pub(super) fn canary(service: &model::Service) -> Option<Canary> {
     let config = service.spec.canary().map(|config| CanaryConfig {
         replicas: service.spec.canary_replicas(),
         weight: config.weight,
+        steps: config.weights().to_vec(),
+        preview: config.preview.map(|value| value.to_string()),
         duration: config.observation().map_or(0, nanos),
         max_error_rate: f64::from(config.max_error_rate) / 1e6,
         max_latency_increase: f64::from(config.max_latency_increase) / 1e6,
@@ -19,6 +21,7 @@ pub(super) fn canary(service: &model::Service) -> Option<Canary> {
 
     let status = service.canary().map(|status| CanaryStatus {
         phase: status.phase.as_str(),
+        step: status.step.saturating_add(1),
         reason: status.reason.to_string(),
         stable: traffic(&status.evidence.stable),
         canary: traffic(&status.evidence.canary),

@@ -17,6 +17,9 @@ pub struct CanaryConfig {
     pub replicas: u32,
     /// A percentage.
     pub weight: u8,
+    /// The percentage of each step.
+    pub steps: Vec<u8>,
+    pub preview: Option<String>,
     pub duration: u64,
     pub max_error_rate: f64,
     pub max_latency_increase: f64,
@@ -30,6 +33,8 @@ pub struct CanaryConfig {
 #[serde(rename_all = "PascalCase")]
 pub struct CanaryStatus {
     pub phase: &'static str,
+    /// The step to which the traffic belongs, counted from 1.
+    pub step: u8,
     pub reason: String,
     pub stable: VersionTraffic,
     pub canary: VersionTraffic,

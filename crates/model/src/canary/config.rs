@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{CanarySteps, PreviewValue};
 use crate::cluster::string_enum;
 use crate::{AttachmentSpec, Mount, MountSource, PublishMode, ServiceMode, ServiceSpec};
 
@@ -18,8 +19,14 @@ const PERCENT: u32 = 10_000;
 pub struct CanaryConfig {
     /// The number of canary tasks. See [`ServiceSpec::canary_replicas`] for the default.
     pub replicas: Option<u32>,
-    /// The percentage of routed requests that the canary receives.
+    /// The percentage of routed requests that the canary receives. With steps, it is that of the last step.
     pub weight: u8,
+    /// The percentages that the canary receives in turn. Each step is judged on its own requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steps: Option<CanarySteps>,
+    /// If set, a request with this value in its `Orca-Preview` header goes to the canary, and is not counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<PreviewValue>,
     /// How long the traffic is compared. See [`Self::observation`] for the default.
     pub duration: Option<Duration>,
     /// By how much the canary's fraction of failed requests may exceed the stable version's, in millionths.
@@ -38,6 +45,8 @@ impl Default for CanaryConfig {
         Self {
             replicas: None,
             weight: 10,
+            steps: None,
+            preview: None,
             duration: None,
             max_error_rate: PERCENT,
             max_latency_increase: 25 * PERCENT,
@@ -62,9 +71,11 @@ string_enum!(Promotion, "auto or manual", Auto = "auto", Manual = "manual");
 
 impl CanaryConfig {
     /// The names of the settings in a Compose file.
-    pub const KEYS: [&str; 8] = [
+    pub const KEYS: [&str; 10] = [
         "replicas",
         "weight",
+        "steps",
+        "preview",
         "duration",
         "max_error_rate",
         "max_latency_increase",
@@ -82,7 +93,16 @@ impl CanaryConfig {
         let duration = || duration().ok_or("expected a positive duration, such as 5m");
         match key {
             "replicas" => self.replicas = Some(number(value, 1, MAX_REPLICAS)?),
-            "weight" => self.weight = number(value.strip_suffix('%').unwrap_or(value), 0, 100)? as u8,
+            "weight" => {
+                self.weight = number(value.strip_suffix('%').unwrap_or(value), 0, 100)? as u8;
+                self.steps = None;
+            }
+            "steps" => {
+                self.steps = Some(value.parse::<CanarySteps>()?);
+                self.weight = self.weights().last().copied().unwrap_or(self.weight);
+            }
+            "preview" if ["none", "false"].contains(&value) => self.preview = None,
+            "preview" => self.preview = Some(value.parse::<PreviewValue>()?),
             "duration" => self.duration = Some(duration()?),
             "max_error_rate" => self.max_error_rate = millionths(value, 100.0)?,
             "max_latency_increase" => self.max_latency_increase = millionths(value, 100_000.0)?,
@@ -100,15 +120,33 @@ impl CanaryConfig {
     /// Returns a description of the expected key or value.
     pub fn edited(mut self, settings: &str) -> Result<Self, String> {
         for setting in settings.split(',') {
-            let (key, value) = setting.split_once('=').ok_or("expected KEY=VALUE pairs, such as weight=10")?;
+            let (key, value) =
+                setting.split_once('=').ok_or("expected KEY=VALUE pairs, such as steps=5/25,duration=5m")?;
             self.set(&key.trim().replace('-', "_"), value.trim()).map_err(|reason| format!("{key}: {reason}"))?;
         }
         Ok(self)
     }
 
-    /// Returns how long the traffic is compared: by default five minutes, or `None` if promotion is manual.
+    /// Returns the percentage of each step. A canary without `steps` has one.
+    pub fn weights(&self) -> &[u8] {
+        self.steps.as_ref().map_or(std::slice::from_ref(&self.weight), CanarySteps::weights)
+    }
+
+    /// Returns the percentage of a step, counted from 0.
+    pub fn weight_at(&self, step: u8) -> u8 {
+        self.weights().get(usize::from(step)).copied().unwrap_or(self.weight)
+    }
+
+    /// Returns whether no step follows `step`.
+    pub fn is_last_step(&self, step: u8) -> bool {
+        usize::from(step) + 1 >= self.weights().len()
+    }
+
+    /// Returns how long the traffic of each step is compared: by default five minutes, or `None` if promotion is manual
+    /// and there are no steps.
     pub fn observation(&self) -> Option<Duration> {
-        self.duration.or((self.promote == Promotion::Auto).then_some(Duration::from_secs(300)))
+        let is_judged = self.promote == Promotion::Auto || self.steps.is_some();
+        self.duration.or(is_judged.then_some(Duration::from_secs(300)))
     }
 
     /// Returns whether the new version gets no traffic before its promotion, and all traffic afterwards.
@@ -140,10 +178,21 @@ impl ServiceSpec {
         self.update_config()?.canary
     }
 
-    /// Returns the number of canary tasks. The default is one, or a full set of replicas for a blue-green release.
+    /// Returns the largest number of canary tasks. The default is one, the last step's share of the replicas, or a full
+    /// set of replicas for a blue-green release.
     pub fn canary_replicas(&self) -> u32 {
+        self.canary_replicas_at(u8::MAX)
+    }
+
+    /// Returns the number of canary tasks in a step, counted from 0.
+    pub fn canary_replicas_at(&self, step: u8) -> u32 {
         let (Some(config), Some(replicas @ 1..)) = (self.canary(), self.mode.slots()) else { return 0 };
-        config.replicas.unwrap_or(if config.is_blue_green() { replicas } else { 1 })
+        match config.replicas {
+            Some(fixed) => fixed,
+            None if config.is_blue_green() => replicas,
+            None if config.steps.is_some() => replicas.saturating_mul(config.weight_at(step).into()).div_ceil(100),
+            None => 1,
+        }
     }
 
     /// Checks that the service can have the canary releases that it asks for.
@@ -160,6 +209,8 @@ impl ServiceSpec {
             Err(reason)
         } else if config.weight > 100 || config.min_requests == 0 {
             Err("a canary needs a weight of at most 100, and min_requests of at least 1")
+        } else if config.weights().last() != Some(&config.weight) {
+            Err("the weight of a canary with steps must be that of its last step")
         } else if config.replicas.is_some_and(|replicas| !(1..=MAX_REPLICAS).contains(&replicas)) {
             Err("a canary can have from 1 to 1000 replicas")
         } else if config.promote == Promotion::Auto && !(1..100).contains(&config.weight) {
@@ -168,6 +219,8 @@ impl ServiceSpec {
         } else if config.weight > 0 && self.routes.iter().all(|route| route.redirect.is_some()) {
             Err("a canary receives requests only through HTTP routes: add a route, or set weight to 0 and promote to \
                  manual")
+        } else if config.preview.is_some() && self.routes.iter().all(|route| route.redirect.is_some()) {
+            Err("a preview works only through HTTP routes: add a route, or remove preview")
         } else {
             Ok(())
         }

@@ -2,9 +2,11 @@
 
 mod config;
 mod status;
+mod values;
 
 pub use config::*;
 pub use status::*;
+pub use values::*;
 
 use crate::proxy::TrafficSplit;
 use crate::{Revision, Service, Task, UpdateState};
@@ -55,12 +57,20 @@ impl Service {
         updates.is_some_and(|(own, other)| own.state == UpdateState::Updating && own.started_at <= other.started_at)
     }
 
+    /// Returns the number of canary tasks that the current step of the release needs.
+    pub fn wanted_canaries(&self) -> u32 {
+        let step = self.canary().map_or(0, |canary| canary.step.saturating_add(canary.is_growing.into()));
+        self.spec.canary_replicas_at(step)
+    }
+
     /// Returns how proxies divide the requests. The canary gets its share once all of its tasks are ready.
     pub fn traffic_split(&self) -> Option<TrafficSplit> {
         let canary = self.stable().and(self.canary())?;
         Some(match self.spec.canary().filter(|_| canary.phase.is_observed()) {
-            Some(config) => TrafficSplit { release: canary.release, weight: config.weight },
-            None => TrafficSplit { release: 0, weight: 0 },
+            Some(config) => {
+                TrafficSplit { release: canary.release, weight: config.weight_at(canary.step), preview: config.preview }
+            }
+            None => TrafficSplit { release: 0, weight: 0, preview: None },
         })
     }
 }

@@ -9,10 +9,14 @@ use crate::{ErrorText, Timestamp, UpdateState, UpdateStatus};
 /// The status of a canary release.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CanaryStatus {
-    /// The state version at which the evaluation started. Request counts of another release are ignored.
+    /// The state version at which the evaluation started, plus the step. Counts with another number are ignored.
     pub release: u64,
     pub phase: CanaryPhase,
-    /// The time at which all canary tasks were ready.
+    /// The step whose share the canary receives, counted from 0. The evidence belongs to this step.
+    pub step: u8,
+    /// Whether the step has passed, and the tasks for the next one are starting.
+    pub is_growing: bool,
+    /// The time at which all canary tasks of the step were ready.
     pub observed_since: Timestamp,
     pub evidence: CanaryEvidence,
     /// Why the release entered its phase. Empty until there is a verdict.
@@ -30,7 +34,7 @@ pub enum CanaryPhase {
     Observing,
     /// The canary is waiting for manual promotion.
     Waiting,
-    /// There was too little traffic to judge the canary, so a user must decide.
+    /// There was too little traffic to judge the canary. It waits for more requests, or for a user.
     Inconclusive,
     /// A rolling update replaces, or has replaced, the stable tasks.
     Promoted,

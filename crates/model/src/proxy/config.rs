@@ -99,6 +99,9 @@ pub struct TrafficSplit {
     pub release: u64,
     /// The percentage of requests that the canary tasks receive, from 0 to 100.
     pub weight: u8,
+    /// The header value that selects the canary whatever the weight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<crate::PreviewValue>,
 }
 
 /// The secret material that the proxy needs for one host.

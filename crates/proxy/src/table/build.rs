@@ -163,6 +163,7 @@ impl Builder<'_> {
             stable: version(false, previous.map(|old| &old.stable), stable),
             canary: version(true, previous.map(|old| &old.canary), canary),
             weight: service.canary.map_or(0, |split| split.weight),
+            preview: service.canary.and_then(|split| split.preview),
             turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(),
         });
 

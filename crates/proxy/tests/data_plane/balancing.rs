@@ -107,6 +107,26 @@ async fn canary_receives_its_weight_and_counts_restart_with_each_release() {
 }
 
 #[tokio::test]
+async fn preview_reaches_only_the_canary_and_is_not_counted() {
+    let mut site = Fixture::new().await;
+    site.route().sticky_cookie = Some("task".into());
+    site.apply_canary(1, 2, 1, 0);
+
+    let reply = site.get_with("Orca-Preview: open").await;
+    assert_eq!(reply.backend(), 2);
+    assert_eq!(reply.header("set-cookie"), None);
+    assert_eq!(reply.header("cache-control"), Some("no-store"));
+
+    for wrong in ["", "ope", "opem", "opens"] {
+        assert_eq!(site.get_with(&format!("Orca-Preview: {wrong}")).await.backend(), 1);
+    }
+    assert_eq!(site.proxy.canary_stats()[0].canary.requests(), 0);
+
+    site.apply_canary(1, 9, 1, 50);
+    assert_eq!(site.get_with("Orca-Preview: open").await.status, 502);
+}
+
+#[tokio::test]
 async fn canary_with_weight_zero_is_no_fallback() {
     let mut site = Fixture::new().await;
     site.apply_canary(9, 2, 1, 0);

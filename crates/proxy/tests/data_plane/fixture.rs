@@ -114,7 +114,7 @@ impl Fixture {
 
     pub fn apply_canary(&mut self, stable: u8, canary: u8, release: u64, weight: u8) {
         self.config.services[0].backends = vec![task(stable), ProxyBackend { is_canary: true, ..task(canary) }];
-        self.config.services[0].canary = Some(TrafficSplit { release, weight });
+        self.config.services[0].canary = Some(TrafficSplit { release, weight, preview: "open".parse().ok() });
         self.apply();
     }
 

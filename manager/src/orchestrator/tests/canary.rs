@@ -124,6 +124,73 @@ fn too_little_traffic_pauses_until_the_next_deployment() {
 }
 
 #[test]
+fn inconclusive_canary_is_judged_once_it_has_enough_requests() {
+    for (errors, verdict) in [(0, CanaryPhase::Promoted), (8, CanaryPhase::Failed)] {
+        let (mut world, _) = start(web("v2"));
+        world.finish();
+        serve(&mut world, 49, 0);
+        assert_eq!(status(&world).1, CanaryPhase::Inconclusive);
+
+        serve(&mut world, 50, errors);
+        assert_eq!(status(&world).1, verdict);
+    }
+}
+
+/// Returns a cluster whose canary has passed the first of three steps. The second step's task is not running yet.
+fn after_first_step() -> TestCluster {
+    let mut spec = web("v2");
+    spec.update_config_mut().unwrap().canary = Some(CanaryConfig::default().edited("steps=5/60/80").unwrap());
+    let (mut world, _) = start(spec);
+    world.finish();
+    assert_eq!(images(&world), ["v1", "v1", "v2"]);
+
+    world.apply([Command::RecordCanary(Box::new(stats(&world, 100_000, 0)))]);
+    world.reconcile();
+    world
+}
+
+fn share(world: &TestCluster) -> u8 {
+    world.service("web").traffic_split().unwrap().weight
+}
+
+#[test]
+fn share_rises_when_its_tasks_are_ready_also_under_a_new_leader() {
+    let mut world = after_first_step();
+    assert_eq!(images(&world), ["v1", "v1", "v2", "v2"]);
+    assert_eq!(share(&world), 5);
+
+    for expected in [60, 80] {
+        world.elect(0);
+        world.finish();
+        assert_eq!(share(&world), expected);
+        serve(&mut world, 100, 0);
+    }
+
+    world.finish();
+    assert_eq!(images(&world), ["v2", "v2"]);
+}
+
+#[test]
+fn earlier_step_does_not_hide_the_errors_of_a_later_one() {
+    let mut world = after_first_step();
+    let late = stats(&world, 200_000, 0);
+    world.converge();
+    world.apply([Command::RecordCanary(Box::new(late))]);
+
+    serve(&mut world, 100, 50);
+    assert_eq!(status(&world).1, CanaryPhase::Failed);
+    assert_eq!(images(&world), ["v1", "v1"]);
+}
+
+#[test]
+fn promotion_skips_the_remaining_steps() {
+    let mut world = after_first_step();
+    promote(&mut world).unwrap();
+    world.finish();
+    assert_eq!(images(&world), ["v2", "v2"]);
+}
+
+#[test]
 fn canary_that_exits_or_is_unhealthy_fails() {
     let faults: [fn(&mut TestCluster, &Task); 3] = [
         |world, task| world.exit(task, TaskState::Failed, 1),

@@ -120,7 +120,8 @@ fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
         old.redirect.is_some() || new.routes.iter().any(|it| (it.target, it.protocol) == (old.target, old.protocol))
     };
     let route = stable.routes.iter().find(|old| !is_served(old))?;
-    (!new.canary()?.is_blue_green()).then(|| {
+    let config = new.canary()?;
+    (!config.is_blue_green() || config.preview.is_some()).then(|| {
         let RouteSpec { host, path, target, .. } = route;
         format!("the canary would receive requests for {host}{path} on port {target}, which its routes no longer use")
     })

@@ -27,6 +27,8 @@ pub(super) struct Canary {
 struct Trial {
     ready: usize,
     replicas: u32,
+    steps: Vec<u8>,
+    preview: Option<String>,
     /// In percent.
     weight: u8,
     /// In milliseconds.
@@ -71,8 +73,10 @@ fn trial(snapshot: &Snapshot, service: &Service) -> Option<Trial> {
     let canaries = snapshot.tasks_of(service.id).filter(|task| task.is_canary());
     Some(Trial {
         ready: canaries.filter(|task| task.counts_as_running(snapshot.node_of(task), snapshot.now)).count(),
-        replicas: service.spec.canary_replicas(),
-        weight: config.weight,
+        replicas: service.wanted_canaries(),
+        steps: config.weights().to_vec(),
+        preview: config.preview.map(|value| value.to_string()),
+        weight: config.weight_at(service.canary()?.step),
         duration: config.observation().map(|duration| duration.as_secs_f64() * 1e3),
         min_requests: config.min_requests,
         max_error_rate: f64::from(config.max_error_rate) / 1e6,

@@ -797,7 +797,7 @@ export type TopologyTask = [string, number, string, Health, string, boolean];
 /**
  * The replicas and the criteria of a canary that is neither promoted nor rejected yet.
  */
-export type Trial = { ready: number, replicas: number,
+export type Trial = { ready: number, replicas: number, steps: Array<number>, preview: string | null,
 /**
  * In percent.
  */

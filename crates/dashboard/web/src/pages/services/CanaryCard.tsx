@@ -92,12 +92,15 @@ function Observation({ since, duration }: { since: number; duration: number }) {
 }
 
 function Criteria({ trial }: { trial: Trial }) {
+  const { steps, weight } = trial;
   return (
     <Facts
       wide
       items={[
         ["Canary replicas", `${trial.ready} of ${trial.replicas} ready`],
-        ["Share of requests", `${trial.weight}%`],
+        ["Share of requests", `${weight}%`],
+        steps.length > 1 && ["Step", `${steps.indexOf(weight) + 1} of ${steps.length} (${steps.join("%, ")}%)`],
+        trial.preview !== null && ["Preview header", `Orca-Preview: ${trial.preview}`],
         ["Minimum requests", formatCount(trial.minRequests)],
         ["Tolerance", `+${percent(trial.maxErrorRate)} errors, +${percent(trial.maxLatencyIncrease)} latency`],
       ]}
