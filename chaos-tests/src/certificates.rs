@@ -5,12 +5,13 @@
 //! - no request is sent before a `Retry-After` has passed
 //! - a host keeps its certificate in service until that expires
 //! - every host has a valid certificate once the faults have ended
+//! - no DNS record is left behind
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use manager::certificates::plan::{FailureKind, after_failure, after_success, plan};
-use manager::state::certificates::{AcmeOrder, CertificateChange, HostCertificate, Issued};
+use manager::state::certificates::{AcmeOrder, CertificateChange, DnsRecord, HostCertificate, Issued};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::proxy::KeyedCertificate;
 use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceKind, ServiceSpec, Timestamp};
@@ -34,6 +35,8 @@ pub enum Mutant {
     /// A certificate is deleted with its route.
     DeletesUnused,
     NeverRenews,
+    /// A new leader does not know its predecessor's DNS records.
+    ForgetsDnsRecords,
 }
 
 /// What the server knows about a host.
@@ -54,6 +57,8 @@ struct Simulation {
     /// The hosts that the current leader is working on.
     active: BTreeSet<String>,
     server: BTreeMap<String, ServerRecord>,
+    /// The values of the TXT records in the zone.
+    published: BTreeSet<String>,
 }
 
 /// Runs the simulation for one seed.
@@ -61,14 +66,19 @@ struct Simulation {
 /// # Errors
 /// Returns the first violated invariant.
 pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
-    let (state, active, server) = Default::default();
-    let mut world = Simulation { mutant, random: Random::new(seed), now: Timestamp(1), state, active, server };
+    let (state, active, server, published) = Default::default();
+    let mut world =
+        Simulation { mutant, random: Random::new(seed), now: Timestamp(1), state, active, server, published };
     world.commit(Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) })?;
     world.commit(Command::SetLevel { level: manager::LEVEL })?;
     world.deploy()?;
     (0..FAULTY_STEPS + HEALTHY_STEPS).try_for_each(|step| world.step(step < FAULTY_STEPS))?;
     let expired = world.state.route_hosts().find(|host| world.expiry(host) <= world.now);
-    expired.map_or(Ok(()), |host| Err(format!("{host} has no valid certificate")))
+    expired.map_or(Ok(()), |host| Err(format!("{host} has no valid certificate")))?;
+
+    world.active.clear();
+    world.remove_dns_records()?;
+    world.published.first().map_or(Ok(()), |value| Err(format!("the DNS record {value} was left behind")))
 }
 
 impl Simulation {
@@ -81,6 +91,7 @@ impl Simulation {
             self.change_leader()?;
         }
 
+        self.remove_dns_records()?;
         let mut due = plan(&self.state, &self.active, self.now);
         let hosts = &self.state.certificates.hosts;
         match self.mutant {
@@ -104,10 +115,26 @@ impl Simulation {
         Ok(())
     }
 
+    fn remove_dns_records(&mut self) -> Result<(), String> {
+        while !self.published.is_empty()
+            && let Some(host) = plan(&self.state, &self.active, self.now).clean.pop()
+        {
+            let mut record = self.record(&host);
+            for removed in std::mem::take(&mut record.dns_records) {
+                self.published.remove(&removed.value);
+            }
+            self.put(&host, Some(record))?;
+        }
+        Ok(())
+    }
+
     /// Replaces the leader with one that has only a snapshot of the state.
     fn change_leader(&mut self) -> Result<(), String> {
         self.state = codec::decode_state(&codec::encode_state(&self.state)).map_err(|error| error.to_string())?;
         for host in std::mem::take(&mut self.active) {
+            if self.mutant == Some(Mutant::ForgetsDnsRecords) {
+                self.put(&host, Some(HostCertificate { dns_records: Vec::new(), ..self.record(&host) }))?;
+            }
             if self.mutant == Some(Mutant::ForgetsOrders) {
                 self.put(&host, Some(HostCertificate { order: None, ..self.record(&host) }))?;
             }
@@ -135,7 +162,7 @@ impl Simulation {
     /// Sends the next request of an order, which creates it, finalizes it or downloads its certificate.
     fn request(&mut self, host: &str, has_faults: bool) -> Result<(), String> {
         let now = self.now;
-        let record = self.record(host);
+        let mut record = self.record(host);
         let known = self.server.entry(host.into()).or_default();
         if now < known.limited_until {
             return Err(format!("a request for {host} was sent before Retry-After"));
@@ -150,6 +177,9 @@ impl Simulation {
 
         let Some(order) = &record.order else {
             let url = self.random.next_u64().to_string();
+            record.dns_records.push(DnsRecord { value: url.clone(), ..DnsRecord::default() });
+            self.published.insert(url.clone());
+
             let key = SecretData::default();
             let order = Some(AcmeOrder { account: String::new(), url, key, challenge: None });
             return self.put(host, Some(HostCertificate { order, ..record }));

@@ -76,6 +76,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.swarm.v1.RestoreHeader",
         "orca.swarm.v1.UnlockRequest",
         "orca.control.v1.BackupRequest",
+        "orca.control.v1.DnsZone",
         "orca.control.v1.UnlockKeyResponse",
         "orca.swarm.v1.IssueNodeCertificateRequest",
         "orca.image.v1.BuildStart",

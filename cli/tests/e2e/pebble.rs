@@ -8,7 +8,7 @@ const START: &str = r#"
 cd "$0"
 export PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0
 pebble-challtestsrv -defaultIPv4 "$1" -defaultIPv6 '' -http01 '' -https01 '' -tlsalpn01 '' >>log 2>&1 &
-pebble -config config.json -dnsserver 127.0.0.1:8053 >>log 2>&1 &
+pebble -config config.json -dnsserver "$2" >>log 2>&1 &
 python3 faults.py >>log 2>&1 &
 "#;
 
@@ -44,6 +44,15 @@ impl Pebble {
 
     /// Starts a server whose certificates are valid for `lifetime`.
     pub fn with_lifetime(host: &Host, resolves_to: &str, lifetime: Duration) -> Self {
+        Self::launch(host, resolves_to, lifetime, "127.0.0.1:8053")
+    }
+
+    /// Starts a server that looks up names at the name server on `host`.
+    pub fn with_name_server(host: &Host) -> Self {
+        Self::launch(host, "127.0.0.1", Duration::from_secs(90 * 24 * 3600), &format!("{}:53", host.address()))
+    }
+
+    fn launch(host: &Host, resolves_to: &str, lifetime: Duration, name_server: &str) -> Self {
         let pebble =
             Self { dir: tempfile::tempdir().unwrap(), directory: format!("https://{}:14001/dir", host.address()) };
         let server = rcgen::generate_simple_self_signed([host.address(), "127.0.0.1".into()]).unwrap();
@@ -62,7 +71,7 @@ impl Pebble {
         pebble.write("config.json", &config.to_string());
         pebble.write("faults.py", include_str!("pebble.py"));
         pebble.inject(Fault::None);
-        host.run(&["sh", "-c", START, &pebble.path("."), resolves_to]);
+        host.run(&["sh", "-c", START, &pebble.path("."), resolves_to, name_server]);
 
         let start = Instant::now();
         while !host.command("sh").args(["-c", PROBE, &pebble.path(".")]).output().unwrap().status.success() {

@@ -10,6 +10,7 @@ use crate::pebble::{Fault, Pebble};
 
 const SHOP: &str = "shop.example.com";
 const BLOG: &str = "blog.example.com";
+const TSIG_SECRET: &str = "c2VjcmV0LW9mLXRoZS10ZXN0LXpvbmVz";
 
 fn swarm(managers: usize, workers: usize) -> Cluster {
     let mut cluster = start(managers + workers);
@@ -201,4 +202,79 @@ fn standalone_node_serves_local_and_user_certificates() {
 
     cluster.form(1, 0);
     assert_eq!(cluster.host(1).ok(&["route", "ca"]), ca);
+}
+
+/// Starts Knot, and a Pebble that asks it. Both end with the host's PID namespace.
+fn start_knot(host: &Host) -> (tempfile::TempDir, Pebble) {
+    let dir = tempfile::tempdir().unwrap();
+    host.run(&["sh", "-c", include_str!("knot.sh"), "sh", dir.path().to_str().unwrap(), &host.address(), TSIG_SECRET]);
+
+    let pebble = Pebble::with_name_server(host);
+    pebble.configure(host);
+    (dir, pebble)
+}
+
+fn set_zone(host: &Host, args: &[&str], credentials: &str) {
+    let address = host.address();
+    let command = ["route", "zone", "set", "--credentials", "-", "--resolver", address.as_str()];
+    let output = host.orca_with(&[command.as_slice(), args].concat(), credentials);
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn count_txt(host: &Host, name: &str) -> usize {
+    let answer = host.run(&["dig", "+short", &format!("@{}", host.address()), name, "TXT"]);
+    answer.lines().filter(|line| line.starts_with('"')).count()
+}
+
+#[test]
+fn dynamic_updates_certify_a_wildcard_and_its_parent() {
+    let cluster = swarm(1, 0);
+    let host = cluster.host(1);
+    let (_knot, pebble) = start_knot(host);
+    let server = format!("--server={}", host.address());
+
+    set_zone(host, &["example.com", &server], "hmac-sha256:orca:d3Jvbmc=");
+    deploy(host, &["*.example.com", "example.com"]);
+    cluster.wait_for("the wrong key is reported", || status(host, "example.com", "Error").contains("TSIG key"));
+    assert!(String::from_utf8_lossy(&host.orca_with(&["why", "shop_web"], "").stdout).contains("DNS-01"));
+
+    let key = format!("hmac-sha256:orca:{TSIG_SECRET}");
+    set_zone(host, &["example.com", &server, "--delay=1h"], &key);
+    cluster.wait_for("both values exist", || count_txt(host, "_acme-challenge.example.com") == 2);
+
+    set_zone(host, &["example.com", &server], &key);
+    wait_for_https(&cluster, 1, "example.com", &pebble.root());
+    wait_for_https(&cluster, 1, SHOP, &pebble.root());
+    host.ok(&["route", "renew", "*.example.com"]);
+    assert_eq!(pebble.issued(), 3);
+
+    cluster.wait_for("the records are removed", || count_txt(host, "_acme-challenge.example.com") == 0);
+    assert_eq!(host.ok(&["route", "zone", "ls", "--format", "{{.Name}}"]).trim(), "example.com");
+    assert!(!host.daemon_log().contains(TSIG_SECRET));
+}
+
+#[test]
+fn hook_follows_a_delegation_and_cleans_up_after_a_crash() {
+    let mut cluster = swarm(1, 0);
+    let host = cluster.host(1);
+    let (knot, pebble) = start_knot(host);
+    let hook = format!("--hook={}/hook", knot.path().display());
+    let credentials = format!("SECRET={TSIG_SECRET}");
+    std::fs::write(knot.path().join("stall"), "").unwrap();
+
+    set_zone(host, &["example.org", &hook, "--delegate=other.example.org"], &credentials);
+    deploy(host, &["*.example.org"]);
+    cluster.wait_for("the CNAME is refused", || status(host, "*.example.org", "Error").contains("does not lead to"));
+
+    set_zone(host, &["example.org", &hook, "--delegate=acme.example.org"], &credentials);
+    cluster.wait_for("the record exists", || count_txt(host, "shop.acme.example.org") == 1);
+    pebble.inject(Fault::Down);
+    cluster.kill_daemon(1);
+    cluster.start_daemon(1);
+    cluster.wait_for("the record is removed", || count_txt(cluster.host(1), "shop.acme.example.org") == 0);
+
+    std::fs::remove_file(knot.path().join("stall")).unwrap();
+    pebble.inject(Fault::None);
+    wait_for_https(&cluster, 1, "shop.example.org", &pebble.root());
+    assert_eq!(pebble.issued(), 1);
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{
-    GetCertificateRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure, RenewCertificateRequest, RouteBackend,
-    ServiceRoutes, TlsNode, UpdateAcmeRequest,
+    DnsZone, GetCertificateRequest, ListDnsZonesRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure,
+    RenewCertificateRequest, RouteBackend, ServiceRoutes, TlsNode, UpdateAcmeRequest, UpdateDnsZoneRequest,
 };
 use api::node::PreflightRequest;
 use api::swarm::GetSwarmRequest;
@@ -110,16 +110,52 @@ impl RouteTable {
     }
 }
 
-/// Changes the ACME settings of the swarm and of the node's projects. Returns a warning for the user if there is one.
-pub async fn update_acme(client: &mut Connection, request: UpdateAcmeRequest) -> Result<Option<&'static str>, Status> {
+/// Returns the managers that order this node's certificates, with the swarm's first, and a warning on a worker.
+async fn acme_managers(client: &mut Connection) -> Result<(Vec<Connection>, Option<&'static str>), Status> {
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
     let role = (!swarm.cluster.is_empty()).then(|| swarm.role());
-    if role == Some(NodeRole::Manager) {
-        client.control.update_acme(request.clone()).await?;
-    }
 
-    client.for_projects().control.update_acme(request).await?;
-    Ok((role == Some(NodeRole::Worker)).then_some("this node is a worker, so the settings apply only to its projects"))
+    let mut managers = Vec::from_iter((role == Some(NodeRole::Manager)).then(|| client.for_swarm()));
+    managers.push(client.for_projects());
+    let warning = "this node is a worker, so the settings apply only to its projects";
+    Ok((managers, (role == Some(NodeRole::Worker)).then_some(warning)))
+}
+
+/// Changes the ACME settings of the swarm and of the node's projects. Returns a warning for the user if there is one.
+pub async fn update_acme(client: &mut Connection, request: UpdateAcmeRequest) -> Result<Option<&'static str>, Status> {
+    let (managers, warning) = acme_managers(client).await?;
+    for mut manager in managers {
+        manager.control.update_acme(request.clone()).await?;
+    }
+    Ok(warning)
+}
+
+/// Sets or removes a DNS zone of the swarm and of the node's projects. Returns a warning for the user if there is one.
+pub async fn update_zone(
+    client: &mut Connection,
+    request: UpdateDnsZoneRequest,
+) -> Result<Option<&'static str>, Status> {
+    let (managers, warning) = acme_managers(client).await?;
+    let mut result = Err(Status::not_found(format!("no such zone: {}", request.name)));
+    for mut manager in managers {
+        match manager.control.update_dns_zone(request.clone()).await {
+            Ok(_) => result = Ok(warning),
+            // The zone may have been set through another node.
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            Err(status) => return Err(status),
+        }
+    }
+    result
+}
+
+/// Returns the DNS zones of the swarm and of the node's projects. If both have a zone, it returns the swarm's.
+pub async fn list_zones(client: &mut Connection) -> Result<BTreeMap<String, DnsZone>, Status> {
+    let (managers, _) = acme_managers(client).await?;
+    let mut zones = BTreeMap::new();
+    for mut manager in managers.into_iter().rev() {
+        zones.append(&mut manager.control.list_dns_zones(ListDnsZonesRequest {}).await?.into_inner().zones);
+    }
+    Ok(zones)
 }
 
 /// Requests a new certificate for `host`.

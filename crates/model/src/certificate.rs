@@ -9,9 +9,12 @@ const LOCAL_DOMAINS: [&str; 11] =
 
 /// Returns whether `host`, a lowercase name or wildcard, is a single label or is in a private domain.
 pub fn is_local_name(host: &str) -> bool {
-    let is_within =
-        |domain: &&str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-    !host.contains('.') || LOCAL_DOMAINS.iter().any(is_within)
+    !host.contains('.') || LOCAL_DOMAINS.iter().any(|domain| is_in_domain(host, domain))
+}
+
+/// Returns whether `name` is `domain` or below it. Both are lowercase.
+pub fn is_in_domain(name: &str, domain: &str) -> bool {
+    name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Where a host's certificate comes from.

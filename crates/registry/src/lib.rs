@@ -20,6 +20,6 @@ pub use client::{
     Credentials, DEPLOYER_PARAM, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM,
     NodeNetwork, Proxies, Refusal, Registries, RemoteImage, RemoteRef, Reporter, Requester, Resolved, Result,
     SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebError, artifact, credentials,
-    endpoint, login, lookup,
+    endpoint, login, lookup, resolvers,
 };
 pub use direct::{CERT_DIRS, block_on, direct_client};

@@ -28,6 +28,16 @@ pub async fn prepare(order: &mut Order, host: &str, prefers_tls_alpn: bool) -> R
     }))
 }
 
+/// Returns the value of the TXT record for the DNS-01 challenge, or `None` if the host awaits no validation.
+pub async fn dns_value(order: &mut Order) -> Result<Option<String>, Failure> {
+    let mut authorizations = order.authorizations();
+    let Some(mut authorization) = authorizations.next().await.transpose()?.filter(is_pending) else { return Ok(None) };
+    let challenge = authorization.challenge(ChallengeType::Dns01).ok_or_else(|| {
+        Failure::rejected("the ACME server does not offer DNS-01: remove the zone, or use a certificate from secrets")
+    })?;
+    Ok(Some(challenge.key_authorization().dns_value()))
+}
+
 fn is_pending(authorization: &AuthorizationHandle<'_>) -> bool {
     authorization.status == AuthorizationStatus::Pending
 }
@@ -41,11 +51,12 @@ fn alpn_certificate(host: &str, digest: &[u8]) -> Result<KeyedCertificate, rcgen
     Ok(KeyedCertificate { chain, key: SecretData::new(key.serialize_pem().into_bytes()) })
 }
 
-/// Requests the validation of `response`, unless an earlier attempt has done so.
-pub async fn start(order: &mut Order, response: &AcmeChallenge) -> Result<(), instant_acme::Error> {
+/// Requests the validation of `response`, or else of the DNS record, unless an earlier attempt has done so.
+pub async fn start(order: &mut Order, response: Option<&AcmeChallenge>) -> Result<(), instant_acme::Error> {
     let kind = match response {
-        AcmeChallenge::Http { .. } => ChallengeType::Http01,
-        AcmeChallenge::TlsAlpn(_) => ChallengeType::TlsAlpn01,
+        Some(AcmeChallenge::Http { .. }) => ChallengeType::Http01,
+        Some(AcmeChallenge::TlsAlpn(_)) => ChallengeType::TlsAlpn01,
+        None => ChallengeType::Dns01,
     };
     let mut authorizations = order.authorizations();
     let Some(mut authorization) = authorizations.next().await.transpose()?.filter(is_pending) else { return Ok(()) };
@@ -60,7 +71,11 @@ pub async fn check_result(order: &mut Order) -> Result<(), Failure> {
     let Some(mut authorization) = authorizations.next().await.transpose()? else { return Ok(()) };
     for challenge in &authorization.refresh().await?.challenges {
         if let Some(problem) = &challenge.error {
-            let name = if challenge.r#type == ChallengeType::Http01 { "HTTP-01" } else { "TLS-ALPN-01" };
+            let name = match challenge.r#type {
+                ChallengeType::Http01 => "HTTP-01",
+                ChallengeType::Dns01 => "DNS-01",
+                _ => "TLS-ALPN-01",
+            };
             let reason = format!("the {name} challenge failed: {}", detail(problem));
             return Err(Failure::Acme(FailureKind::Validation, reason));
         }

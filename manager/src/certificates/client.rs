@@ -1,5 +1,6 @@
 //! Connects `instant-acme` to the daemon's HTTPS client, and checks each response before the library parses it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -23,10 +24,17 @@ pub trait Transport: Send + Sync {
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String>;
 }
 
-/// A source of HTTPS clients.
+/// A source of HTTPS clients and name lookups.
+#[tonic::async_trait]
 pub trait Connect: std::fmt::Debug + Send + Sync {
     /// Creates a client that trusts the system's CAs and those in `ca` (PEM). It may block.
     fn connect(&self, ca: &str) -> Result<Arc<dyn Transport>, String>;
+
+    /// Returns the addresses of a host name or IP address.
+    async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, String>;
+
+    /// Returns the resolvers of this host.
+    async fn resolvers(&self) -> Vec<IpAddr>;
 }
 
 pub struct Client(pub Arc<dyn Transport>);

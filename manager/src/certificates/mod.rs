@@ -4,12 +4,14 @@
 //! - `order`: one attempt to complete an ACME order
 //! - `account`: the cluster's ACME account
 //! - `challenge`: the responses to challenges
+//! - `dns`: the TXT records of DNS-01 challenges
 //! - `client`: the HTTP client for `instant-acme`
 //! - `failure`: the classification of errors
 
 mod account;
 mod challenge;
 mod client;
+mod dns;
 mod failure;
 mod order;
 pub mod plan;
@@ -31,6 +33,7 @@ use crate::state::certificates::{CertificateChange, HostCertificate};
 use crate::state::{Command, State};
 use crate::store::{Store, now};
 pub use client::{Connect, Transport};
+pub(crate) use dns::check_zone;
 use plan::Plan;
 
 /// The longest sleep, which bounds the delay after a clock jump or a suspend.
@@ -47,12 +50,15 @@ struct Context {
     connect: Option<Arc<dyn Connect>>,
     /// Keeps concurrent orders from registering an account each.
     registration: tokio::sync::Mutex<()>,
+    /// Runs one DNS hook at a time, because a hook may read and then rewrite a set of records.
+    hook_turn: tokio::sync::Mutex<()>,
 }
 
 /// Manages certificates whenever this manager is the leader. Returns when Raft stops.
 pub(crate) async fn run(store: Arc<Store>, acks: Arc<AckTracker>, connect: Option<Arc<dyn Connect>>) {
     let mut leadership = store.leadership();
-    let context = Arc::new(Context { store, acks, connect, registration: Default::default() });
+    let context =
+        Arc::new(Context { store, acks, connect, registration: Default::default(), hook_turn: Default::default() });
     loop {
         let is_leader = match *leadership.borrow_and_update() {
             Leadership::Leader { .. } => true,
@@ -76,9 +82,10 @@ async fn lead(context: &Arc<Context>) {
 
     while state.certificates.acme.version == settings {
         let plan = plan::plan(&state, &active, now());
-        for host in &plan.order {
+        let cleanups = plan.clean.iter().map(|host| (host, order::Work::Clean));
+        for (host, work) in cleanups.chain(plan.order.iter().map(|host| (host, order::Work::Order))) {
             active.insert(host.clone());
-            attempts.spawn(order::attempt(context.clone(), state.clone(), host.clone()));
+            attempts.spawn(order::attempt(context.clone(), state.clone(), host.clone(), work));
         }
 
         let mut delay = plan.wake_at.map_or(RECHECK_INTERVAL, |at| at.since(now()).min(RECHECK_INTERVAL));
@@ -114,7 +121,8 @@ async fn issue_and_delete(store: &Store, state: &State, plan: Plan) -> Result<()
     let mut commands = Vec::from_iter(plan.delete.into_iter().map(|host| put(host, None)));
     for host in plan.issue {
         let issued = Some(ca::local::issue(&*local_ca(store).await?, &host, now())?);
-        commands.push(put(host, Some(Box::new(HostCertificate { issued, ..HostCertificate::default() }))));
+        let dns_records = state.certificates.hosts.get(&host).map(|it| it.dns_records.clone()).unwrap_or_default();
+        commands.push(put(host, Some(Box::new(HostCertificate { issued, dns_records, ..HostCertificate::default() }))));
         tokio::task::yield_now().await;
     }
 

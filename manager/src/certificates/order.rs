@@ -11,11 +11,14 @@ use model::SecretData;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 
+use super::dns::{Action, Zone};
 use super::failure::Failure;
-use super::plan::{FailureKind, after_failure, after_success};
+use super::plan::{FailureKind, after_failed_removal, after_failure, after_success, is_removal_due};
 use super::{Context, STORE_RETRY, account, challenge};
 use crate::error::Error;
-use crate::state::certificates::{AcmeOrder, AcmeSettings, CertificateChange, HostCertificate, Issued, inspect};
+use crate::state::certificates::{
+    AcmeOrder, AcmeSettings, CertificateChange, DnsRecord, HostCertificate, Issued, inspect,
+};
 use crate::state::{Command, State};
 use crate::store::now;
 
@@ -23,23 +26,44 @@ use crate::store::now;
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
 const URL_MAX: usize = 2048;
+/// The number of DNS records that are remembered for a host whose provider fails to remove them.
+const DNS_RECORDS_MAX: usize = 8;
+const NO_ZONE: &str = "the DNS-01 challenge needs a zone (`orca route zone set`) and, for a deployer's route, a grant \
+                       (`orca stack grant STACK --route HOST`)";
+
+/// What an attempt does.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    /// Starts or resumes the order.
+    Order,
+    /// Removes the DNS records of earlier attempts.
+    Clean,
+}
 
 struct Attempt {
     context: Arc<Context>,
     host: String,
     settings: Arc<AcmeSettings>,
+    /// The name of the zone in which the host may use DNS-01.
+    zone: Option<String>,
     record: HostCertificate,
     /// The state version from which `record` and `settings` were read.
     based_on: u64,
 }
 
-/// Starts or resumes the order for `host`, and stores the certificate or the failure. Returns `host`.
-pub(super) async fn attempt(context: Arc<Context>, state: Arc<State>, host: String) -> String {
+/// Does `work` for `host`, and stores the result. Returns `host`.
+pub(super) async fn attempt(context: Arc<Context>, state: Arc<State>, host: String, work: Work) -> String {
+    let zone = state.granted_dns_zone(&host).cloned();
     let record = state.certificates.hosts.get(&host).map(|it| HostCertificate::clone(it)).unwrap_or_default();
     let mut attempt =
-        Attempt { context, host, settings: state.certificates.acme.clone(), record, based_on: state.version };
+        Attempt { context, host, settings: state.certificates.acme.clone(), zone, record, based_on: state.version };
     drop(state);
-    if let Err(error) = attempt.run().await {
+
+    let result = match work {
+        Work::Order => attempt.run().await,
+        Work::Clean => attempt.clean().await,
+    };
+    if let Err(error) = result {
         tracing::warn!(host = attempt.host, %error, "failed to store the progress of a certificate order");
         // Without a writable log there is no replicated backoff.
         let is_stale = matches!(error, Error::Rejected(_));
@@ -70,6 +94,47 @@ impl Attempt {
         self.save(record).await
     }
 
+    async fn clean(&mut self) -> Result<(), Error> {
+        let mut dns_records = Vec::new();
+        for record in &self.record.dns_records {
+            if !is_removal_due(record, now()) {
+                dns_records.push(record.clone());
+            } else if let Err(reason) = self.remove(record).await {
+                let retry = after_failed_removal(record, now());
+                tracing::warn!(
+                    record = record.name,
+                    reason,
+                    will_retry = retry.is_some(),
+                    "failed to remove a TXT record"
+                );
+                dns_records.extend(retry);
+            }
+        }
+        self.save(HostCertificate { dns_records, ..self.record.clone() }).await
+    }
+
+    async fn remove(&self, record: &DnsRecord) -> Result<(), String> {
+        Zone::open(&self.context, &self.settings, &record.zone)?.change(Action::Remove, record).await
+    }
+
+    /// Creates the TXT record of a DNS-01 challenge, and waits until it is served.
+    async fn publish(&mut self, value: String) -> Result<(), Failure> {
+        let failed = |reason: String| Failure::unavailable(format!("cannot publish the DNS-01 record: {reason}"));
+        let zone_name = self.zone.clone().ok_or_else(|| Failure::rejected(NO_ZONE))?;
+        let zone = Zone::open(&self.context, &self.settings, &zone_name).map_err(failed)?;
+        let name = zone.record_name(&self.host).await.map_err(failed)?;
+        let record = DnsRecord { zone: zone_name, name, value, ..DnsRecord::default() };
+
+        let mut next = self.record.clone();
+        next.dns_records.retain(|other| other.name != record.name || other.value != record.value);
+        next.dns_records.truncate(DNS_RECORDS_MAX - 1);
+        next.dns_records.push(record.clone());
+        self.save(next).await?;
+
+        zone.change(Action::Add, &record).await.map_err(failed)?;
+        zone.wait_until_served(&record).await.map_err(failed)
+    }
+
     async fn save(&mut self, record: HostCertificate) -> Result<(), Error> {
         let host = self.host.clone();
         let based_on = self.based_on;
@@ -80,6 +145,11 @@ impl Attempt {
     }
 
     async fn obtain(&mut self) -> Result<Issued, Failure> {
+        // The server may remember an earlier validation, and would then ask for no challenge.
+        if self.zone.is_none() && self.host.starts_with("*.") {
+            return Err(Failure::rejected(NO_ZONE));
+        }
+
         let account = account::open(&self.context, &self.settings).await?;
         let result = self.complete_order(&account).await;
         if matches!(result, Err(Failure::AccountLost)) {
@@ -96,6 +166,11 @@ impl Attempt {
             None => self.create_order(account).await?,
         };
         if matches!(order.state().status, OrderStatus::Pending | OrderStatus::Invalid) {
+            if stored.challenge.is_none()
+                && let Some(value) = challenge::dns_value(&mut order).await?
+            {
+                self.publish(value).await?;
+            }
             self.validate(&mut order, stored.challenge.as_ref()).await?;
         }
         if order.state().status == OrderStatus::Ready {
@@ -111,7 +186,10 @@ impl Attempt {
         if order.url().len().max(account.id().len()) > URL_MAX {
             return Err(Failure::rejected("the ACME server returned a URL that is too long"));
         }
-        let challenge = challenge::prepare(&mut order, &self.host, self.record.prefers_tls_alpn).await?;
+        let challenge = match self.zone {
+            Some(_) => None,
+            None => challenge::prepare(&mut order, &self.host, self.record.prefers_tls_alpn).await?,
+        };
         let key = SecretData::new(KeyPair::generate()?.serialize_pem().into_bytes());
         let stored = AcmeOrder { account: account.id().to_owned(), url: order.url().to_owned(), key, challenge };
         self.save(HostCertificate { order: Some(stored.clone()), ..self.record.clone() }).await?;
@@ -121,13 +199,13 @@ impl Attempt {
     /// Has the server validate the challenge, and waits until the order is ready to be finalized.
     async fn validate(&self, order: &mut Order, response: Option<&AcmeChallenge>) -> Result<(), Failure> {
         let status = async {
-            if let Some(response) = response {
+            if response.is_some() {
                 let applied = self.context.acks.wait_until_applied(&self.context.store, self.based_on);
                 if tokio::time::timeout(ACK_TIMEOUT, applied).await.is_err() {
                     tracing::warn!(host = self.host, "some nodes have not acknowledged the ACME challenge");
                 }
-                challenge::start(order, response).await?;
             }
+            challenge::start(order, response).await?;
             order.poll_ready(&POLLING).await
         };
 

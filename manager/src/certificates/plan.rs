@@ -7,7 +7,7 @@ use model::backoff::exponential;
 use model::{CertificateSource, Timestamp};
 
 use crate::state::State;
-use crate::state::certificates::{HostCertificate, Issued, OrderFailure};
+use crate::state::certificates::{DnsRecord, HostCertificate, Issued, OrderFailure};
 use crate::worker_input::sanitize_line;
 
 /// The number of ACME orders that may be in progress.
@@ -21,6 +21,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The number of consecutive failures after which an order is replaced, in case the order itself causes them.
 const RESUMES_MAX: u32 = 10;
+/// The number of attempts to remove a DNS record, which take about two days.
+const REMOVALS_MAX: u32 = 20;
 const REASON_MAX: usize = 500;
 /// Separates the reasons why the two challenge types failed.
 const EARLIER: &str = "; before that, ";
@@ -32,15 +34,23 @@ pub struct Plan {
     pub order: Vec<String>,
     /// The certificates to issue with the local CA.
     pub issue: Vec<String>,
+    /// The hosts whose DNS records are to be removed.
+    pub clean: Vec<String>,
     /// The records to delete.
     pub delete: Vec<String>,
     /// When the next renewal or retry is due.
     pub wake_at: Option<Timestamp>,
 }
 
+impl Plan {
+    fn wake(&mut self, at: Timestamp) {
+        self.wake_at = Some(self.wake_at.map_or(at, |other| other.min(at)));
+    }
+}
+
 /// Returns the work that is due. `active` holds the hosts whose orders this leader is working on.
 pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
+    let mut plan = cleanups(state, active, now);
     let mut orders = Vec::new();
     let mut managed = BTreeSet::new();
     let empty = HostCertificate::default();
@@ -55,10 +65,10 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
         let record = state.certificates.hosts.get(host).map_or(&empty, AsRef::as_ref);
         let due_at = due_at(record, directory, now);
         if due_at > now {
-            plan.wake_at = Some(plan.wake_at.map_or(due_at, |other| other.min(due_at)));
+            plan.wake(due_at);
         } else if directory.is_none() {
             plan.issue.push(host.to_owned());
-        } else if !active.contains(host) {
+        } else if !active.contains(host) && !plan.clean.iter().any(|other| other == host) {
             // Hosts that keep failing go last, so that they cannot starve the others.
             orders.push((record.failure.as_ref().map_or(0, |failure| failure.count), due_at, host));
         }
@@ -66,10 +76,37 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
 
     plan.issue.truncate(BATCH_MAX);
     orders.sort_unstable();
-    let free = ORDERS_MAX.saturating_sub(active.len());
+    let free = ORDERS_MAX.saturating_sub(active.len() + plan.clean.len());
     plan.order = orders.into_iter().take(free).map(|(_, _, host)| host.to_owned()).collect();
     plan.delete = obsolete(state, |host| managed.contains(host) || active.contains(host), now);
     plan
+}
+
+/// Plans the removal of the DNS records that no running attempt needs, whatever has become of their routes.
+fn cleanups(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
+    let mut plan = Plan::default();
+    for (host, record) in state.certificates.hosts.iter().filter(|(host, _)| !active.contains(*host)) {
+        if record.dns_records.iter().any(|it| is_removal_due(it, now)) {
+            plan.clean.push(host.clone());
+        } else {
+            record.dns_records.iter().for_each(|it| plan.wake(it.retry_at));
+        }
+    }
+
+    plan.clean.truncate(ORDERS_MAX.saturating_sub(active.len()));
+    plan
+}
+
+/// Returns whether the record's backoff is over, or was set by a leader with a wrong clock.
+pub fn is_removal_due(record: &DnsRecord, now: Timestamp) -> bool {
+    record.retry_at <= now || record.retry_at.since(now) > HOUR * 24
+}
+
+/// Returns a record that could not be removed with its next backoff, or `None` after the last attempt.
+pub fn after_failed_removal(record: &DnsRecord, now: Timestamp) -> Option<DnsRecord> {
+    let retry_at = now.plus(exponential(Duration::from_secs(5), HOUR * 6, record.failures));
+    let failures = record.failures.saturating_add(1);
+    (failures < REMOVALS_MAX).then(|| DnsRecord { failures, retry_at, ..record.clone() })
 }
 
 /// Returns when a host needs a certificate from `directory`, which is `None` for the local CA.
@@ -96,7 +133,8 @@ fn obsolete(state: &State, is_used: impl Fn(&str) -> bool, now: Timestamp) -> Ve
         expiry.max(resumable).max(record.failure.as_ref().map(|failure| failure.retry_at))
     };
 
-    let unused = state.certificates.hosts.iter().filter(|(host, _)| !is_used(host));
+    let unused =
+        state.certificates.hosts.iter().filter(|(host, record)| !is_used(host) && record.dns_records.is_empty());
     let mut unused = Vec::from_iter(unused.map(|(host, record)| (keep_until(record), host)));
     unused.sort_unstable();
     let expired = unused.partition_point(|(until, _)| *until <= Some(now));
@@ -117,7 +155,12 @@ pub enum FailureKind {
 
 /// Returns the record of a host that has received a certificate.
 pub fn after_success(record: &HostCertificate, issued: Issued) -> HostCertificate {
-    HostCertificate { issued: Some(issued), prefers_tls_alpn: record.prefers_tls_alpn, ..HostCertificate::default() }
+    HostCertificate {
+        issued: Some(issued),
+        prefers_tls_alpn: record.prefers_tls_alpn,
+        dns_records: record.dns_records.clone(),
+        ..HostCertificate::default()
+    }
 }
 
 /// Returns the record of a host after a failed attempt. Its certificate stays in service.

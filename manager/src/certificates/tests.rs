@@ -1,16 +1,22 @@
+use model::grants::GrantChange;
 use model::proxy::AcmeChallenge;
 use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
 
-use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failure, after_success, plan};
+use super::plan::{
+    BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failed_removal, after_failure, after_success, plan,
+};
 use super::*;
 use crate::deployer::{Scope, admit};
 use crate::state::certificates::{
-    AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, Issued, check_successor, inspect,
+    AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, DnsProvider, DnsRecord, DnsZone, Issued, check_successor,
+    inspect,
 };
 use crate::state::{ApplyError, Entry, codec};
 use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
 
 const HOST: &str = "shop.example.com";
+const WILDCARD: &str = "*.example.com";
+const KEY: &str = "hmac-sha256:orca:c2VjcmV0\n";
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn web(hosts: impl IntoIterator<Item = String>, tls: &RouteTls) -> model::Stack {
@@ -204,6 +210,7 @@ fn commands_and_state_round_trip() {
             challenge: Some(challenge),
         }),
         retained: Some(pair.clone()),
+        dns_records: vec![DnsRecord { zone: text("n"), name: text("o"), value: text("p"), failures: 1, retry_at: now }],
         ..after_failure(&acme_record(now), FailureKind::Validation, "c", now)
     };
 
@@ -222,6 +229,7 @@ fn commands_and_state_round_trip() {
     ];
 
     let mut commands = changes.map(Command::ChangeCertificates).to_vec();
+    commands.push(set_zone(Some(zone(KEY))));
     commands.push(put("j", record(AcmeChallenge::TlsAlpn(pair.clone())), u64::MAX));
     commands.push(put("k", record(AcmeChallenge::Http { token: text("l"), key_authorization: text("m") }), u64::MAX));
     let entry = Entry::new(now, commands);
@@ -229,4 +237,82 @@ fn commands_and_state_round_trip() {
 
     world.apply(entry.commands);
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().certificates, world.state.certificates);
+}
+
+fn zone(key: &str) -> DnsZone {
+    DnsZone {
+        provider: DnsProvider::Server("ns.example.com:5353".into()),
+        credentials: SecretData::new(key.into()),
+        delegate: Some("acme.example.net".into()),
+        resolvers: vec!["::1".into()],
+        timeout_seconds: 1,
+        delay_seconds: 2,
+    }
+}
+
+fn set_zone(zone: Option<DnsZone>) -> Command {
+    Command::ChangeCertificates(CertificateChange::SetZone { name: "example.com".into(), zone: zone.map(Box::new) })
+}
+
+#[test]
+fn invalid_zones_are_rejected_without_quoting_the_key() {
+    assert_eq!(check_zone("example.com", &zone(KEY)), Ok(()));
+    for name in ["", "com", "shop.test", WILDCARD, "a;b.com"] {
+        assert!(check_zone(name, &zone(KEY)).is_err(), "{name}");
+    }
+    for key in ["c2VjcmV0", "hmac-md5:orca:c2VjcmV0", "hmac-sha256:orca:", "hmac-sha256:orca:c2VjcmV0!"] {
+        assert!(!check_zone("example.com", &zone(key)).unwrap_err().contains("c2VjcmV0"));
+    }
+}
+
+#[test]
+fn wildcard_needs_a_zone_for_as_long_as_it_exists() {
+    let mut world = TestCluster::new(1);
+    world.apply([set_zone(Some(zone(KEY)))]);
+    let error = world.up(web(["*.badexample.com".into()], &RouteTls::Auto)).unwrap_err();
+    assert!(error.to_string().contains("DNS challenge"), "{error}");
+
+    world.up(web([WILDCARD.into()], &RouteTls::Auto)).unwrap();
+    assert!(world.state.granted_dns_zone(WILDCARD).is_some());
+    assert!(matches!(world.try_apply([set_zone(None)]), Err(ApplyError::Invalid { .. })));
+}
+
+#[test]
+fn deployer_uses_a_zone_only_while_it_has_a_grant() {
+    let scope = Scope([STACK.into()].into());
+    let reset = || GrantChange { stack: STACK.into(), reset: true, ..GrantChange::default() };
+    for host in [HOST, WILDCARD] {
+        let mut world = TestCluster::new(1);
+        world.apply([set_zone(Some(zone(KEY)))]);
+        let mut commands = [world.apply_command(web([host.into()], &RouteTls::Auto), |_| ())];
+        let refused = admit(&world.state, &scope, &mut commands.clone(), world.now);
+        assert!(format!("{refused:?}").contains("DNS zone"), "{refused:?}");
+
+        let add = vec![format!("route {host}").parse().unwrap()];
+        world.apply([Command::ChangeGrants(Box::new(GrantChange { add, ..reset() }))]);
+        admit(&world.state, &scope, &mut commands, world.now).unwrap();
+        world.apply(commands);
+        assert!(world.state.granted_dns_zone(host).is_some());
+
+        world.apply([Command::ChangeGrants(Box::new(reset()))]);
+        assert_eq!(world.state.granted_dns_zone(host), None);
+    }
+}
+
+#[test]
+fn dns_records_outlive_their_route_and_do_not_block_orders() {
+    let with = |record| HostCertificate { dns_records: vec![record], ..HostCertificate::default() };
+    let idle = BTreeSet::new();
+    for routed in [vec![], vec![HOST.to_owned()]] {
+        let mut world = cluster(routed.clone());
+        let now = world.now;
+        world.apply([put(HOST, with(DnsRecord::default()), 0)]);
+        assert_eq!(plan(&world.state, &[HOST.into()].into(), now), Plan::default());
+        assert_eq!(plan(&world.state, &idle, now), Plan { clean: vec![HOST.into()], ..Plan::default() });
+
+        let stuck = after_failed_removal(&DnsRecord::default(), now).unwrap();
+        let wake_at = Some(stuck.retry_at);
+        world.apply([put(HOST, with(stuck), u64::MAX)]);
+        assert_eq!(plan(&world.state, &idle, now), Plan { order: routed, wake_at, ..Plan::default() });
+    }
 }

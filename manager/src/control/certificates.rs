@@ -1,12 +1,12 @@
 //! Handlers for the certificates of routes and the ACME settings.
 
-use api::control::{GetCertificateResponse, UpdateAcmeRequest};
+use api::control::{GetCertificateResponse, ListDnsZonesResponse, UpdateAcmeRequest, UpdateDnsZoneRequest};
 use http::Uri;
-use model::{RouteTls, ServiceSpec};
+use model::{RouteTls, SecretData, ServiceSpec};
 use tonic::Status;
 
 use crate::certificates::plan::is_renewing;
-use crate::state::certificates::{CertificateChange, check_successor};
+use crate::state::certificates::{CertificateChange, DnsZone, check_successor};
 use crate::state::{Command, Entry, State, next_state};
 use crate::store::now;
 
@@ -23,6 +23,23 @@ pub fn update_command(UpdateAcmeRequest { directory, email, ca }: UpdateAcmeRequ
     check(&ca, is_bundle, "the ACME CA file must contain PEM certificates and be at most 256 KiB")?;
     let ca = ca.as_deref().map(api::tls::certificates_only);
     Ok(Command::ChangeCertificates(CertificateChange::SetAcme { directory, email, ca }))
+}
+
+/// Validates the settings of a zone.
+pub fn zone_command(UpdateDnsZoneRequest { name, zone }: UpdateDnsZoneRequest) -> Result<Command, Status> {
+    let zone = zone.map(|zone| Box::new(DnsZone::from(zone)));
+    if let Some(zone) = &zone {
+        crate::certificates::check_zone(&name, zone)
+            .map_err(|reason| Status::invalid_argument(format!("invalid zone {name:?}: {reason}")))?;
+    }
+    Ok(Command::ChangeCertificates(CertificateChange::SetZone { name, zone }))
+}
+
+/// Returns the zones without their credentials.
+pub fn list_zones(state: &State) -> ListDnsZonesResponse {
+    let public = |zone: &DnsZone| DnsZone { credentials: SecretData::default(), ..zone.clone() };
+    let zones = state.certificates.acme.zones.iter().map(|(name, zone)| (name.clone(), public(zone).into()));
+    ListDnsZonesResponse { zones: zones.collect() }
 }
 
 fn is_directory(text: &str) -> bool {

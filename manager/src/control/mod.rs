@@ -63,6 +63,7 @@ use api::control::{
     GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
     RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
 };
+use api::control::{ListDnsZonesRequest, ListDnsZonesResponse, UpdateDnsZoneRequest, UpdateDnsZoneResponse};
 use api::control::{ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
@@ -339,6 +340,21 @@ impl Control for ControlApi {
     async fn update_acme(&self, request: Request<UpdateAcmeRequest>) -> Result<Response<UpdateAcmeResponse>, Status> {
         self.for_request(&request).propose(certificates::update_command(request.into_inner())?).await?;
         Ok(Response::new(UpdateAcmeResponse {}))
+    }
+
+    async fn update_dns_zone(
+        &self,
+        request: Request<UpdateDnsZoneRequest>,
+    ) -> Result<Response<UpdateDnsZoneResponse>, Status> {
+        self.for_request(&request).propose(certificates::zone_command(request.into_inner())?).await?;
+        Ok(Response::new(UpdateDnsZoneResponse {}))
+    }
+
+    async fn list_dns_zones(
+        &self,
+        request: Request<ListDnsZonesRequest>,
+    ) -> Result<Response<ListDnsZonesResponse>, Status> {
+        self.read(request, |state, _| Ok(certificates::list_zones(state))).await
     }
 
     async fn renew_certificate(

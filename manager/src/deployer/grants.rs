@@ -3,8 +3,8 @@
 use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
 use model::grants::{Grant, RouteGrant, command};
 use model::{
-    AttachmentSpec, IpSubnet, NetworkSpec, PortRange, PortSpec, ROUTES_ATTRIBUTE, RouteSpec, Service, ServiceSpec,
-    UpdateState, host_covers,
+    AttachmentSpec, CertificateSource, IpSubnet, NetworkSpec, PortRange, PortSpec, ROUTES_ATTRIBUTE, RouteSpec,
+    Service, ServiceSpec, UpdateState, host_covers,
 };
 
 use super::ownership::Object;
@@ -97,6 +97,7 @@ impl Claims<'_> {
                     routes.find_map(|route| {
                         self.route(route)
                             .or_else(|| self.default_host(route))
+                            .or_else(|| self.dns_challenge(route))
                             .or_else(|| self.shared_host(service, route))
                     })
                 })
@@ -188,6 +189,15 @@ impl Claims<'_> {
 
         let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
         Some((Grant::Route(grant), "that is the proxy's default host"))
+    }
+
+    /// With a zone's credentials, the leader can certify any name in it, even one that does not lead to this cluster.
+    fn dns_challenge(&self, route: &RouteSpec) -> Option<Missing> {
+        self.after.dns_zone(&route.host).filter(|_| CertificateSource::of(route) == Some(CertificateSource::Acme))?;
+
+        let grant = Grant::Route(RouteGrant { host: route.host.clone(), path: route.path.clone() });
+        let reason = "its certificate needs a record in a DNS zone that an admin manages";
+        self.after.route_grant(self.stack, route).is_none().then_some((grant, reason))
     }
 
     /// On a shared network, a static address could take over a neighbour's VIP or former address.

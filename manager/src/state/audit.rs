@@ -171,6 +171,10 @@ fn certificates(before: &State, after: &State) -> ObjectChange {
         return Some(("renew", host.clone(), changes));
     }
 
+    if let Some(name) = old.zones.keys().chain(new.zones.keys()).find(|it| old.zones.get(*it) != new.zones.get(*it)) {
+        return simple_change(old.zones.get(name), new.zones.get(name), |_| format!("zone {name}"));
+    }
+
     changes.record("directory", old.directory_url(), new.directory_url());
     changes.record("email", &old.email, &new.email);
     if old.ca != new.ca {

@@ -5,6 +5,7 @@ mod inspect;
 mod list;
 mod logs;
 mod table;
+mod zone;
 
 use clap::Subcommand;
 
@@ -25,6 +26,9 @@ pub enum RouteCommand {
     /// List routes with their backends and certificates
     #[command(alias = "list")]
     Ls(list::ListArgs),
+    /// Manage the DNS zones for wildcard certificates and private hosts
+    #[command(subcommand)]
+    Zone(zone::ZoneCommand),
 }
 
 /// Runs an `orca route` subcommand.
@@ -35,5 +39,6 @@ pub async fn run(host: &DaemonTarget, command: RouteCommand) -> Result<()> {
         RouteCommand::Inspect(args) => inspect::inspect(host, args).await,
         RouteCommand::Logs(args) => logs::logs(host, args).await,
         RouteCommand::Ls(args) => list::list(host, args).await,
+        RouteCommand::Zone(command) => zone::run(host, command).await,
     }
 }

@@ -68,7 +68,7 @@ fn read_env_var(variable: &str) -> Result<Vec<u8>> {
 
 /// Reads `file`, or standard input for `-`. Stops after `limit + 1` bytes, which is enough for the managers to reject
 /// the data as too large.
-async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
+pub async fn read(file: &Path, limit: usize) -> Result<Vec<u8>> {
     let failed = |source| Error::File { action: "read", path: file.into(), source };
     let max_bytes = limit as u64 + 1;
     let mut data = Vec::new();

@@ -1,6 +1,6 @@
 //! `orca secret` and `orca config`: immutable data that services receive as files.
 
-mod create;
+pub mod create;
 pub mod inspect;
 mod list;
 mod remove;

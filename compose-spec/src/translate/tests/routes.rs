@@ -42,7 +42,7 @@ fn invalid_routes_are_reported_with_their_line() {
       - {host: a.org, target: 80, allow: []}
       - {host: a.org, target: 80, basic_auth: }
       - {host: a.org, target: 80, tls: {}}
-      - {host: '*.a.org', target: 80}
+      - {host: '*.org', target: 80}
   b: {image: x, x-orca-routes: ['a.org:1', 'a.org:2']}
   c: {image: x, x-orca-routes: 'a.org:1'}
   d: {image: x, networks: [lan], x-orca-routes: ['b.org:1']}

@@ -22,7 +22,8 @@ messages! {
     }
 
     CanaryStatus as "canary" {
-        release, phase: Enum, step: Narrow, is_growing, observed_since: Time, evidence: OrDefault, reason & public_reason
+        release, phase: Enum, step: Narrow, is_growing, observed_since: Time, evidence: OrDefault,
+        reason & public_reason,
     }
 
     CanaryEvidence as "evidence" { stable: OrDefault, canary: OrDefault }

@@ -57,6 +57,7 @@ redact_debug!(
     crate::swarm::RestoreHeader,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,
+    crate::control::DnsZone,
     crate::control::UnlockKeyResponse
 );
 

@@ -1,5 +1,6 @@
 //! The HTTPS client with which the manager reaches an ACME server.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,9 +25,18 @@ impl Transport for AcmeTransport {
 #[derive(Debug)]
 pub struct Connector(pub Proxies);
 
+#[tonic::async_trait]
 impl Connect for Connector {
     fn connect(&self, ca: &str) -> Result<Arc<dyn Transport>, String> {
         let client = WebClient::new(ca, self.0.clone()).map_err(|error| error.to_string())?;
         Ok(Arc::new(AcmeTransport(client)))
+    }
+
+    async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, String> {
+        registry::lookup(host).await.map_err(|error| error.to_string())
+    }
+
+    async fn resolvers(&self) -> Vec<IpAddr> {
+        registry::resolvers().await
     }
 }

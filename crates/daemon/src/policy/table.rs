@@ -78,6 +78,8 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
     ("/orca.control.v1.Control/UpdateAcme", ADMIN),
+    ("/orca.control.v1.Control/UpdateDnsZone", ADMIN),
+    ("/orca.control.v1.Control/ListDnsZones", ADMIN),
     ("/orca.control.v1.Control/RenewCertificate", ADMIN),
     ("/orca.control.v1.Control/GetCertificate", VIEWER),
     ("/orca.control.v1.Control/GetLocalCa", VIEWER),

@@ -57,7 +57,6 @@ fn invalid_routes_are_rejected_with_a_reason() {
         ("10.0.0.1:80", "IP address"),
         ("a.*.org:80", "first label"),
         ("*.com:80", "top-level"),
-        ("*.a.org:80", "DNS challenge"),
         ("a.org/x/../y:80", "segment"),
         ("a.org//x:80", "segment"),
         ("a.org/x/*:80", "prefix"),

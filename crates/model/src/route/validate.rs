@@ -60,16 +60,11 @@ impl RouteSpec {
 
     fn check_tls(&self) -> Result<(), RouteError> {
         match &self.tls {
-            RouteTls::Auto => require(
-                !self.host.starts_with("*.") || is_local_name(&self.host),
-                "host",
-                "Orca cannot order a wildcard certificate, which needs a DNS challenge: supply a certificate and key, or set tls to local or off",
-            ),
             RouteTls::Secrets { certificate, key } => {
                 require(!certificate.is_empty() && !key.is_empty(), "tls", "tls needs both a certificate and a key")?;
                 check_secret("tls", certificate).and(check_secret("tls", key))
             }
-            RouteTls::Local | RouteTls::Off => Ok(()),
+            RouteTls::Auto | RouteTls::Local | RouteTls::Off => Ok(()),
         }
     }
 }

@@ -97,6 +97,7 @@ pub use egress::{NodeNetwork, Refusal, Requester};
 pub use endpoint::InsecureRegistry;
 pub use error::{Error, Result};
 pub use inspect::{RemoteImage, SearchResult};
+pub use name_service::resolvers;
 #[cfg(target_os = "linux")]
 pub use peers::Peer;
 pub use progress::{Event, LayerState, Reporter, TransferResult};

@@ -37,6 +37,11 @@ fn find_in_hosts(hosts: &str, host: &str) -> Vec<IpAddr> {
     found
 }
 
+/// Returns the addresses of the name servers in `/etc/resolv.conf`.
+pub async fn resolvers() -> Vec<IpAddr> {
+    NameServers::read().await.into_iter().flat_map(|it| it.servers).map(|(address, _)| address).collect()
+}
+
 /// The host's name servers. They are asked in turn, because a later, public one may deny that a private name exists.
 pub struct NameServers {
     config: Config,

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use model::CertificateSource;
 
 use super::{ApplyError, Draft};
-use crate::state::certificates::{AcmeSettings, CertificateChange, HostCertificate};
+use crate::state::certificates::{AcmeSettings, CertificateChange, DnsZone, HostCertificate};
 use crate::state::routes::all_routes;
 use crate::state::{Event, State};
+
+const ZONES_MAX: usize = 100;
 
 impl Draft<'_> {
     pub(super) fn change_certificates(&mut self, change: &CertificateChange) -> Result<(), ApplyError> {
@@ -21,12 +23,19 @@ impl Draft<'_> {
                     directory: directory.as_ref().unwrap_or(&old.directory).clone(),
                     email: email.as_ref().unwrap_or(&old.email).clone(),
                     ca: ca.as_ref().unwrap_or(&old.ca).clone(),
+                    zones: old.zones.clone(),
                 };
                 if new == *old {
                     return Ok(());
                 }
                 self.set_acme(new);
             }
+            CertificateChange::SetZone { name, zone: Some(zone) }
+                if certificates.acme.zones.get(name) == Some(&**zone) =>
+            {
+                return Ok(());
+            }
+            CertificateChange::SetZone { name, zone } => self.set_zone(name, zone.as_deref())?,
             CertificateChange::SetAccount(account) => certificates.account = Some(Arc::new(account.clone())),
             CertificateChange::ForgetAccount(url) => drop(certificates.account.take_if(|account| account.url == *url)),
             CertificateChange::CreateLocalCa(_) if certificates.local_ca.is_some() => return Ok(()),
@@ -75,6 +84,27 @@ impl Draft<'_> {
         certificates.hosts.get(host).and_then(|record| record.issued.as_ref()).is_some_and(|issued| {
             issued.directory.as_deref() == Some(certificates.acme.directory_url()) && issued.renew_at() > self.now
         })
+    }
+
+    fn set_zone(&mut self, name: &str, zone: Option<&DnsZone>) -> Result<(), ApplyError> {
+        let invalid = |reason: String| ApplyError::Invalid { kind: "zone", name: name.to_owned(), reason };
+        let mut settings = AcmeSettings::clone(&self.state.certificates.acme);
+        if let Some(zone) = zone {
+            settings.zones.insert(name.to_owned(), zone.clone());
+        } else if settings.zones.remove(name).is_none() {
+            return Err(ApplyError::NotFound { kind: "zone", name: name.to_owned() });
+        }
+
+        if settings.zones.len() > ZONES_MAX {
+            return Err(invalid(format!("a cluster can have at most {ZONES_MAX} zones; remove an unused one")));
+        }
+        self.set_acme(settings);
+
+        let mut routes = self.state.routed_services().filter(|it| !it.removing).flat_map(all_routes);
+        match routes.find(|route| zone.is_none() && self.state.lacks_dns_zone(route)) {
+            Some(route) => Err(invalid(format!("{} needs it for renewals; remove that route first", route.host))),
+            None => Ok(()),
+        }
     }
 
     fn set_acme(&mut self, settings: AcmeSettings) {

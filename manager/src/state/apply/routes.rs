@@ -116,6 +116,12 @@ impl Draft<'_> {
         let reachable =
             spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
         spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+        if let Some(route) = spec.routes.iter().find(|route| self.state.lacks_dns_zone(route)) {
+            let reason = "a wildcard certificate needs a DNS challenge: have an admin add the domain with \
+                          `orca route zone set`, supply a certificate and key, or set tls to local or off";
+            return Err(reject(spec, route, reason));
+        }
+
         let mut parsed = BTreeSet::new();
         for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
             let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));

@@ -2,9 +2,11 @@
 //!
 //! The keys are not secret objects, so no API lists them and no service can mount them.
 
+mod dns;
 mod lookup;
 mod x509;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use imbl::OrdMap;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
+pub use dns::{DnsProvider, DnsRecord, DnsZone};
 pub use x509::{CertificateError, check_successor, inspect};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -37,6 +40,8 @@ pub struct AcmeSettings {
     pub email: String,
     /// The CAs that are trusted for the connection to the server, in addition to the system's (PEM).
     pub ca: String,
+    /// The zones of `orca route zone`, by name.
+    pub zones: BTreeMap<String, DnsZone>,
 }
 
 impl AcmeSettings {
@@ -70,6 +75,8 @@ pub struct HostCertificate {
     /// Whether the next order uses TLS-ALPN-01 rather than HTTP-01.
     pub prefers_tls_alpn: bool,
     pub is_renewal_requested: bool,
+    /// The records to remove once no attempt for the host is running.
+    pub dns_records: Vec<DnsRecord>,
 }
 
 /// A certificate from an ACME server or the local CA.
@@ -99,7 +106,7 @@ pub struct AcmeOrder {
     pub url: String,
     /// The private key of the future certificate (PEM).
     pub key: SecretData,
-    /// `None` if the server requires no validation.
+    /// `None` if the server requires no validation, or if the order uses DNS-01.
     pub challenge: Option<AcmeChallenge>,
 }
 
@@ -121,6 +128,11 @@ pub enum CertificateChange {
         directory: Option<String>,
         email: Option<String>,
         ca: Option<String>,
+    },
+    /// Replaces or removes a zone, and resets every backoff.
+    SetZone {
+        name: String,
+        zone: Option<Box<DnsZone>>,
     },
     SetAccount(AcmeAccount),
     /// Deletes the account if it has this URL.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::control::UpdateAcmeRequest;
+use api::control::{self, UpdateAcmeRequest, UpdateDnsZoneRequest};
 use api::log as wire;
 use api::log::acme_order::Challenge;
 use api::log::certificate_change::Change;
@@ -10,7 +10,8 @@ use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
 use crate::state::certificates::{
-    AcmeAccount, AcmeOrder, AcmeSettings, CertificateChange, Certificates, HostCertificate, Issued, OrderFailure,
+    AcmeAccount, AcmeOrder, AcmeSettings, CertificateChange, Certificates, DnsProvider, DnsRecord, DnsZone,
+    HostCertificate, Issued, OrderFailure,
 };
 
 fn encode_key(key: &SecretData) -> wire::PrivateKey {
@@ -49,15 +50,49 @@ fn decode_challenge(challenge: Challenge) -> AcmeChallenge {
 
 impl From<AcmeSettings> for wire::AcmeSettings {
     fn from(value: AcmeSettings) -> Self {
-        let AcmeSettings { version, directory, email, ca } = value;
-        Self { version, directory, email, ca }
+        let AcmeSettings { version, directory, email, ca, zones } = value;
+        let zones = zones.into_iter().map(|(name, zone)| (name, zone.into())).collect();
+        Self { version, directory, email, ca, zones }
     }
 }
 
 impl From<wire::AcmeSettings> for AcmeSettings {
     fn from(value: wire::AcmeSettings) -> Self {
-        let wire::AcmeSettings { version, directory, email, ca } = value;
-        Self { version, directory, email, ca }
+        let wire::AcmeSettings { version, directory, email, ca, zones } = value;
+        let zones = zones.into_iter().map(|(name, zone)| (name, zone.into())).collect();
+        Self { version, directory, email, ca, zones }
+    }
+}
+
+impl From<DnsZone> for control::DnsZone {
+    fn from(value: DnsZone) -> Self {
+        let DnsZone { provider, credentials, delegate, resolvers, timeout_seconds, delay_seconds } = value;
+        let is_hook = matches!(provider, DnsProvider::Hook(_));
+        let (DnsProvider::Server(provider) | DnsProvider::Hook(provider)) = provider;
+        let credentials = credentials.reveal().to_vec();
+        Self { provider, is_hook, credentials, delegate, resolvers, timeout_seconds, delay_seconds }
+    }
+}
+
+impl From<control::DnsZone> for DnsZone {
+    fn from(value: control::DnsZone) -> Self {
+        let control::DnsZone { provider, is_hook, credentials, delegate, resolvers, timeout_seconds, delay_seconds } =
+            value;
+        let provider = if is_hook { DnsProvider::Hook(provider) } else { DnsProvider::Server(provider) };
+        let credentials = SecretData::new(credentials);
+        Self { provider, credentials, delegate, resolvers, timeout_seconds, delay_seconds }
+    }
+}
+
+impl From<DnsRecord> for wire::DnsRecord {
+    fn from(DnsRecord { zone, name, value, failures, retry_at }: DnsRecord) -> Self {
+        Self { zone, name, value, failures, retry_at: retry_at.0 }
+    }
+}
+
+impl From<wire::DnsRecord> for DnsRecord {
+    fn from(wire::DnsRecord { zone, name, value, failures, retry_at }: wire::DnsRecord) -> Self {
+        Self { zone, name, value, failures, retry_at: Timestamp(retry_at) }
     }
 }
 
@@ -125,8 +160,16 @@ impl From<wire::OrderFailure> for OrderFailure {
 
 impl From<HostCertificate> for wire::HostCertificate {
     fn from(value: HostCertificate) -> Self {
-        let HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested, retained } =
-            value;
+        let HostCertificate {
+            version,
+            issued,
+            order,
+            failure,
+            prefers_tls_alpn,
+            is_renewal_requested,
+            retained,
+            dns_records,
+        } = value;
         Self {
             version,
             issued: issued.map(Into::into),
@@ -135,14 +178,23 @@ impl From<HostCertificate> for wire::HostCertificate {
             prefers_tls_alpn,
             is_renewal_requested,
             retained: retained.map(encode_pair),
+            dns_records: dns_records.into_iter().map(Into::into).collect(),
         }
     }
 }
 
 impl From<wire::HostCertificate> for HostCertificate {
     fn from(value: wire::HostCertificate) -> Self {
-        let wire::HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested, retained } =
-            value;
+        let wire::HostCertificate {
+            version,
+            issued,
+            order,
+            failure,
+            prefers_tls_alpn,
+            is_renewal_requested,
+            retained,
+            dns_records,
+        } = value;
         Self {
             version,
             issued: issued.map(Into::into),
@@ -151,6 +203,7 @@ impl From<wire::HostCertificate> for HostCertificate {
             prefers_tls_alpn,
             is_renewal_requested,
             retained: retained.map(decode_pair),
+            dns_records: dns_records.into_iter().map(Into::into).collect(),
         }
     }
 }
@@ -185,6 +238,9 @@ impl From<CertificateChange> for wire::CertificateChange {
             CertificateChange::SetAcme { directory, email, ca } => {
                 Change::SetAcme(UpdateAcmeRequest { directory, email, ca })
             }
+            CertificateChange::SetZone { name, zone } => {
+                Change::SetZone(UpdateDnsZoneRequest { name, zone: zone.map(|zone| (*zone).into()) })
+            }
             CertificateChange::SetAccount(account) => Change::SetAccount(account.into()),
             CertificateChange::ForgetAccount(url) => Change::ForgetAccount(url),
             CertificateChange::CreateLocalCa(ca) => Change::CreateLocalCa(encode_pair(ca)),
@@ -203,6 +259,9 @@ impl TryFrom<wire::CertificateChange> for CertificateChange {
     fn try_from(wire::CertificateChange { change }: wire::CertificateChange) -> Result<Self, api::Error> {
         Ok(match change.ok_or(api::Error::Missing("change"))? {
             Change::SetAcme(UpdateAcmeRequest { directory, email, ca }) => Self::SetAcme { directory, email, ca },
+            Change::SetZone(UpdateDnsZoneRequest { name, zone }) => {
+                Self::SetZone { name, zone: zone.map(|zone| Box::new(zone.into())) }
+            }
             Change::SetAccount(account) => Self::SetAccount(account.into()),
             Change::ForgetAccount(url) => Self::ForgetAccount(url),
             Change::CreateLocalCa(ca) => Self::CreateLocalCa(decode_pair(ca)),
