@@ -119,7 +119,7 @@ impl Rollout {
     fn min_running(self) -> usize {
         match self.order {
             UpdateOrder::StartFirst => REPLICAS as usize,
-            UpdateOrder::StopFirst => REPLICAS as usize - 1,
+            UpdateOrder::Auto | UpdateOrder::StopFirst => REPLICAS as usize - 1,
         }
     }
 

@@ -20,7 +20,6 @@ services:
     deploy:
       replicas: 3
       update_config:
-        order: start-first
         x-orca-canary:
           replicas: 1
           weight: 25

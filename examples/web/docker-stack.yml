@@ -14,8 +14,6 @@ services:
       start_period: 30s
     deploy:
       replicas: 3
-      update_config:
-        order: start-first
       labels:
         io.orca.route: ${DOMAIN:-shop.localhost}:8000
         io.orca.canary: replicas=1,weight=25,duration=${CANARY_DURATION:-1m},max-error-rate=2%

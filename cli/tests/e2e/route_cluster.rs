@@ -165,6 +165,7 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
     wait_for_route(&cluster, "plain");
 
     run(first, "service update -q --update-monitor 0s --route-add host=second,target=81,tls=off", "dnsrr");
+    cluster.wait_for("the old task has stopped", || run(third, "ps -q --filter", "name=dnsrr").lines().count() == 1);
     // The server on port 80 is PID 1, which ignores the signal.
     third.ok(&["exec", &inspect("dnsrr", "{{.Id}}"), "killall", "httpd"]);
     cluster.wait_for("the doctor reports the closed target on every node", || {

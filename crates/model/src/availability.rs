@@ -1,6 +1,8 @@
 //! How the tasks of a service may be replaced: in which order, and how many may be unavailable (ADR 83).
 
-use crate::{AttachmentSpec, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+use crate::{
+    AttachmentSpec, Mount, MountSource, NetworkMode, PublishMode, Service, ServiceSpec, UpdateConfig, UpdateOrder,
+};
 
 impl ServiceSpec {
     /// Returns whether the old container must be gone before its replacement is even created. This is true for a
@@ -12,15 +14,46 @@ impl ServiceSpec {
             || self.network.attachments().iter().any(is_static)
     }
 
+    /// Returns the order of updates and rollbacks that specify none (ADR 109).
+    pub fn default_order(&self) -> UpdateOrder {
+        // Versions that must not overlap in an update must not overlap in a rollback either.
+        let may_overlap = self.update_config().is_some_and(|update| update.order != UpdateOrder::StopFirst);
+        if may_overlap && !self.routes.is_empty() && !self.conflicts_with_replacement() {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
+        }
+    }
+
+    /// Returns `config` with the default order, if it specifies none.
+    pub fn with_default_order(&self, config: UpdateConfig) -> UpdateConfig {
+        if config.order == UpdateOrder::Auto { UpdateConfig { order: self.default_order(), ..config } } else { config }
+    }
+
+    /// Returns whether a task and its replacement would use the same identity, host port or writable files.
+    fn conflicts_with_replacement(&self) -> bool {
+        let is_shared = |mount: &Mount| match &mount.source {
+            MountSource::Volume { name, .. } => name.is_some(),
+            MountSource::Bind { .. } | MountSource::VolumesOf { .. } => true,
+            MountSource::Tmpfs { .. } | MountSource::Image { .. } => false,
+        };
+
+        self.has_exclusive_container()
+            || self.network == NetworkMode::Host
+            || self.network.attachments().iter().any(|on| on.mac_address.is_some())
+            || self.ports.iter().any(|port| port.mode == PublishMode::Host)
+            || self.container.mounts.iter().any(|mount| !mount.read_only && is_shared(mount))
+    }
+
     /// Returns the order in which tasks are replaced if `requested` is configured.
-    fn effective_order(&self, requested: UpdateOrder) -> UpdateOrder {
+    fn effective_order(&self, requested: UpdateConfig) -> UpdateOrder {
         if self.has_exclusive_container() || self.has_exclusive_volume() {
             UpdateOrder::StopFirst
         } else if self.canary().is_some() {
             // Such a service can run two versions in parallel, so it never needs to give up capacity.
             UpdateOrder::StartFirst
         } else {
-            requested
+            self.with_default_order(requested).order
         }
     }
 
@@ -35,7 +68,7 @@ impl ServiceSpec {
         };
         let Some(replicas @ 1..) = self.mode.slots() else { return Ok(()) };
 
-        let order = self.effective_order(update.order);
+        let order = self.effective_order(update);
         let highest = replicas - u32::from(order == UpdateOrder::StopFirst);
         if minimum > highest {
             return Err(format!(
@@ -53,7 +86,7 @@ impl Service {
     pub fn active_config(&self) -> UpdateConfig {
         let is_rollback = self.update.as_ref().is_some_and(|it| it.state.is_rollback() && !it.state.is_finished());
         let config = if is_rollback { self.spec.rollback } else { self.spec.update_config() }.unwrap_or_default();
-        UpdateConfig { order: self.spec.effective_order(config.order), ..config }
+        UpdateConfig { order: self.spec.effective_order(config), ..config }
     }
 
     /// Returns how many of `replicas` may be unavailable after an update, a drain or a move has stopped one.

@@ -38,7 +38,7 @@ impl Default for UpdateConfig {
             failure_action: FailureAction::Pause,
             monitor: Duration::from_secs(5),
             max_failure_ratio: 0,
-            order: UpdateOrder::StopFirst,
+            order: UpdateOrder::Auto,
             progress_deadline: Duration::from_secs(600),
             canary: None,
         }
@@ -62,8 +62,10 @@ pub enum FailureAction {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UpdateOrder {
-    /// Start the new task after the old one has stopped.
+    /// No order was chosen, so [`crate::ServiceSpec::default_order`] applies.
     #[default]
+    Auto,
+    /// Start the new task after the old one has stopped.
     StopFirst,
     /// Stop the old task once the new one can receive traffic.
     StartFirst,
@@ -76,7 +78,7 @@ string_enum!(
     Continue = "continue",
     Rollback = "rollback"
 );
-string_enum!(UpdateOrder, "stop-first or start-first", StopFirst = "stop-first", StartFirst = "start-first");
+string_enum!(UpdateOrder, "stop-first or start-first", Auto = "", StopFirst = "stop-first", StartFirst = "start-first");
 
 /// The status of a rolling update.
 #[derive(Debug, Clone, PartialEq, Eq)]

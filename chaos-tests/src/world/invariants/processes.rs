@@ -21,7 +21,10 @@ impl Invariant for Processes {
                 _ => None,
             });
             let starts_first = |service: &&Service| {
-                service.spec.update_config().is_some_and(|update| update.order == UpdateOrder::StartFirst)
+                service
+                    .spec
+                    .update_config()
+                    .is_some_and(|it| service.spec.with_default_order(it).order == UpdateOrder::StartFirst)
             };
             self.0.extend(services.filter(starts_first).map(|service| (service.id, service.spec_version)));
         }
@@ -79,7 +82,7 @@ impl Processes {
         let Some(task) = state.tasks.get(&record.task) else { return true };
         let is_orphaned = task.status.state == TaskState::Orphaned;
         let declared = std::iter::once(&service.spec).chain(service.previous_spec());
-        let mut orders = declared.map(|spec| spec.update_config().map(|update| update.order));
+        let mut orders = declared.map(|spec| spec.update_config().map(|it| spec.with_default_order(it).order));
 
         // The next run of a job does not wait for the previous run to exit.
         is_orphaned

@@ -22,8 +22,8 @@ impl Invariant for StopFirst {
                 continue;
             };
             let Some(spec) = base_state.services.get(&task.service).map(|service| &service.spec) else { continue };
-            let stops_first =
-                !spec.mode.is_job() && spec.update_config().is_some_and(|it| it.order == UpdateOrder::StopFirst);
+            let stops_first = !spec.mode.is_job()
+                && spec.update_config().is_some_and(|it| spec.with_default_order(it).order == UpdateOrder::StopFirst);
             if !stops_first || before.tasks.get(id).is_some_and(|old| old.desired == TaskState::Running) {
                 continue;
             }

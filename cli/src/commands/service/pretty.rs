@@ -71,7 +71,7 @@ pub fn pretty(service: &Service) -> String {
     for (title, config) in [("Update", spec.update_config()), ("Rollback", spec.rollback)] {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
             line(title, "Config:");
-            update_config(title, config).iter().for_each(|words| line(" ", words));
+            update_config(title, spec.with_default_order(config)).iter().for_each(|words| line(" ", words));
             if let Some(settings) = config.canary.and(explain::canary::settings(spec)) {
                 line(" Canary:\t", &settings);
             }

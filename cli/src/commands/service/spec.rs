@@ -33,6 +33,8 @@ impl CommonFlags {
                     &mut update.monitor,
                     self.update.update_monitor.or(before.update_config().map(|it| it.monitor)),
                 );
+                // That format also shows a default order as if it had been chosen.
+                set_if_given(&mut update.order, self.update.update_order.or(before.update_config().map(|it| it.order)));
                 set_if_given(&mut update.progress_deadline, self.update.update_progress_deadline);
                 if let Some(settings) = &self.update.update_canary {
                     update.canary = edit_canary(update.canary, settings)
@@ -44,6 +46,7 @@ impl CommonFlags {
                     &mut rollback.monitor,
                     self.rollback.rollback_monitor.or(before.rollback.map(|it| it.monitor)),
                 );
+                set_if_given(&mut rollback.order, self.rollback.rollback_order.or(before.rollback.map(|it| it.order)));
                 set_if_given(&mut rollback.progress_deadline, self.rollback.rollback_progress_deadline);
                 None
             }
@@ -141,7 +144,6 @@ impl UpdateFlags {
         set_if_given(&mut config.delay, self.update_delay.map(nanos));
         set_if_given(&mut config.failure_action, self.update_failure_action.map(|it| it.as_str().into()));
         set_if_given(&mut config.max_failure_ratio, self.update_max_failure_ratio);
-        set_if_given(&mut config.order, self.update_order.map(|it| it.as_str().into()));
         set_if_given(&mut config.parallelism, self.update_parallelism);
     }
 }
@@ -159,7 +161,6 @@ impl RollbackFlags {
         set_if_given(&mut config.delay, self.rollback_delay.map(nanos));
         set_if_given(&mut config.failure_action, self.rollback_failure_action.map(|it| it.as_str().into()));
         set_if_given(&mut config.max_failure_ratio, self.rollback_max_failure_ratio);
-        set_if_given(&mut config.order, self.rollback_order.map(|it| it.as_str().into()));
         set_if_given(&mut config.parallelism, self.rollback_parallelism);
     }
 }

@@ -150,7 +150,7 @@ enums! {
     NodeRole { Worker, Manager }
     Availability { Active, Pause, Drain }
     FailureAction { Pause, Continue, Rollback }
-    UpdateOrder { StopFirst, StartFirst }
+    UpdateOrder { Auto, StopFirst, StartFirst }
     Promotion { Auto, Manual }
     RevisionOutcome { Replaced, Standby, Rejected }
     CanaryPhase { Starting, Observing, Waiting, Inconclusive, Promoted, Failed, Aborted }

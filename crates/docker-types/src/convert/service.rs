@@ -40,7 +40,9 @@ pub(super) fn job_iteration(spec_version: u64) -> ObjectVersion {
 
 /// Converts a spec. Settings that Docker's services do not have are left out.
 pub fn service_spec(spec: &model::ServiceSpec, networks: &[Network]) -> ServiceSpec {
-    let unless_job = |config: Option<model::UpdateConfig>| config.filter(|_| !spec.mode.is_job()).map(update_config);
+    let unless_job = |config: Option<model::UpdateConfig>| {
+        config.filter(|_| !spec.mode.is_job()).map(|it| update_config(spec.with_default_order(it)))
+    };
     ServiceSpec {
         name: spec.name.clone(),
         labels: spec.labels.clone(),

@@ -6,6 +6,7 @@
 mod edit;
 mod merge;
 mod normalize;
+mod order;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use model::access::Role;
 use model::{Network, UpdateConfig};
 use serde_json::{Value, json};
 
+use self::order::Orders;
 use crate::convert;
 use crate::parse::ValueError;
 use crate::parse::service::service_spec;
@@ -85,7 +87,8 @@ fn task_template(task: &model::Task, service: &model::Service, networks: &[Netwo
 pub fn insert_defaults(shown: &mut Value, stored: &model::ServiceSpec) {
     let mut spec = convert::service_spec(stored, &[]);
     if spec.update_config.is_some() {
-        spec.rollback_config.get_or_insert_with(|| convert::update_config(UpdateConfig::default()));
+        spec.rollback_config
+            .get_or_insert_with(|| convert::update_config(stored.with_default_order(UpdateConfig::default())));
     }
     let strategies = normalize::document(&spec, &Value::Null);
 
@@ -145,17 +148,24 @@ pub fn accept(
     warnings: &mut Vec<String>,
 ) -> Result<model::ServiceSpec, ValueError> {
     let mut spec = service_spec(given, networks, warnings)?;
-    if let Some(current) = current {
-        let shown = convert::service_spec(current, networks);
-        // A client must be able to replace a value that it could not have submitted.
-        let unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
-        spec = merge::service(current.clone(), &unchanged, spec);
-        spec.singleton = given.singleton.unwrap_or(current.singleton);
-        keep_extensions(spec.update_config_mut(), current.update_config());
-        keep_extensions(spec.rollback.as_mut(), current.rollback);
-    }
+    let Some(current) = current else {
+        spec.update_from_labels(None)?;
+        return Ok(spec);
+    };
 
-    spec.update_from_labels(current)?;
+    let shown = convert::service_spec(current, networks);
+    // A client must be able to replace a value that it could not have submitted.
+    let mut unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
+    let written_orders = Orders::take(&mut spec);
+    let shown_orders = Orders::take(&mut unchanged);
+
+    spec = merge::service(current.clone(), &unchanged, spec);
+    spec.singleton = given.singleton.unwrap_or(current.singleton);
+    keep_extensions(spec.update_config_mut(), current.update_config());
+    keep_extensions(spec.rollback.as_mut(), current.rollback);
+
+    spec.update_from_labels(Some(current))?;
+    written_orders.merge_into(&mut spec, current, shown_orders);
     Ok(spec)
 }
 

@@ -36,7 +36,12 @@ impl Verbatim {
 /// Encodes how `given`, which was read from `sent`, differs from the rendering of `stored`.
 pub fn record(given: &ServiceSpec, sent: &Value, stored: &model::ServiceSpec, networks: &[Network]) -> String {
     let rendered = convert::service_spec(stored, networks);
-    let written = normalize::document(&complete(given.clone(), &rendered), sent);
+    let mut completed = complete(given.clone(), &rendered);
+    let configs = completed.update_config.iter_mut().chain(&mut completed.rollback_config);
+    for config in configs.filter(|config| config.order.is_empty()) {
+        config.order = stored.default_order().to_string();
+    }
+    let written = normalize::document(&completed, sent);
 
     let image = &given.task_template.container_spec.image;
     let encode = |edit| json!(Verbatim { image: image.clone(), edit }).to_string();

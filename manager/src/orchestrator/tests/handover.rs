@@ -10,7 +10,10 @@ use crate::test_fixture::{NET, TestCluster, network, node, on, port, rolling, st
 
 /// Returns a service with `traffic`: port numbers and route names.
 fn with(key: &str, traffic: &[&str]) -> ServiceSpec {
-    let mut spec = rolling(key, |update| update.failure_action = FailureAction::Rollback);
+    let mut spec = rolling(key, |update| {
+        update.failure_action = FailureAction::Rollback;
+        update.order = model::UpdateOrder::StopFirst;
+    });
     for name in traffic {
         match name.parse() {
             Ok(number) => spec.ports.push(port(Some(number))),

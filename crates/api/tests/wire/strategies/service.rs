@@ -136,7 +136,7 @@ prop_compose! {
         monitor in any::<u32>(),
         progress_deadline in any::<u32>(),
         max_failure_ratio in any::<u32>(),
-        order in one_of(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
+        order in one_of(&[UpdateOrder::Auto, UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
         canary in proptest::option::of(super::canary::config().boxed()),
     ) -> UpdateConfig {
         let seconds = |count: u32| std::time::Duration::from_secs(count.into());
