@@ -279,6 +279,7 @@ impl Agent {
         } else {
             loops.spawn(tag_replicator(&node).run_tag_sync());
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
+            loops.spawn(crate::image_copies::remove_old_builds(node.clone()));
             loops.spawn(mover.clone().run());
         }
 

@@ -48,6 +48,8 @@ pub struct Project {
     pub extensions: Map,
     /// Separator in generated names: `-`, or `_` for compatibility with Compose V1.
     pub separator: char,
+    /// Whether the files were loaded as a stack.
+    pub(crate) is_stack: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub(crate) env_contents: BTreeMap<(String, String), String>,
     pub(crate) sources: SourceFiles,
@@ -105,6 +107,7 @@ impl Project {
             models,
             extensions: top,
             separator: '-',
+            is_stack: false,
             env_contents: BTreeMap::new(),
             sources,
         }
@@ -179,14 +182,14 @@ impl Project {
         sorted(self.services().map(|service| self.image_name(service)).chain(steps))
     }
 
-    /// Returns the service's `image`, or the generated name `<project>-<service>`.
+    /// Returns the service's `image`, or the generated name `<project>-<service>`. A stack generates
+    /// `<stack>_<service>`, which is a name that it owns (ADR 96).
     pub fn image_name(&self, service: Service) -> String {
-        service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
-    }
-
-    /// Returns the command that builds the project's images under the names that its services use.
-    pub fn build_command(&self) -> String {
-        format!("orca compose -p {} -f {} build", self.name, self.files.join(" -f "))
+        match service.image() {
+            Some(image) => image.to_owned(),
+            None if self.is_stack => format!("{}_{}", self.name, service.name).to_lowercase(),
+            None => self.scoped_name(&[service.name]),
+        }
     }
 
     /// Returns the platform that a service's image is pulled or built for: its `platform`, or

@@ -1,8 +1,7 @@
 # A site with HTTPS, canary releases and a nightly backup. See docs/guides/web-application.md.
 services:
   web:
-    image: orca/demo
-    command: [whoami, --port, "8000"]
+    build: .
     environment:
       COUNTER: ${COUNTER:-http://counter:8000/}
       TASK: "{{.Task.Name}}"

@@ -1,4 +1,4 @@
-# compose.yml for `docker stack deploy` and Portainer: labels replace the x-orca keys, and there is no depends_on.
+# compose.yml for `docker stack deploy` and Portainer: labels replace the x-orca keys, and there is no build or depends_on.
 services:
   web:
     image: orca/demo

@@ -39,7 +39,7 @@ fn invalid_reference(name: &Reference, reason: &'static str) -> Error {
     Error::InvalidSetting { text: name.familiar(), reason }
 }
 
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     crate::clock::wall().0.div_euclid(1_000_000_000)
 }
 
@@ -147,7 +147,7 @@ impl ImageSources {
     }
 
     /// Returns a timestamp later than any manager's record for `name`, regardless of clock skew.
-    async fn next_timestamp(&self, store: &Arc<Store>, name: &Reference) -> i64 {
+    pub(super) async fn next_timestamp(&self, store: &Arc<Store>, name: &Reference) -> i64 {
         let own = store.clone();
         let others = self.registries().fetch_cluster_tags(&self.peers().managers()).await;
         let own = blocking("listing images", move || Ok(own.published())).await.unwrap_or_default();
@@ -230,7 +230,8 @@ impl TagReplicator {
     /// Handles a replication request from another manager. Returns `None` for other requests.
     ///
     /// `PUT …/manifests/TAG?ns=registry.orca&digest=DIGEST&since=SECONDS` replicates the image, and `DELETE` removes
-    /// the tag. `deployer=true` marks a deployer's change.
+    /// the tag. `deployer=true` marks a deployer's change. A `PUT` may also name another registry, or a digest in
+    /// place of the tag.
     pub(super) async fn handle_replication(
         &self,
         caller: CallerRole,
@@ -238,9 +239,8 @@ impl TagReplicator {
         uri: &Uri,
     ) -> Option<HttpResponse> {
         let is_removal = method == Method::DELETE;
-        if (method != Method::PUT && !is_removal)
-            || route::query_param(uri.query(), NAMESPACE_PARAM) != Some(CLUSTER_DOMAIN)
-        {
+        let domain = route::query_param(uri.query(), NAMESPACE_PARAM)?.replace("%3A", ":");
+        if method != Method::PUT && !(is_removal && domain == CLUSTER_DOMAIN) {
             return None;
         }
 
@@ -251,7 +251,7 @@ impl TagReplicator {
         let digest = route::query_param(uri.query(), DIGEST_PARAM)
             .and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
         let since = route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok());
-        let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), Some(since), true) =
+        let (Ok(Route::Manifest { name, reference }), Some(since), true) =
             (route::parse(uri.path()), since, digest.is_none() == is_removal)
         else {
             return Some(response::error(
@@ -263,16 +263,25 @@ impl TagReplicator {
 
         let writer = route::query_param(uri.query(), DEPLOYER_PARAM).map_or(Writer::Admin, |_| Writer::Deployer);
         let record = TagRecord { since, digest, writer };
-        Some(match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), record).await {
+        let name = match reference {
+            TagOrDigest::Tag(tag) => format!("{domain}/{name}:{tag}"),
+            TagOrDigest::Digest(digest) => format!("{domain}/{name}@{digest}"),
+        };
+        Some(match self.apply_tag_record(&name, record).await {
             Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),
             Err(error) => response::error(StatusCode::BAD_GATEWAY, "UNKNOWN", &error.to_string()),
         })
     }
 
-    /// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
+    /// Applies another manager's record for a tag: fetches and tags the image, or removes the tag. A name with a
+    /// digest is only fetched.
     async fn apply_tag_record(&self, name: &str, record: TagRecord) -> crate::Result<()> {
         let store = self.store.clone();
         let name = name.parse::<Reference>()?;
+        if let Some(digest) = name.digest() {
+            return self.sources.keep(&store, &name, *digest, &self.sources.peers().managers()).await;
+        }
+
         let Some(digest) = record.digest else {
             let image_users = self.image_users.clone();
             let removing = move || Ok(store.remove_cluster_tag(record.writer, &name, record.since, || image_users())?);

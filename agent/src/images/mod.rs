@@ -2,6 +2,7 @@
 //!
 //! - `peers`: pulls images from other nodes and registries, and serves images to other nodes
 //! - `cluster_registry`: the built-in registry `registry.orca`, which the managers replicate
+//! - `distribution`: stores all platforms of a built image on every manager
 //! - `auth`: decodes registry credentials
 //! - `confined`: the local images that a deployer may name
 //! - `pull_progress`: the pulls that tasks are waiting for
@@ -9,6 +10,7 @@
 mod auth;
 mod cluster_registry;
 mod confined;
+mod distribution;
 mod peers;
 mod pull_progress;
 

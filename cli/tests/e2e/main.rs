@@ -88,6 +88,7 @@ mod service_ports;
 mod services;
 mod shutdown;
 mod slow_database;
+mod stack_build;
 mod stats_events;
 mod storage;
 mod support;

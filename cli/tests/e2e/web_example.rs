@@ -22,7 +22,7 @@ fn import_demo(host: &Host) {
 
 fn deploy(host: &Host, variables: &[(&str, &str)]) -> Output {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/web/compose.yml");
-    let mut command = host.orca_command(&["stack", "deploy", "-c", file, "shop"]);
+    let mut command = host.orca_command(&["stack", "deploy", "--build", "-c", file, "shop"]);
     // The default schedule would add a run if the test happened to run at 03:00.
     command.envs([("DOMAIN", DOMAIN), ("BACKUP_SCHEDULE", "0 3 29 2 *"), ("CANARY_DURATION", "3m")]);
     command.envs(variables.iter().copied()).output().unwrap()

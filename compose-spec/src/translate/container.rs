@@ -28,8 +28,8 @@ pub fn spec(
     if image.is_none() && !is_built {
         fields.invalid("image", format!("service {:?} has no image", service.name), diagnostics);
     }
-    if is_built && options.is_stack {
-        let reason = format!("stack deploy does not build images; first run `{}`", project.build_command());
+    if is_built && options.is_stack && !options.builds_images {
+        let reason = "add --build to build the image";
         fields.no_effect("build", reason, diagnostics);
     }
     if fields.take("environment").is_some_and(|variables| variables.get("").is_some()) {

@@ -67,6 +67,8 @@ pub struct TranslateOptions {
     pub has_model_runner: bool,
     /// Whether the project is deployed as a stack, whose tasks get rolling updates according to `update_config`.
     pub is_stack: bool,
+    /// Whether the deployment of the stack builds its images.
+    pub builds_images: bool,
     /// The absolute paths given with `--env-file`, which are recorded in a label.
     pub env_files: Vec<String>,
     /// Whether the daemon runs on another machine, where the project's files cannot be bind-mounted.

@@ -26,8 +26,8 @@ pub const QUEUED_CHUNKS: usize = 4;
 /// for a client that stops reading.
 pub const WINDOW: u32 = 1 << 20;
 
-/// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, image copies and volume
-/// backups. Containers are created, stopped and removed only through desired state or by the node's local clients.
+/// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, builds, image copies and
+/// volume backups. Other containers are created, stopped and removed only through desired state or by local clients.
 const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/AccessLogs",
@@ -54,6 +54,8 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/InspectImage",
     "/orca.image.v1.Images/RegistryTunnel",
     "/orca.image.v1.Images/ListPulls",
+    "/orca.image.v1.Images/GetRegistries",
+    "/orca.image.v1.Builder/Build",
     "/orca.daemon.v1.Daemon/GetState",
     "/orca.daemon.v1.Daemon/ListAuditEvents",
     "/orca.node.v1.Node/MissingImages",
@@ -118,7 +120,7 @@ mod tests {
         }
         assert!(!is_proxied("/orca.files.v1.Files/Commit"));
         assert!(!is_proxied("/orca.swarm.v1.Swarm/Leave"));
-        assert!(!is_proxied("/orca.image.v1.Builder/Build"));
+        assert!(!is_proxied("/orca.image.v1.Images/Distribute"));
         assert!(!is_proxied("/orca.image.v1.Builder/PruneBuildCache"));
         assert!(is_proxied("/orca.node.v1.Node/Exec"));
     }

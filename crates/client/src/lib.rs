@@ -35,3 +35,4 @@ pub mod volumes;
 
 pub use conflict::ConflictRetries;
 pub use error::{DETACHED_NOTICE, Error, Result};
+pub use networks::overlay::is_admin;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::client::Connection;
-use api::image::{Credentials, PinMode, PinRequest, PinResponse};
+use api::image::{Credentials, DistributeRequest, DistributeResponse, PinMode, PinRequest, PinResponse};
 use futures::{StreamExt, TryStreamExt, stream};
 use model::confinement::CONFINED_LABEL;
 use model::{STACK_IMAGE_LABEL, ServiceSpec};
@@ -69,6 +69,11 @@ pub async fn pin<E: From<Status>>(
     Ok(replies.into_iter().filter_map(|reply| reply.warning).collect())
 }
 
+/// Stores a built image on every manager, and returns what its services are pinned to.
+pub async fn distribute(client: &Connection, request: DistributeRequest) -> Result<DistributeResponse, Status> {
+    client.images.clone().distribute(request).await.map(Response::into_inner)
+}
+
 /// Checks an admin's update from a client that chooses images itself. Docker's CLI can copy the deployed image in place
 /// of the one in the stack file, so an image that leaves confinement must be what the file's name resolves to.
 ///
@@ -108,7 +113,7 @@ fn is_confined(spec: &ServiceSpec) -> bool {
 
 /// Returns whether `service` may take its image from `deployed`. A deployer can write any digest after any tag, so its
 /// choice must stay confined. The managers confine every spec that a deployer sends.
-fn may_inherit(service: &ServiceSpec, deployed: &ServiceSpec, is_deployer: bool) -> bool {
+pub fn may_inherit(service: &ServiceSpec, deployed: &ServiceSpec, is_deployer: bool) -> bool {
     is_deployer || is_confined(service) || !is_confined(deployed)
 }
 

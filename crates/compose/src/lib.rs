@@ -20,6 +20,7 @@
 //! - [`publish`], [`digests`]: assemble an OCI artifact, and pin images
 //! - [`watch`]: detect file changes and apply them to containers
 //! - [`stack`]: apply Swarm's defaults to a stack
+//! - [`stack_build`]: build the images of a stack on its cluster
 //! - [`teardown`]: plan and run `down`
 //! - [`rm`]: stop and select the containers that `rm` removes
 #![forbid(unsafe_code)]
@@ -67,6 +68,7 @@ mod session;
 pub mod settings;
 mod shared;
 pub mod stack;
+pub mod stack_build;
 mod stale_images;
 mod startup;
 pub mod teardown;

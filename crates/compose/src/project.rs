@@ -196,8 +196,8 @@ impl LoadedProject {
     }
 
     /// Translates the project for deployment to a cluster, where tasks are replaced by rolling updates.
-    pub fn cluster_stack(&self) -> Result<Stack> {
-        self.translate(&TranslateOptions { is_stack: true, ..self.translate_options(&[], false, &[]) })
+    pub fn cluster_stack(&self, builds_images: bool) -> Result<Stack> {
+        self.translate(&TranslateOptions { is_stack: true, builds_images, ..self.translate_options(&[], false, &[]) })
     }
 
     /// Like [`stack`](Self::stack), but first runs the providers and the model runner, and adds the environment

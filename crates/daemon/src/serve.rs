@@ -180,14 +180,15 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, audit.clone(), remote, source);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
-    let proxied_routes = proxied_routes.add_service(images.clone().into_server());
+    let builder = BuilderService::new(images.clone()).into_server();
+    let proxied_routes = proxied_routes.add_service(images.clone().into_server()).add_service(builder.clone());
     agent.set_tunnel_services(proxied_routes.add_service(node.clone().into_server()).add_service(daemon_api.server()));
     let services = Routes::new(SwarmApi::server(cluster.clone()))
         .add_service(daemon_api.server())
         .add_service(node.files_server())
         .add_service(node.networks_server())
         .add_service(node.into_server())
-        .add_service(BuilderService::new(images.clone()).into_server())
+        .add_service(builder)
         .add_service(images.into_server());
     let registries = agent.node().image_sources.registries().clone();
     let clients =

@@ -100,8 +100,8 @@ impl ImageAccess {
         Ok(())
     }
 
-    /// Checks that the client may create, move or remove the tag `name`.
-    pub async fn check_write(&self, name: &Reference) -> Result<(), Status> {
+    /// Checks that `name` is a tag in a repository of the client's stacks.
+    pub fn check_owner(&self, name: &Reference) -> Result<(), Status> {
         let Some(Tenant { images, .. }) = self.tenant()? else { return Ok(()) };
         let name = name.clone().with_default_tag();
         if name.digest().is_some() || images.own_stack(&name.familiar_name()).is_none() {
@@ -112,7 +112,17 @@ impl ImageAccess {
                 name.familiar()
             )));
         }
+        Ok(())
+    }
 
+    /// Checks that the client may create, move or remove the tag `name`.
+    pub async fn check_write(&self, name: &Reference) -> Result<(), Status> {
+        if self.writer() == Writer::Admin {
+            return Ok(());
+        }
+        self.check_owner(name)?;
+
+        let name = name.clone().with_default_tag();
         let known = self.node.image_sources.resolve_cluster_tag(&self.node.images, &name).await;
         if known.is_some_and(|known| known.writer == Writer::Admin) {
             return Err(crate::Error::from(image::Error::AdminTag(name.familiar())).into());

@@ -240,9 +240,47 @@ async fn digest_and_platforms(
     });
 
     let (digest, platforms) = lookup.await?;
-    let platforms = platforms.iter().filter(|platform| !platform.architecture.is_empty());
-    let platforms = platforms.map(|platform| format!("{}/{}", platform.os, platform.architecture)).collect();
-    Ok((digest, platforms))
+    Ok((digest, placement_platforms(&platforms)))
+}
+
+fn placement_platforms(platforms: &[Platform]) -> Vec<String> {
+    let known = platforms.iter().filter(|platform| !platform.architecture.is_empty());
+    known.map(|platform| format!("{}/{}", platform.os, platform.architecture)).collect()
+}
+
+/// Combines the results of release builds into one image, and copies it to the other managers.
+pub async fn distribute(
+    service: &ImagesService,
+    request: wire::DistributeRequest,
+) -> Result<wire::DistributeResponse, Status> {
+    let name = request.name.parse::<Reference>().map_err(Error::from)?.with_default_tag();
+    let digests = request.digests.iter().map(|digest| digest.parse::<Digest>());
+    let digests = digests.collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
+    if name.digest().is_some() || !(1..=PLATFORMS_MAX).contains(&digests.len()) {
+        let reason = format!("cannot distribute {name}: expected a tag, and 1 to {PLATFORMS_MAX} digests");
+        return Err(Status::invalid_argument(reason));
+    }
+
+    let access = service.access();
+    access.check_owner(&name)?;
+    let store = service.node().images.clone();
+    let sources = &service.node().image_sources;
+    let root = match digests.as_slice() {
+        // A further tag must not leave a digest in its repository, which would keep the image after the tag has moved.
+        [stored] if request.tag => *stored,
+        _ => sources.assemble(&store, &name, digests).await?,
+    };
+
+    let target = if request.tag {
+        access.check_write(&name).await?;
+        name
+    } else {
+        name.at_digest(root)
+    };
+    let warnings = sources.replicate(&store, &target, root, access.writer()).await?;
+
+    let platforms = blocking("inspecting an image", move || Ok(store.platforms(&root))).await?;
+    Ok(wire::DistributeResponse { digest: root.to_string(), platforms: placement_platforms(&platforms), warnings })
 }
 
 /// Resolves a service's image tag to a digest. Tags on workers are never used (ADR 18).

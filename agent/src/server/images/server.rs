@@ -121,6 +121,7 @@ delegate! {
     registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
     registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
     registry::pin(wire::PinRequest) -> wire::PinResponse;
+    registry::distribute(wire::DistributeRequest) -> wire::DistributeResponse;
     remote::inspect_distribution(wire::InspectDistributionRequest) -> wire::InspectDistributionResponse;
     remote::search(wire::SearchRequest) -> wire::SearchResponse;
     registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsResponse;

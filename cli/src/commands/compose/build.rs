@@ -1,4 +1,4 @@
-//! `orca compose build`, and the implicit builds of `up`, `create`, `run` and `watch`.
+//! `orca compose build`, and the implicit builds of `up`, `create`, `run`, `watch` and `stack deploy`.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use clap::Args;
 use compose::DryRunStep;
 use compose::build::{BuildOptions, ordered_builds};
 use compose::project::LoadedProject;
+use compose::stack_build::{BuiltImages, Target};
 use compose_spec::BuildConfig;
 
 use super::project::{LoadMode, ProjectArgs};
@@ -19,7 +20,7 @@ use crate::commands::build::{
 use crate::error::{Error, Result};
 use crate::opts::flags;
 use crate::output::options::warn;
-use crate::output::{dry_run, progress};
+use crate::output::{dry_run, progress, reporter};
 
 /// Arguments of `orca compose build`.
 #[derive(Debug, Args)]
@@ -135,6 +136,45 @@ pub async fn build_services(
         build_service(client, loaded, &service, &build, &overrides).await?;
     }
     Ok(())
+}
+
+/// Builds the images of a stack, and stores them on its managers.
+pub async fn build_stack(
+    client: &Client,
+    loaded: &LoadedProject,
+    targets: Vec<Target>,
+    quiet: bool,
+) -> Result<BuiltImages> {
+    let overrides = BuildOverrides { quiet, ..BuildOverrides::default() };
+    let mut built = BuiltImages::default();
+    for target in targets {
+        let mut digests = Vec::new();
+        for (platform, node) in &target.platforms {
+            let mut job = build_job(loaded, &target.service, &target.config, &overrides)?;
+            built.prepare(&mut job.start, &target, platform);
+            let mut manager = client.clone();
+            if let Some(node) = node {
+                manager = client.for_node(&node.to_string())?;
+                // Managers do not forward the calls that export a cache.
+                job.cache_to.clear();
+            }
+
+            let service = format!("{} ({platform})", target.service);
+            let mut display = BuildProgress::new(overrides.mode(), Some(service.as_str()));
+            let done = execute(&mut manager, job, &mut display).await;
+            digests.extend(done.map_err(|error| Error::Build { service, error: Box::new(error) })?.digest);
+        }
+
+        let name = target.config.image.clone();
+        if !quiet {
+            progress::working("Image", &name, "Distributing");
+        }
+        let is_deployed = built.add(&reporter::session(client), target, digests).await?;
+        if !quiet {
+            progress::done("Image", &name, if is_deployed { "Unchanged" } else { "Built" });
+        }
+    }
+    Ok(built)
 }
 
 async fn build_service(

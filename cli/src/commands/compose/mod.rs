@@ -47,6 +47,7 @@ use clap::{Args, Subcommand};
 use crate::client::DaemonTarget;
 use crate::error::Result;
 
+pub use build::build_stack;
 pub use config::canonical_yaml;
 pub use consent::{WithYes, assume_yes};
 pub use create::prepare_request;

@@ -31,6 +31,9 @@ pub struct PlanArgs {
     /// Plan a `stack deploy` of the stack with this name, instead of an `up` of the project on this node
     #[arg(long, value_name = "NAME", conflicts_with = "project_name")]
     stack: Option<String>,
+    /// Build the stack's images on the cluster, without moving their tags
+    #[arg(long, requires = "stack", conflicts_with = "dry_run")]
+    build: bool,
     /// Prune services that are no longer in the Compose file
     #[arg(long, requires = "stack")]
     prune: bool,
@@ -60,10 +63,11 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let saves = args.output.is_some();
     let (PreparedRequest { request, before: pre_steps, networks, .. }, project) = match &args.stack {
         Some(name) => {
-            let when = args.resolve_image.unwrap_or_default();
+            let resolve = args.resolve_image.unwrap_or_default();
+            let options = stack::ImageOptions { build: args.build, quiet: false, resolve };
             let project = args.project.with_name(name);
-            let (request, project) =
-                stack::build_request(&mut client, &project, name, args.prune, when, args.with_registry_auth).await?;
+            let (request, project, _) =
+                stack::build_request(&mut client, &project, name, args.prune, options, args.with_registry_auth).await?;
             (PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }, project)
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,

@@ -4,19 +4,24 @@ use std::path::PathBuf;
 
 use api::control::{ApplyStackRequest, Recreate};
 use compose::routes;
+use compose::stack_build::BuiltImages;
 use compose_spec::Project;
 use model::{Service, ServiceSpec};
 
+use super::images::{self, ImageOptions};
 use crate::client::{Client, DaemonTarget, services};
 use crate::commands::compose::{ProjectArgs, assume_yes};
 use crate::commands::service;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::{plan_summary, reporter};
-use crate::registry::{ResolveImage, credentials_to_store, pin_images, pull_private};
+use crate::registry::{ResolveImage, credentials_to_store, pull_private};
 
 /// Arguments of `orca stack deploy`.
 #[derive(Debug, clap::Args)]
 pub struct DeployArgs {
+    /// Build the images on the cluster before deploying
+    #[arg(long)]
+    build: bool,
     /// Path to a Compose file, or "-" to read from stdin; later files override earlier ones
     #[arg(short, long, value_name = "FILE", required = true, value_delimiter = ',')]
     compose_file: Vec<PathBuf>,
@@ -39,25 +44,24 @@ pub struct DeployArgs {
 }
 
 /// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
-/// managers and registries. Also returns the loaded project.
+/// managers and registries. Also returns the loaded project, and the images that were built.
 pub async fn build_request(
     client: &mut Client,
     files: &ProjectArgs,
     name: &str,
     prune: bool,
-    resolve_image: ResolveImage,
+    image_options: ImageOptions,
     with_registry_auth: bool,
-) -> Result<(ApplyStackRequest, Project)> {
+) -> Result<(ApplyStackRequest, Project, BuiltImages)> {
     let loaded = files.as_stack().load(&[])?;
-    let mut stack = loaded.cluster_stack()?;
+    let mut stack = loaded.cluster_stack(image_options.build)?;
     let keep_replicas = loaded.kept_replicas()?;
     compose::stack::apply_defaults(&mut stack, &loaded.project, name);
 
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
-    let pinned = pin_images(client, &mut stack.services, &before, resolve_image).await;
-    pinned.map_err(|error| unbuilt_image(&loaded.project, &error).unwrap_or(error))?;
+    let built = images::pin(client, &loaded, &mut stack.services, &before, image_options).await?;
     let request = ApplyStackRequest {
         registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,
         stack: Some(stack.into()),
@@ -67,20 +71,7 @@ pub async fn build_request(
         keep_replicas,
         ..ApplyStackRequest::default()
     };
-    Ok((request, loaded.project))
-}
-
-/// Returns an error that says how to build the image that `error` reports as missing, if `project` can build it.
-fn unbuilt_image(project: &Project, error: &Error) -> Option<Error> {
-    let Error::Daemon { message, missing: true, .. } = error else { return None };
-    let parse = |name: &str| name.parse::<oci::Reference>().ok().map(oci::Reference::with_default_tag);
-    let missing = parse(message.split_once("image ")?.1.split_whitespace().next()?.trim_end_matches(':'))?;
-
-    let mut built = project.services().filter(|service| service.node.get("build").is_some());
-    let service = built.find(|service| parse(&project.image_name(*service)).as_ref() == Some(&missing))?;
-    let (at, path) = project.locate(service.name, &["build"], "");
-    let cause = message.lines().next()?;
-    Some(Error::Precondition(format!("{at}{path}: first build the image with `{}`\n{cause}", project.build_command())))
+    Ok((request, loaded.project, built))
 }
 
 /// Deploys a stack and waits for it to converge.
@@ -88,9 +79,9 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     assume_yes(args.yes);
     let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
-    let (request, project) =
-        build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image, args.with_registry_auth)
-            .await?;
+    let options = ImageOptions { build: args.build, quiet: !args.wait.shows_progress(), resolve: args.resolve_image };
+    let (request, project, built) =
+        build_request(&mut client, &files, &args.stack, args.prune, options, args.with_registry_auth).await?;
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
     let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await;
@@ -110,6 +101,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     }
 
     let since = client::services::apply_stack(&client, request).await.map_err(service::change_failed)?;
+    built.tag(&reporter::session(&client)).await;
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let operation = service::Operation::Update;

@@ -4,6 +4,7 @@ mod config;
 mod deploy;
 mod grant;
 mod history;
+mod images;
 mod list;
 mod ps;
 mod remove;
@@ -21,6 +22,7 @@ use remove::{RemoveArgs, remove};
 use services::{ServicesArgs, list_services};
 
 pub use deploy::build_request;
+pub use images::ImageOptions;
 
 /// Subcommands of `orca stack`.
 #[derive(Debug, Subcommand)]

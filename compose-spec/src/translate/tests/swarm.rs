@@ -112,5 +112,8 @@ fn build_gets_a_warning_only_in_a_stack() {
 
     let warning = translate(&project(text).unwrap(), &as_stack(), &SingleFile(text)).unwrap().warnings[0].to_string();
     assert!(warning.contains("compose.yaml:3"), "{warning}");
-    assert!(warning.contains("first run `orca compose -p p -f "), "{warning}");
+    assert!(warning.contains("add --build"), "{warning}");
+
+    let building = TranslateOptions { builds_images: true, ..as_stack() };
+    assert!(translate(&project(text).unwrap(), &building, &SingleFile(text)).unwrap().warnings.is_empty());
 }

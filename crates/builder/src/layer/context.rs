@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use image::archive::Kind;
@@ -218,6 +218,47 @@ impl Context {
     /// Records the digest that the client reported for a file.
     pub fn set_digest(&self, number: u32, digest: Digest) {
         self.digests.lock().insert(number, digest);
+    }
+
+    /// Takes a file's content from a directory that [`Context::save`] has filled. Returns whether it was there.
+    pub fn restore(&self, number: u32, size: u64, cache: &Path) -> bool {
+        let Some(digest) = self.digests.lock().get(&number).copied() else { return false };
+        let saved = cache.join(digest.hex());
+        let Ok(file) = File::open(&saved) else { return false };
+
+        // The cache is not synced, so a power loss may have damaged the file.
+        let has_size = file.metadata().is_ok_and(|metadata| metadata.len() == size);
+        if !has_size || super::hash(file).ok() != Some(digest) {
+            let _ = std::fs::remove_file(&saved);
+            return false;
+        }
+
+        let is_linked = std::fs::hard_link(&saved, self.spool.join(number.to_string())).is_ok();
+        if is_linked {
+            self.received.lock().insert(number);
+        }
+        is_linked
+    }
+
+    /// Links the received files into `cache` under their digests, and deletes those that the context no longer has.
+    pub fn save(&self, cache: &Path) -> io::Result<()> {
+        let digests = self.digests.lock().clone();
+        let mut missing = BTreeSet::from_iter(digests.values().copied());
+        std::fs::create_dir_all(cache)?;
+        for entry in std::fs::read_dir(cache)? {
+            let entry = entry?;
+            if !Digest::from_hex(&entry.file_name().to_string_lossy()).is_ok_and(|digest| missing.remove(&digest)) {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+
+        let received = self.received.lock().clone();
+        for (number, digest) in digests {
+            if received.contains(&number) && missing.remove(&digest) {
+                std::fs::hard_link(self.spool.join(number.to_string()), cache.join(digest.hex()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads exactly `size` bytes of a file's content from `source`, and verifies them against the digest that the

@@ -37,6 +37,21 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
     context
 }
 
+#[test]
+fn only_current_and_intact_files_are_restored() {
+    let [cache, first, second, third] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    context(first.path(), &["old", "own"]).save(cache.path()).unwrap();
+    context(second.path(), &["own", "bad"]).save(cache.path()).unwrap();
+    std::fs::write(cache.path().join(Digest::sha256(b"bad").hex()), [0; 3]).unwrap();
+
+    let next = Context::new(third.path().to_owned());
+    for (number, content) in (0..).zip(["own", "old", "bad"]) {
+        next.set_digest(number, Digest::sha256(content.as_bytes()));
+        assert_eq!(next.restore(number, 3, cache.path()), content == "own", "{content}");
+    }
+    assert_eq!(std::fs::read(third.path().join("0")).unwrap(), b"own");
+}
+
 fn selected(context: &Context, sources: &[&str], parents: bool, exclude: &[&str]) -> Result<Selection, image::Error> {
     let sources: Vec<String> = sources.iter().map(|source| (*source).to_owned()).collect();
     let exclude: Vec<String> = exclude.iter().map(|source| (*source).to_owned()).collect();

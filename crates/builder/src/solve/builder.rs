@@ -25,6 +25,8 @@ type StageResult = Option<Result<Arc<StageState>>>;
 pub struct Builder {
     job: Arc<BuildJob>,
     pub(super) options: Options,
+    /// Whether steps only record their cache keys in the history, and create no layers.
+    pub(super) is_dry_run: bool,
     /// The stage graph. It grows when `ONBUILD` triggers need more stages.
     graph: Mutex<Graph>,
     graph_changed: Notify,
@@ -54,7 +56,7 @@ pub async fn run(job: Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
 }
 
 async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<()> {
-    let builders = job.platforms.iter().map(|platform| Builder::new(job.clone(), platform.clone()));
+    let builders = job.platforms.iter().map(|platform| Builder::new(job.clone(), platform.clone(), false));
     let builders = builders.collect::<Result<Vec<_>>>()?;
     // Lint findings are the same for every platform, so only the first builder checks.
     let Some(first) = builders.first() else { return Err(BuildError::invalid("a build needs a platform")) };
@@ -62,6 +64,16 @@ async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<
         return first.report_lint_results().await;
     }
     first.lint().await?;
+
+    if let Some(release) = &job.start.release {
+        let ([name], [platform]) = (names.as_slice(), job.platforms.as_slice()) else {
+            return Err(BuildError::invalid("the build of a release needs one name and one platform"));
+        };
+        job.service.access().check_owner(name)?;
+        let source = Builder::new(job.clone(), platform.clone(), true)?.source_digest().await?;
+        return first.build_release(name, source, &release.deployed).await;
+    }
+
     let targets = try_join_all(builders.iter().map(Builder::build_stages)).await?;
     job.export_cache(&builders, &targets).await?;
     first.export(&targets, names).await
@@ -69,7 +81,7 @@ async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<
 
 impl Builder {
     /// Plans the stages to build for `platform`.
-    fn new(job: Arc<BuildJob>, platform: Platform) -> Result<Arc<Builder>> {
+    fn new(job: Arc<BuildJob>, platform: Platform, is_dry_run: bool) -> Result<Arc<Builder>> {
         let file = &job.file;
         let start = &job.start;
         let options = plan_options(start, platform);
@@ -83,11 +95,19 @@ impl Builder {
 
         let stages = file.stages.iter().map(|_| watch::Sender::new(None)).collect();
         let awaited = file.stages.iter().map(|_| Notify::new()).collect();
-        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, awaited, job }))
+        Ok(Arc::new(Builder {
+            options,
+            is_dry_run,
+            graph: Mutex::new(graph),
+            graph_changed: Notify::new(),
+            stages,
+            awaited,
+            job,
+        }))
     }
 
     /// Builds every required stage and returns the final state of the target.
-    async fn build_stages(self: &Arc<Builder>) -> Result<Arc<StageState>> {
+    pub(super) async fn build_stages(self: &Arc<Builder>) -> Result<Arc<StageState>> {
         for argument in &self.file.arguments {
             self.report_instruction(&argument.text).await?;
         }

@@ -97,7 +97,7 @@ impl Builder {
 
     /// Hashes what the part's layer depends on in the layers below it.
     async fn base_key(&self, state: &StageState, part: &CopyPart) -> Result<CacheKey> {
-        if !part.is_independent() {
+        if self.is_dry_run || !part.is_independent() {
             return Ok(state.key("layers").finish());
         }
 

@@ -71,7 +71,7 @@ impl Builder {
         self.client.send(Output::Warning(format!("[Warning] {text}"))).await
     }
 
-    fn final_config(&self, target: &StageState) -> ImageConfig {
+    pub(super) fn final_config(&self, target: &StageState) -> ImageConfig {
         let mut config = target.config.clone();
         config.config.labels.extend(self.start.labels.clone());
         config.created = Some(model::rfc3339::format_utc(target.created, 0));

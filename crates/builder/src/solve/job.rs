@@ -58,6 +58,8 @@ pub struct BuildJob {
     /// The build time in seconds since the Unix epoch, or `SOURCE_DATE_EPOCH` if it is set.
     pub(super) now: i64,
     contexts: Mutex<BTreeMap<Origin, SharedCell<Arc<Context>>>>,
+    /// Held while files arrive, so that no stage rewrites a file that another one already reads.
+    pub(super) transfer: tokio::sync::Mutex<()>,
     /// Resolved images, by name and platform.
     images: Mutex<BTreeMap<(String, String), SharedCell<Image>>>,
     /// Started steps, by cache key and whether the cache may be used.
@@ -114,6 +116,7 @@ impl BuildJob {
             file,
             checks,
             contexts: Mutex::default(),
+            transfer: tokio::sync::Mutex::default(),
             images: Mutex::default(),
             steps: Mutex::default(),
             reported_steps: Mutex::default(),
@@ -232,6 +235,9 @@ impl BuildJob {
     async fn find_or_pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
         if let Ok(name) = name.parse::<Reference>() {
             self.service.access().check_read(&name)?;
+            if let Some(image) = self.built_earlier(name.with_default_tag(), platform).await? {
+                return Ok(image);
+            }
         }
 
         let found = if self.start.pull { None } else { self.find_local(name, platform).await? };

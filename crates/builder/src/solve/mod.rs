@@ -10,6 +10,7 @@
 //! - [`stage`], [`state`]: one stage and its result so far.
 //! - [`copy`], [`run`], [`mounts`]: the steps.
 //! - [`export`]: build outputs.
+//! - [`release`]: the builds of `stack deploy --build`.
 //! - [`confinement`]: the limits of a deployer's build.
 //! - [`lint`]: Dockerfile lint checks.
 
@@ -22,6 +23,7 @@ mod job;
 mod lint;
 mod mounts;
 mod owner;
+mod release;
 mod remote;
 mod remote_cache;
 mod run;
@@ -73,7 +75,7 @@ pub async fn build(
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let client = BuildSession::new(inputs, sender.clone());
     let job = Arc::new(BuildJob::new(images.clone(), client, start, confinement)?);
-    if job.start.export() == wire::BuildExport::Image {
+    if job.start.export() == wire::BuildExport::Image && job.start.release.is_none() {
         job.local_names(&names).await?;
     }
     let store = images.node().images.clone();

@@ -79,7 +79,8 @@ impl Builder {
         let snapshot = state.clone();
         let run = run.clone();
         self.execute_step(cursor, state, step, |number| async move {
-            check_platform(&snapshot.config.platform(), &self.options.host)?;
+            check_platform(&snapshot.config.platform(), &self.options.host)
+                .map_err(|it| self.with_cluster_advice(it))?;
             let mounted = self.prepare_mounts(mounts).await?;
             self.run_container(number, snapshot, run, args, network, mounted).await
         })

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use agent::offload::blocking;
 use image::MergedRoot;
-use image::store::BuiltLayer;
+use image::store::{BuiltLayer, CacheKey};
 
 use super::builder::Builder;
 use super::error::{BuildError, Result};
@@ -53,6 +53,13 @@ impl Builder {
     pub(super) async fn context_layer(self: &Arc<Builder>, name: &str) -> Result<Option<BuiltLayer>> {
         let source = self.context_source(Origin::context(name)).await?;
         Ok(self.subtree(&source, "/").await?.0)
+    }
+
+    /// Hashes all files of a named build context.
+    pub(super) async fn context_key(&self, name: &str) -> Result<CacheKey> {
+        let source = self.context_source(Origin::context(name)).await?;
+        let selection = self.select_mount_path(&source, "/").await?;
+        Ok(self.hash_selection(&source, &selection, KeyWriter::new("context")).await?.finish())
     }
 
     /// Copies `path` from a source into a separate layer. Also returns whether `path` is a single file, in which case
@@ -158,7 +165,11 @@ impl Builder {
     /// Requests the contents of the selected files from the client, if the source is a build context.
     pub(super) async fn fetch(&self, source: &Source, selection: &Selection) -> Result<()> {
         let Source::Context(origin, context) = source else { return Ok(()) };
+        let _turn = self.transfer.lock().await;
         let wanted = context.without_content(selection.paths());
+        if self.start.release.is_some() {
+            return self.fetch_changed(origin, context, wanted).await;
+        }
         self.client.contents(origin, context, wanted).await
     }
 }

@@ -131,6 +131,11 @@ impl Builder {
                         image.ok_or_else(|| BuildError::invalid(format!("context {name}: {value} is not an image")))?;
                     self.from_image(image, &planned.platform).await
                 }
+                None if self.is_dry_run => {
+                    let mut state = StageState::scratch(&planned.platform, self.now);
+                    state.push(None, self.now, format!("FROM {name}"), Some(&self.context_key(name).await?));
+                    Ok(state)
+                }
                 None => {
                     let mut state = StageState::scratch(&planned.platform, self.now);
                     let layer = self.context_layer(name).await?;
@@ -269,6 +274,11 @@ impl Builder {
         mut step: Step<'_>,
         build_layer: impl FnOnce(u32) -> F,
     ) -> Result<()> {
+        if self.is_dry_run {
+            state.push(None, self.now, step.created_by, Some(&step.key));
+            return Ok(());
+        }
+
         step.key = self.stored_key(step.key);
         let key = step.key;
         let created_by = std::mem::take(&mut step.created_by);

@@ -186,7 +186,7 @@ pub async fn remove_overlay(client: &mut Connection, id: &str) -> Result<()> {
 }
 
 /// Returns whether the caller is an admin. A caller whose role is unknown counts as one.
-pub(crate) async fn is_admin(client: &Connection) -> bool {
+pub async fn is_admin(client: &Connection) -> bool {
     let daemon = client.daemon.clone().get_daemon(GetDaemonRequest {}).await.ok();
     daemon.and_then(|reply| reply.into_inner().caller).is_none_or(|caller| caller.role == Role::Admin.to_string())
 }

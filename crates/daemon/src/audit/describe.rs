@@ -113,6 +113,9 @@ fn image(path: &str) -> Option<Action> {
         "Node/LoadImage" => ("load", None),
         "Node/RemoveImage" => ("remove", reader!(node::RemoveImageRequest, |it| name = it.image)),
         "Images/Tag" => ("tag", reader!(image::TagRequest, |it| name = it.target, detail = it.source)),
+        "Images/Distribute" => {
+            ("distribute", reader!(image::DistributeRequest, |it| name = it.name, detail = it.digests.join(", ")))
+        }
         "Images/Prune" => ("prune", None),
         "Images/Pull" => ("pull", reader!(image::PullRequest, |it| name = it.reference)),
         "Images/Push" => ("push", reader!(image::PushRequest, |it| name = it.reference)),

@@ -31,7 +31,7 @@ fn check(start: &BuildStart) -> Result<(), String> {
         secrets: _, ssh: _, request_mounts: _,
         // The builder checks the image names that these read and write.
         contexts: _, pull: _, push: _, push_by_digest: _, export: _,
-        tags, platform, cache_from, cache_to, network, container, insecure, host_network, devices, annotations,
+        tags, platform, cache_from, cache_to, network, container, insecure, host_network, devices, annotations, release,
     } = start;
 
     let rules = [
@@ -46,6 +46,7 @@ fn check(start: &BuildStart) -> Result<(), String> {
         (*cache_to != i32::from(BuildCacheExport::None), "a --cache-to other than type=inline"),
         (tags.len() > 32, "more than 32 tags"),
         (annotations.iter().map(String::len).sum::<usize>() > (64 << 10), "more than 64 KiB of annotations"),
+        (release.as_ref().is_some_and(|it| it.deployed.len() > 16), "more than 16 deployed images"),
         (cache_from.len() > 16, "more than 16 --cache-from sources"),
         (platform.as_ref().is_some_and(|list| list.split(',').count() > 16), "more than 16 platforms"),
     ];

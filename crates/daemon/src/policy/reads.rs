@@ -97,6 +97,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.node.v1.Node/MissingImages", ImageLookup),
     ("/orca.node.v1.Node/RemoveImage", OwnImages),
     ("/orca.image.v1.Images/Tag", OwnImages),
+    ("/orca.image.v1.Images/Distribute", OwnImages),
     ("/orca.image.v1.Images/Push", OwnImages),
     ("/orca.image.v1.Images/Login", Public),
     ("/orca.image.v1.Images/History", Scoped),

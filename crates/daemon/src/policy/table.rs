@@ -158,6 +158,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.image.v1.Images/Pin", DEPLOYER),
     ("/orca.image.v1.Images/InspectDistribution", DEPLOYER),
     ("/orca.image.v1.Images/Tag", DEPLOYER.audited()),
+    ("/orca.image.v1.Images/Distribute", DEPLOYER.audited()),
     ("/orca.image.v1.Images/Save", ADMIN),
     ("/orca.image.v1.Images/Prune", ADMIN.audited()),
     ("/orca.image.v1.Images/RegistryTunnel", ADMIN.audited()),

@@ -115,10 +115,19 @@ impl Store {
     /// Returns the directory of the cache mount `id` (`RUN --mount=type=cache`), and a lease that protects it from
     /// pruning. The caller creates the directory if it does not exist.
     pub fn cache_mount(&self, id: &str, now: i64) -> Result<(PathBuf, Lease)> {
-        let key = Digest::sha256(id.as_bytes());
+        self.cache_directory(Digest::sha256(id.as_bytes()), format!("RUN --mount=type=cache,id={id}"), now)
+    }
+
+    /// Like [`Store::cache_mount`], for the files that clients have sent for the build context `key` of `image`.
+    pub fn context_cache(&self, key: &CacheKey, image: &str, now: i64) -> Result<(PathBuf, Lease)> {
+        // The ID of a cache mount is UTF-8, so no Dockerfile can mount this directory.
+        let id = [&[0xff_u8][..], key.hex().as_bytes()].concat();
+        self.cache_directory(Digest::sha256(&id), format!("build context of {image}"), now)
+    }
+
+    fn cache_directory(&self, key: CacheKey, description: String, now: i64) -> Result<(PathBuf, Lease)> {
         let lease = self.lease([key]);
         if self.touch_record(&key).is_none() {
-            let description = format!("RUN --mount=type=cache,id={id}");
             self.cache_put(
                 &key,
                 &CacheRecord { version: MOUNT_VERSION, ..CacheRecord::new(description, None, None, now) },

@@ -17,6 +17,7 @@ mod lease;
 pub(crate) mod load;
 mod multi_platform;
 mod pull;
+mod release;
 mod remove;
 pub(crate) mod save;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub use lease::Lease;
 pub use load::LoadedImage;
 pub use multi_platform::ManifestNode;
 pub use pull::{LayerInfo, PulledImage, TagInfo, VerifiedImage};
+pub use release::source_entry;
 pub use remove::PruneReport;
 
 use oci::manifest::{

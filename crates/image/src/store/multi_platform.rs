@@ -168,7 +168,7 @@ impl Store {
     }
 
     /// Verifies an image's layers against the diff IDs in its config, and returns their uncompressed sizes.
-    fn verified_layer_sizes(&self, what: &str, manifest: &Manifest) -> Result<Vec<u64>> {
+    pub(super) fn verified_layer_sizes(&self, what: &str, manifest: &Manifest) -> Result<Vec<u64>> {
         if !manifest.is_image() {
             let reason = format!("not an image: its config has media type {:?}", manifest.config.media_type);
             return Err(Error::document(what, reason));

@@ -17,7 +17,8 @@ use oci::reference::{CLUSTER_DOMAIN, Reference};
 use rustls::ClientConfig;
 use url::Url;
 
-use super::http::HttpClient;
+use super::documents::tag_or_digest;
+use super::http::{HttpClient, timeout_message};
 use super::inspect::describe_document;
 use super::peer_selection::{MinimumRate, NextStep, PeerFailure, Search};
 use super::progress::Reporter;
@@ -274,6 +275,24 @@ impl Registries {
             (peer.address, done)
         });
         futures::future::join_all(requests).await
+    }
+
+    /// Makes the manager `peer` store the image of `record` under `name`, which has a tag or that image's digest.
+    ///
+    /// # Errors
+    /// Fails if the manager cannot fetch the image, or does not respond to a first query within a few seconds.
+    pub async fn replicate_image(&self, name: &Reference, record: &TagRecord, peer: &Peer) -> Result<()> {
+        let repository = self.repository(peer, name, None).ok_or(Error::Internal("looking for a node"))?;
+        let target = tag_or_digest(name);
+
+        // The copy itself may take many minutes, so its timeout cannot detect a manager that is down.
+        let probe = tokio::time::timeout(QUERY_TIMEOUT, repository.lookup(&target, None)).await;
+        probe.map_err(|_| Error::Interrupted {
+            host: repository.host(),
+            what: "the response".into(),
+            reason: timeout_message(QUERY_TIMEOUT),
+        })??;
+        repository.replicate_tag(&target, record).await
     }
 
     /// Fetches the cluster registry's tag records from the managers `peers`. Managers that do not respond are skipped.

@@ -1,0 +1,82 @@
+//! Builds or resolves the images of a stack.
+
+use compose::project::LoadedProject;
+use compose::stack_build::{self, BuiltImages, is_same_image};
+use compose_spec::Project;
+use model::ServiceSpec;
+
+use crate::client::Client;
+use crate::commands::compose::build_stack;
+use crate::error::{Error, Result};
+use crate::output::reporter;
+use crate::registry::{ResolveImage, pin_images};
+
+/// How a deployment gets its images.
+#[derive(Debug, Clone, Copy)]
+pub struct ImageOptions {
+    /// Whether to build the services that have a `build` section.
+    pub build: bool,
+    /// Whether to hide the progress of builds.
+    pub quiet: bool,
+    /// Applies to the images that are not built.
+    pub resolve: ResolveImage,
+}
+
+/// Pins the images of `services` to digests. `before` holds the specs that are currently deployed.
+pub async fn pin(
+    client: &Client,
+    loaded: &LoadedProject,
+    services: &mut [ServiceSpec],
+    before: &[ServiceSpec],
+    options: ImageOptions,
+) -> Result<BuiltImages> {
+    let resolver = Resolver { client, before, when: options.resolve };
+    if !options.build {
+        resolver.pin_unbuilt(&loaded.project, services).await?;
+        return Ok(BuiltImages::default());
+    }
+
+    let targets = stack_build::plan(&reporter::session(client), loaded, services, before).await?;
+    let is_built = |image: &str| targets.iter().any(|target| is_same_image(&target.config.image, image));
+    let others = services.iter_mut().filter(|spec| !is_built(&spec.container.image)).collect();
+
+    // Registries can take as long to respond as a small build takes.
+    let building = Box::pin(build_stack(client, loaded, targets, options.quiet));
+    let (built, ()) = tokio::try_join!(building, resolver.pin(others))?;
+    services.iter_mut().for_each(|spec| built.pin(spec));
+    Ok(built)
+}
+
+/// Resolves tags through the managers and registries.
+struct Resolver<'a> {
+    client: &'a Client,
+    before: &'a [ServiceSpec],
+    when: ResolveImage,
+}
+
+impl Resolver<'_> {
+    async fn pin(&self, services: Vec<&mut ServiceSpec>) -> Result<()> {
+        let mut pinned = Vec::from_iter(services.iter().map(|spec| ServiceSpec::clone(spec)));
+        pin_images(&mut self.client.clone(), &mut pinned, self.before, self.when).await?;
+        for (spec, pinned) in services.into_iter().zip(pinned) {
+            *spec = pinned;
+        }
+        Ok(())
+    }
+
+    /// Pins all `services`. Each image that `project` could build is resolved separately, so that its error can say so.
+    async fn pin_unbuilt(&self, project: &Project, services: &mut [ServiceSpec]) -> Result<()> {
+        let mut left = Vec::from_iter(services);
+        for service in project.services().filter(|service| service.node.get("build").is_some()) {
+            let image = project.image_name(service);
+            let users = left.extract_if(.., |spec| is_same_image(&spec.container.image, &image)).collect();
+
+            self.pin(users).await.map_err(|error| {
+                let Error::Daemon { message, missing: true, .. } = &error else { return error };
+                let (at, path) = project.locate(service.name, &["build"], "");
+                Error::Precondition(format!("{at}{path}: add --build to build the image {image}\n{message}"))
+            })?;
+        }
+        self.pin(left).await
+    }
+}

@@ -1,0 +1,306 @@
+//! Builds the images of a stack on its cluster, for `stack deploy --build` (ADR 109).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::image::{BuildRelease, BuildStart, DistributeRequest, DistributeResponse};
+use client::is_admin;
+use client::pinned_image::{distribute, may_inherit};
+use compose_spec::BuildConfig;
+use model::{Availability, MountSource, Node, NodeId, NodeRole, NodeState, ServiceSpec, compose_label};
+use oci::Reference;
+use oci::manifest::Platform;
+
+use crate::build::ordered_builds;
+use crate::error::{Error, Result};
+use crate::project::LoadedProject;
+use crate::session::Session;
+
+/// The architectures that Orca runs on. A worker can report any other.
+const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
+
+/// Returns whether two texts name the same image, such as `web` and `web:latest`.
+pub fn is_same_image(one: &str, other: &str) -> bool {
+    let parse = |text: &str| text.parse::<Reference>().ok().map(Reference::with_default_tag);
+    parse(one).is_some_and(|name| Some(name) == parse(other))
+}
+
+/// One image of a stack, which several services may use.
+pub struct Target {
+    /// The first service that has this `build` section.
+    pub service: String,
+    pub config: BuildConfig,
+    /// The platforms to build, each with the manager that builds it. `None` is the connected manager.
+    pub platforms: BTreeMap<Platform, Option<NodeId>>,
+    name: Reference,
+    /// The digests of the deployed images that may be kept.
+    deployed: BTreeSet<String>,
+}
+
+impl Target {
+    fn is_used_by(&self, spec: &ServiceSpec) -> bool {
+        spec.images().any(|image| is_same_image(image, &self.config.image))
+    }
+}
+
+/// Decides which images to build for `services`, in which order and where. `deployed` holds the current specs.
+///
+/// # Errors
+/// Fails if a `build` section is invalid, or if its platforms exclude every node that its services can use.
+pub async fn plan(
+    session: &Session,
+    loaded: &LoadedProject,
+    services: &[ServiceSpec],
+    deployed: &[ServiceSpec],
+) -> Result<Vec<Target>> {
+    let mut targets = distinct_images(ordered_builds(loaded, |_| true)?)?;
+    let nodes = session.control().nodes().await?;
+    let connected = session.connection().clone().local_node().await?;
+    let is_deployer = !is_admin(session.connection()).await;
+
+    // An image is also built for the platforms of the later images that may be based on it.
+    let mut as_base = BTreeMap::<String, BTreeSet<Platform>>::new();
+    for target in targets.iter_mut().rev() {
+        let users = Vec::from_iter(services.iter().filter(|spec| target.is_used_by(spec)));
+        let needed = node_platforms(&nodes, &users, as_base.remove(&target.service).unwrap_or_default());
+        let platforms = allowed_platforms(target, &needed)?;
+        for base in &target.config.depends_on {
+            as_base.entry(base.clone()).or_default().extend(platforms.iter().cloned());
+        }
+
+        for platform in platforms {
+            // A deployer's rights are known only to the manager that it is connected to.
+            let node = native_manager(&nodes, &connected, &platform).filter(|_| !is_deployer);
+            target.platforms.insert(platform, node);
+        }
+
+        let is_trusted =
+            |old: &&ServiceSpec| users.iter().any(|spec| spec.name == old.name && may_inherit(spec, old, is_deployer));
+        let images = deployed.iter().filter(is_trusted).flat_map(|old| old.images());
+        let images = images.filter_map(|image| image.parse::<Reference>().ok());
+        let own = images.filter(|image| image.name() == target.name.name());
+        target.deployed = own.filter_map(|image| image.digest().map(ToString::to_string)).collect();
+    }
+    Ok(targets)
+}
+
+fn distinct_images(builds: Vec<(String, BuildConfig)>) -> Result<Vec<Target>> {
+    let mut targets = Vec::<Target>::new();
+    for (service, config) in builds {
+        let name = config.image.parse::<Reference>().ok().filter(|name| name.digest().is_none());
+        let Some(name) = name.map(Reference::with_default_tag) else {
+            let image = &config.image;
+            return Err(Error::Compose(format!("services.{service}.image: cannot build {image}: expected NAME[:TAG]")));
+        };
+
+        let config = BuildConfig { image: name.familiar(), warnings: Vec::new(), ..config };
+        match targets.iter().find(|earlier| earlier.name == name) {
+            Some(earlier) if earlier.config == config => {}
+            Some(earlier) => {
+                return Err(Error::Compose(format!(
+                    "services {} and {service} build the image {} differently: give each its own image name",
+                    earlier.service, config.image
+                )));
+            }
+            None => {
+                targets.push(Target { service, config, name, platforms: BTreeMap::new(), deployed: BTreeSet::new() })
+            }
+        }
+    }
+    Ok(targets)
+}
+
+fn platform_of(node: &Node) -> Option<Platform> {
+    let platform = Platform::new("linux", &node.description.architecture).normalize();
+    ARCHITECTURES.contains(&platform.architecture.as_str()).then_some(platform)
+}
+
+/// Adds the platforms of the nodes that `users` may run on to `needed`. Nodes that are down or drained count, because
+/// they can return. If nothing needs a platform yet, any node may later.
+fn node_platforms(nodes: &[Node], users: &[&ServiceSpec], mut needed: BTreeSet<Platform>) -> BTreeSet<Platform> {
+    let is_eligible = |node: &&Node| users.iter().any(|spec| spec.placement.unmet(node).is_none());
+    needed.extend(nodes.iter().filter(is_eligible).filter_map(platform_of));
+    if needed.is_empty() { nodes.iter().filter_map(platform_of).collect() } else { needed }
+}
+
+/// Limits `needed` to the service's `platform`, or else to its `build.platforms`.
+fn allowed_platforms(target: &Target, needed: &BTreeSet<Platform>) -> Result<BTreeSet<Platform>> {
+    let Target { service, config, .. } = target;
+    let listed = if config.platform.is_some() { config.platform.as_slice() } else { config.platforms.as_slice() };
+    let mut allowed = if listed.is_empty() { needed.clone() } else { BTreeSet::new() };
+    for text in listed {
+        let platform =
+            text.parse::<Platform>().map_err(|error| Error::Compose(format!("services.{service}: {error}")))?;
+        allowed.insert(platform.normalize());
+    }
+
+    allowed.retain(|platform| needed.iter().any(|node| node.architecture == platform.architecture));
+    if allowed.is_empty() {
+        return Err(Error::Compose(format!(
+            "services.{service}: the image would be built for [{}], but its nodes are [{}]: change platform, \
+             build.platforms or DOCKER_DEFAULT_PLATFORM",
+            listed.join(", "),
+            Vec::from_iter(needed.iter().map(ToString::to_string)).join(", ")
+        )));
+    }
+    Ok(allowed)
+}
+
+/// Returns another manager that runs `platform` natively, if the connected one does not. A worker never builds, because
+/// it would read the build's secrets and choose what other nodes run.
+fn native_manager(nodes: &[Node], connected: &str, platform: &Platform) -> Option<NodeId> {
+    let native =
+        nodes.iter().filter(|node| platform_of(node).is_some_and(|it| it.architecture == platform.architecture));
+    if native.clone().any(|node| node.id.to_string() == connected) {
+        return None;
+    }
+
+    // A standalone node has no key.
+    let managers = native.filter(|node| node.spec.role == NodeRole::Manager && !node.key.is_empty());
+    let ready = managers.filter(|node| node.state == NodeState::Ready);
+    ready.min_by_key(|node| (node.spec.availability != Availability::Active, node.id)).map(|node| node.id)
+}
+
+/// The images that one deployment has built so far.
+#[derive(Default)]
+pub struct BuiltImages(Vec<(Target, DistributeResponse)>);
+
+impl BuiltImages {
+    /// Turns the request of a Compose build into the one that builds `target` for `platform`.
+    pub fn prepare(&self, start: &mut BuildStart, target: &Target, platform: &Platform) {
+        start.tags = vec![target.config.image.clone()];
+        start.platform = Some(platform.to_string());
+        // Otherwise an upgrade of the client could cause a new release.
+        start.labels.remove(compose_label::VERSION);
+        start.release = Some(BuildRelease {
+            deployed: target.deployed.iter().cloned().collect(),
+            built: self.0.iter().map(|(earlier, image)| (earlier.name.to_string(), image.digest.clone())).collect(),
+        });
+    }
+
+    /// Stores the results of the builds of `target` on all managers. Returns whether that image is already deployed.
+    pub async fn add(&mut self, session: &Session, target: Target, digests: Vec<String>) -> Result<bool> {
+        let name = &target.config.image;
+        let request = DistributeRequest { name: name.clone(), digests, tag: false };
+        let image = distribute(session.connection(), request).await.map_err(|status| {
+            let reason = api::client::status_message(&status);
+            Error::Registry(format!("cannot store the image {name} on the managers: {reason}"))
+        })?;
+
+        for warning in &image.warnings {
+            session.reporter().warn(&format!("{warning}; that manager will fetch the image when it can"));
+        }
+        for Platform { os, architecture, .. } in target.platforms.keys() {
+            if !image.platforms.contains(&format!("{os}/{architecture}")) {
+                let text = format!("{name} will not run on {architecture} nodes: its last FROM has another platform");
+                session.reporter().warn(&text);
+            }
+        }
+
+        let is_deployed = target.deployed.contains(&image.digest);
+        self.0.push((target, image));
+        Ok(is_deployed)
+    }
+
+    /// Pins the built images that `spec` runs or mounts.
+    pub fn pin(&self, spec: &mut ServiceSpec) {
+        for (target, built) in &self.0 {
+            let name = &target.config.image;
+            let pinned = format!("{name}@{}", built.digest);
+            for mount in &mut spec.container.mounts {
+                if let MountSource::Image { image, .. } = &mut mount.source
+                    && is_same_image(image, name)
+                {
+                    image.clone_from(&pinned);
+                }
+            }
+
+            if is_same_image(&spec.container.image, name) {
+                spec.container.image = pinned;
+                spec.placement.platforms.clone_from(&built.platforms);
+            }
+        }
+    }
+
+    /// Moves the tags on all managers. A failure is only a warning, because the release uses digests.
+    pub async fn tag(&self, session: &Session) {
+        for (target, image) in &self.0 {
+            for name in std::iter::once(&target.config.image).chain(&target.config.tags) {
+                let request = DistributeRequest { name: name.clone(), digests: vec![image.digest.clone()], tag: true };
+                if let Err(status) = distribute(session.connection(), request).await {
+                    session.reporter().warn(&format!(
+                        "cannot move the tag {name}, so a deployment without --build would use an older image: {}",
+                        status.message()
+                    ));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(number: u8, architecture: &str, role: NodeRole) -> Node {
+        Node {
+            id: NodeId::from_random(number.into()),
+            meta: model::Meta::default(),
+            description: model::NodeDescription { architecture: architecture.into(), ..Default::default() },
+            state: NodeState::Ready,
+            spec: model::NodeSpec { role, ..Default::default() },
+            key: vec![number],
+            manager: None,
+            address: String::new(),
+            agent_key: Vec::new(),
+            stale_since: None,
+            lost_in_outage: false,
+        }
+    }
+
+    fn linux(architecture: &str) -> Platform {
+        Platform::new("linux", architecture)
+    }
+
+    fn build(image: &str, platform: &str) -> (String, BuildConfig) {
+        ("web".into(), BuildConfig { image: image.into(), platforms: vec![platform.into()], ..BuildConfig::default() })
+    }
+
+    #[test]
+    fn only_a_running_manager_builds_for_another_platform() {
+        let mut nodes = [node(1, "x86_64", NodeRole::Manager), node(2, "aarch64", NodeRole::Worker)];
+        let connected = nodes[0].id.to_string();
+        assert_eq!(native_manager(&nodes, &connected, &linux("amd64")), None);
+        assert_eq!(native_manager(&nodes, &connected, &linux("arm64")), None);
+
+        nodes[1].spec.role = NodeRole::Manager;
+        assert_eq!(native_manager(&nodes, &connected, &linux("arm64")), Some(nodes[1].id));
+
+        nodes[1].state = NodeState::Down;
+        assert_eq!(native_manager(&nodes, &connected, &linux("arm64")), None);
+    }
+
+    #[test]
+    fn constraints_and_the_file_limit_the_platforms() {
+        let nodes = [
+            node(1, "x86_64", NodeRole::Manager),
+            node(2, "aarch64", NodeRole::Worker),
+            node(3, "z80", NodeRole::Worker),
+        ];
+        let mut spec = ServiceSpec::default();
+        let all = node_platforms(&nodes, &[&spec], BTreeSet::new());
+        assert_eq!(all, BTreeSet::from([linux("amd64"), linux("arm64")]));
+
+        let targets = distinct_images(vec![build("web", "linux/arm64/v8")]).unwrap();
+        assert_eq!(allowed_platforms(&targets[0], &all).unwrap(), BTreeSet::from([linux("arm64")]));
+
+        spec.placement.constraints.push("node.role==manager".parse().unwrap());
+        assert!(allowed_platforms(&targets[0], &node_platforms(&nodes, &[&spec], BTreeSet::new())).is_err());
+    }
+
+    #[test]
+    fn shared_image_has_one_definition() {
+        let with = |platform| distinct_images(vec![build("web", "linux/amd64"), build("web:latest", platform)]);
+        assert_eq!(with("linux/amd64").unwrap().len(), 1);
+        assert!(with("linux/arm64").is_err());
+    }
+}

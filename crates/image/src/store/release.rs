@@ -1,0 +1,182 @@
+//! The images of `stack deploy --build`, which record their source and need no tag (ADR 109).
+
+use std::collections::BTreeMap;
+
+use oci::manifest::{DOCUMENT_LIMIT, Descriptor, History, ImageConfig, Index, MEDIA_MANIFEST, Manifest};
+use oci::{Digest, Reference};
+
+use super::{Image, Lease, Store};
+use crate::error::{Error, Result};
+
+/// The prefix of the history comment that holds the digest of a build's inputs.
+const SOURCE_PREFIX: &str = "orca.source.v1 ";
+/// The maximum number of images in an index that is stored without a tag.
+const PLATFORMS_MAX: usize = 64;
+/// The number of builds to keep for each repository and platform. A stack has as many releases.
+const KEPT_BUILDS: usize = 10;
+/// How long any build is kept, in seconds. Its deployment may not have been submitted yet.
+const MIN_AGE_SECS: i64 = 86_400;
+
+/// Returns the entry that ends the history of an image built from `source`. Derived images would inherit a label.
+pub fn source_entry(source: &Digest, created: Option<String>) -> History {
+    let comment = Some(format!("{SOURCE_PREFIX}{source}"));
+    History { created, comment, empty_layer: Some(true), ..History::default() }
+}
+
+fn source_of(config: &ImageConfig) -> Option<Digest> {
+    config.history.last()?.comment.as_deref()?.strip_prefix(SOURCE_PREFIX)?.parse().ok()
+}
+
+impl Store {
+    /// Returns the manifest of the image in `root`, a manifest or index, that was built from `source`.
+    pub fn built_from(&self, root: &Digest, source: &Digest) -> Option<Digest> {
+        let manifests = self.manifests_in(root).ok()?;
+        manifests
+            .into_iter()
+            .find(|digest| self.read_platform(digest).is_ok_and(|(_, image)| source_of(&image.config) == Some(*source)))
+    }
+
+    /// Returns the digest that stands for the stored `manifests`: that of a new index, if they have several platforms.
+    ///
+    /// # Errors
+    /// Fails if a manifest is missing or invalid.
+    pub fn combine(&self, manifests: &[Digest]) -> Result<(Digest, Lease)> {
+        let mut by_platform = BTreeMap::new();
+        for digest in manifests {
+            let (descriptor, image) = self.read_platform(digest)?;
+            let platform = image.config.platform();
+            by_platform.insert(platform.clone(), Descriptor { platform: Some(platform), ..descriptor });
+        }
+
+        let listed = Vec::from_iter(by_platform.into_values());
+        if let [only] = listed.as_slice() {
+            return Ok((only.digest, self.lease([only.digest])));
+        }
+
+        let index = Index::write(&listed)?;
+        let lease = self.lease([Digest::sha256(&index)]);
+        Ok((self.content.put(&index)?, lease))
+    }
+
+    /// Adds every image of the stored manifest or index `root` to the repository of `name`, and changes no tag. `now`
+    /// is in seconds since the Unix epoch.
+    ///
+    /// # Errors
+    /// Fails if content is missing or invalid.
+    pub fn add_untagged(&self, name: &Reference, root: Digest, now: i64) -> Result<()> {
+        let manifests = self.manifests_in(&root)?;
+        let _lease = self.lease(self.reachable_digests(&root)?);
+        let mut images = Vec::new();
+        for digest in &manifests {
+            let (descriptor, image) = self.read_platform(digest)?;
+            images.push((image.id, descriptor, self.verified_layer_sizes(&name.familiar(), &image.manifest)?));
+        }
+
+        let _shared = self.gc_lock.read();
+        self.update_catalog(|catalog| {
+            for (id, descriptor, sizes) in images {
+                catalog.add(id, descriptor, sizes, now);
+                catalog.add_digest(name, root, &id);
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the IDs of the untagged release images that enough newer ones have replaced. Some may still be in use.
+    pub fn superseded_builds(&self, now: i64) -> Vec<Digest> {
+        let records = Vec::from_iter(self.catalog.lock().images().map(|(id, record)| (*id, record.clone())));
+        let mut groups = BTreeMap::<_, Vec<(i64, Digest)>>::new();
+        for (id, record) in records {
+            if record.tags.is_empty()
+                && let Some((repository, _)) = record.digests.first().and_then(|name| name.split_once('@'))
+                && let Ok(image) = self.read_image(id, &record)
+                && source_of(&image.config).is_some()
+            {
+                groups.entry((repository.to_owned(), image.config.platform())).or_default().push((record.tagged, id));
+            }
+        }
+
+        let older = groups.into_values().flat_map(|mut builds| {
+            builds.sort_unstable();
+            builds.into_iter().rev().skip(KEPT_BUILDS)
+        });
+        older.filter(|(stored_at, _)| now.saturating_sub(*stored_at) > MIN_AGE_SECS).map(|(_, id)| id).collect()
+    }
+
+    fn manifests_in(&self, root: &Digest) -> Result<Vec<Digest>> {
+        let bytes = self.content.read(root, DOCUMENT_LIMIT)?;
+        let Ok(index) = Index::parse("the index", &bytes) else { return Ok(vec![*root]) };
+        if index.manifests.len() > PLATFORMS_MAX {
+            return Err(Error::document(format!("index {root}"), format!("it has over {PLATFORMS_MAX} entries")));
+        }
+        Ok(index.images().map(|listed| listed.digest).collect())
+    }
+
+    fn read_platform(&self, digest: &Digest) -> Result<(Descriptor, Image)> {
+        let what = format!("manifest {digest}");
+        let bytes = self.content.read(digest, DOCUMENT_LIMIT)?;
+        let manifest = Manifest::parse(&what, &bytes)?;
+        let config = ImageConfig::parse(&what, &self.content.read(&manifest.config.digest, DOCUMENT_LIMIT)?)?;
+
+        let media_type = manifest.media_type.as_deref().unwrap_or(MEDIA_MANIFEST);
+        let descriptor = Descriptor::new(media_type, *digest, bytes.len() as u64);
+        Ok((descriptor, Image { id: manifest.config.digest, manifest, config }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use oci::manifest::Platform;
+
+    use super::*;
+    use crate::catalog::{ImageUsers, PruneOptions, Writer};
+
+    fn name() -> Reference {
+        "shop_web".parse().unwrap()
+    }
+
+    /// Returns the image's ID and its manifest's digest.
+    fn build(store: &Store, architecture: &str, number: u8) -> (Digest, Digest) {
+        let config = ImageConfig {
+            os: "linux".into(),
+            architecture: architecture.into(),
+            history: vec![source_entry(&Digest::sha256(&[number]), None)],
+            ..ImageConfig::default()
+        };
+        let built = store.finish_build(Writer::Admin, &config, &[], &[], number.into()).unwrap();
+        store.add_untagged(&name(), built.1, number.into()).unwrap();
+        built
+    }
+
+    #[test]
+    fn needed_release_keeps_all_platforms_without_a_tag() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let amd = build(&store, "amd64", 1).1;
+        let arm = build(&store, "arm64", 2).1;
+        let root = store.combine(&[amd, arm]).unwrap().0;
+        assert_eq!(store.combine(&[arm, amd]).unwrap().0, root);
+
+        store.add_untagged(&name(), root, 3).unwrap();
+        store.set_needed(&Arc::new([(format!("shop_web:latest@{root}"), "shop_web".to_owned())].into()));
+        store.prune(&PruneOptions::default(), ImageUsers::new).unwrap();
+
+        assert!(store.is_complete(&root));
+        assert_eq!(store.by_digest(&root).unwrap().config.platform(), Platform::host());
+        assert_eq!(store.built_from(&root, &Digest::sha256(&[2])), Some(arm));
+        assert_eq!(store.built_from(&root, &Digest::sha256(&[3])), None);
+    }
+
+    #[test]
+    fn only_old_builds_beyond_the_newest_ten_are_superseded() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        build(&store, "arm64", 0);
+        let ids = Vec::from_iter((1..=11).map(|number| build(&store, "amd64", number).0));
+
+        assert!(store.superseded_builds(MIN_AGE_SECS).is_empty());
+        assert_eq!(store.superseded_builds(2 * MIN_AGE_SECS), [ids[0]]);
+    }
+}
