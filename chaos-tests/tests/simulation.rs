@@ -94,6 +94,11 @@ fn only_admins_share_a_host() {
 }
 
 #[test]
+fn one_off_tasks_are_not_repeated_after_faults() {
+    assert_eq!(parallel_filter_map(4, |seed| chaos_tests::one_off::run(seed).err()), [""; 0]);
+}
+
+#[test]
 fn registry_credentials_reach_only_the_nodes_of_their_tasks() {
     let errors = |mutant| parallel_filter_map(10, move |seed| chaos_tests::pull_credentials::run(seed, mutant).err());
     assert_eq!(errors(None), [""; 0]);

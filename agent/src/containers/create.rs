@@ -239,7 +239,12 @@ impl ContainerManagerInner {
             address_version: 0,
             volumes_from: volumes_from::sources(&task.spec.container.mounts),
             // Docker Compose sets these flags on the containers that it starts.
-            attach: AttachConfig { stdout: true, stderr: true, ..AttachConfig::default() },
+            attach: AttachConfig {
+                stdin: task.spec.container.needs_client(),
+                stdout: true,
+                stderr: true,
+                ..AttachConfig::default()
+            },
             task: Some(TaskRef::from_task(task)),
             image_id: String::new(),
             args: Vec::new(),

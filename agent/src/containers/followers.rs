@@ -4,28 +4,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ContainerId;
+use model::shim::TerminalSize;
 use tokio::sync::mpsc;
 
 use super::state::{Follower, State};
 use super::{AttachHook, ContainerManager, ContainerManagerInner};
 use crate::Result;
 use crate::shim_client::{self, Session};
-use crate::task::ContainerState;
+use crate::task::{ContainerState, Event, StopOptions};
 
 /// The number of runs that a slow client can lag behind before it misses one.
 const RUN_BACKLOG: usize = 16;
 /// How long a new follower waits for a start that is in progress.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a one-off task is checked for a client.
+const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ContainerManager {
     /// Returns a channel with a session for the container's current run, if any, and for each later run. The channel
-    /// closes when the container is removed. With `stdin`, the sessions accept input.
+    /// closes when the container is removed. With `stdin`, the sessions accept input. A run's terminal
+    /// has `size` before its process starts.
     ///
     /// # Errors
     /// Fails if the container does not exist.
-    pub(crate) async fn follow_runs(&self, id: ContainerId, stdin: bool) -> Result<mpsc::Receiver<Session>> {
+    pub(crate) async fn follow_runs(
+        &self,
+        id: ContainerId,
+        stdin: bool,
+        size: Option<TerminalSize>,
+    ) -> Result<mpsc::Receiver<Session>> {
         let (sessions, runs) = mpsc::channel(RUN_BACKLOG);
-        let follower = Follower { sessions, stdin };
+        let follower = Follower { sessions, stdin, size };
         if let Some(entry) = self.shared.state.lock().entries.get_mut(&id) {
             entry.followers.retain(|follower| !follower.sessions.is_closed());
             entry.followers.push(follower.clone());
@@ -61,10 +70,37 @@ impl ContainerManagerInner {
         })
     }
 
+    /// Stops a running container once it has no follower. One that was adopted from an earlier daemon has none.
+    pub(super) async fn stop_when_abandoned(self: Arc<Self>, id: ContainerId) {
+        while let Some(is_followed) = self.is_followed(id) {
+            if !is_followed {
+                tracing::info!(container = %id.short(), "stopping the one-off task because its client has gone");
+                self.dispatch(id, Event::Stop(StopOptions::default()));
+                return;
+            }
+            tokio::time::sleep(CLIENT_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns `None` if the container is not running.
+    fn is_followed(&self, id: ContainerId) -> Option<bool> {
+        let state = self.state.lock();
+        let entry = state.get(id).ok().filter(|entry| entry.machine.has_process())?;
+        Some(entry.followers.iter().any(|follower| !follower.sessions.is_closed()))
+    }
+
     /// Attaches one follower to the current run. A failure does not affect the container.
     async fn attach_follower(&self, id: ContainerId, follower: &Follower) {
         let Ok(permit) = follower.sessions.try_reserve() else { return };
-        match shim_client::attach(&self.executor.paths().bundle(id), follower.stdin).await {
+        let attach = async {
+            let mut session = shim_client::attach(&self.executor.paths().bundle(id), follower.stdin).await?;
+            if let Some(size) = follower.size {
+                session.input.resize(size).await?;
+            }
+            Ok::<_, crate::Error>(session)
+        };
+
+        match attach.await {
             Ok(session) => permit.send(session),
             Err(error) => tracing::debug!(container = %id.short(), %error, "failed to follow the container's output"),
         }

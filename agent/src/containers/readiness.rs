@@ -57,6 +57,10 @@ impl ContainerManagerInner {
         let id = record.id;
         let ports = self.begin_listen_wait(record);
         self.dispatch(id, Event::Started { generation, pid, started_at });
+        if record.task.is_some() && record.spec.needs_client() {
+            self.spawn(self.clone().stop_when_abandoned(id));
+        }
+
         let Some(ports) = ports else { return };
         let shared = self.clone();
         self.spawn(async move {

@@ -109,7 +109,8 @@ impl State {
         let mut found = Vec::new();
         // Do not restart a container that was asked to stop.
         let keeps_running = |entry: &Entry| !entry.machine.is_stopping() && !entry.machine.is_stopped();
-        let stays = |entry: &Entry| keeps_running(entry) && !entry.record.is_one_off() && !entry.record.auto_remove;
+        let runs_once = |it: &ContainerRecord| it.is_one_off() || it.auto_remove || it.spec.origin().is_some();
+        let stays = |entry: &Entry| keeps_running(entry) && !runs_once(&entry.record);
         for entry in self.entries.with_key(&IndexKey::SharesNamespace).filter(|entry| stays(entry)) {
             let Some(run) = current_run(entry) else { continue };
             let record = &entry.record;

@@ -55,6 +55,7 @@ pub struct Follower {
     pub sessions: tokio::sync::mpsc::Sender<crate::shim_client::Session>,
     /// Whether the client writes to standard input.
     pub stdin: bool,
+    pub size: Option<model::shim::TerminalSize>,
 }
 
 /// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two

@@ -9,6 +9,7 @@ use api::node::attach_input;
 use api::node::stream_output::Output;
 use futures::future::BoxFuture;
 use model::Timestamp;
+use model::one_off::{CLIENT_LABEL, DEPLOYER_CLIENT};
 use model::shim::TerminalSize;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -49,12 +50,47 @@ pub async fn attach(
     service: &NodeService,
     mut inputs: Streaming<wire::AttachInput>,
 ) -> Result<ResponseStream<wire::StreamOutput>, Status> {
+    let start = read_start(&mut inputs).await?;
+    attach_with(service, start, inputs).await
+}
+
+/// Attaches to a one-off task that waits for its client. A deployer must not get the input of an admin's command.
+pub async fn attach_one_off(
+    service: &NodeService,
+    mut inputs: Streaming<wire::AttachInput>,
+) -> Result<ResponseStream<wire::StreamOutput>, Status> {
+    let wire::AttachStart { container, stdin, size, .. } = read_start(&mut inputs).await?;
+    let view = service.containers().get(service.resolve(&container)?)?;
+    let name = &view.name;
+
+    service.check_confined(&view)?;
+    let is_for_deployer = view.spec.labels.get(CLIENT_LABEL).is_some_and(|client| client == DEPLOYER_CLIENT);
+    if service.deployer.is_some() && !is_for_deployer {
+        return Err(Status::permission_denied(format!("permission denied: {name} is not a deployer's one-off task")));
+    }
+    if !view.spec.needs_client() || view.status.phase != model::ContainerPhase::Created {
+        return Err(Status::failed_precondition(format!("{name} is not a one-off task that waits for its client")));
+    }
+
+    let container = view.id.to_string();
+    let start = wire::AttachStart { container, stdin, size, wait_for_start: true, ..Default::default() };
+    attach_with(service, start, inputs).await
+}
+
+async fn read_start(inputs: &mut Streaming<wire::AttachInput>) -> Result<wire::AttachStart, Status> {
     let first = inputs.message().await?.and_then(|message| message.input);
     let Some(attach_input::Input::Start(start)) = first else {
         return Err(Status::invalid_argument("protocol error: the first attach message must be a start message"));
     };
     start.size.map(terminal_size).transpose()?;
+    Ok(start)
+}
 
+async fn attach_with(
+    service: &NodeService,
+    start: wire::AttachStart,
+    inputs: Streaming<wire::AttachInput>,
+) -> Result<ResponseStream<wire::StreamOutput>, Status> {
     let id = service.resolve(&start.container)?;
     let containers = service.containers().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
@@ -67,7 +103,8 @@ pub async fn attach(
     if starts {
         attachment.serve_from_start().await?;
     } else if attachment.start.wait_for_start {
-        let runs = attachment.containers.follow_runs(id, attachment.start.stdin).await?;
+        let size = attachment.start.size.map(terminal_size).transpose()?;
+        let runs = attachment.containers.follow_runs(id, attachment.start.stdin, size).await?;
         tokio::spawn(attachment.serve_first_run(runs, clock::wall()));
     } else {
         attachment.serve_running().await?;
@@ -143,7 +180,8 @@ impl Attachment {
             () = self.sender.closed() => None,
         };
 
-        drop(runs);
+        // A one-off task is stopped when its last follower has gone. Other containers must not queue further runs.
+        let _following = self.container.spec.needs_client().then_some(runs);
         if let Some(session) = session {
             self.serve(session).await;
         }

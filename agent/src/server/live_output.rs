@@ -22,7 +22,7 @@ pub async fn follow_output(
         return Err(Status::failed_precondition(format!("container {} has logs; read them instead", container.name)));
     }
 
-    let runs = service.containers().follow_runs(container.id, false).await?;
+    let runs = service.containers().follow_runs(container.id, false, None).await?;
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
         tokio::select! {

@@ -45,7 +45,7 @@ use api::files::files_server::FilesServer;
 use api::node as wire;
 use api::node::node_server::{self, NodeServer};
 use model::ContainerId;
-use model::access::ReadScope;
+use model::access::{ReadScope, Scope};
 use tokio::sync::Notify;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -82,6 +82,8 @@ pub struct NodeService {
     execs: Arc<exec::ActiveExecs>,
     pipe_broker: Arc<PipeBroker>,
     scope: Arc<ReadScope>,
+    /// The stacks that the client may change, unless it is an admin.
+    deployer: Option<Scope>,
     image_access: ImageAccess,
 }
 
@@ -93,6 +95,7 @@ impl NodeService {
             execs: Arc::default(),
             pipe_broker: Arc::default(),
             scope: Arc::new(ReadScope::All),
+            deployer: None,
         }
     }
 
@@ -124,9 +127,24 @@ impl NodeService {
     fn for_request<T>(&self, request: &Request<T>) -> Self {
         Self {
             scope: Arc::new(api::read_scope::of(request)),
+            deployer: request.extensions().get::<Scope>().cloned(),
             image_access: ImageAccess::new(self.node(), request),
             ..self.clone()
         }
+    }
+
+    /// Checks that the client is an admin, or that the container is a task that is confined to one of its stacks.
+    fn check_confined(&self, view: &crate::record::ContainerView) -> Result<(), Status> {
+        let Some(Scope(stacks)) = &self.deployer else { return Ok(()) };
+        let stack = view.spec.labels.get(model::confinement::CONFINED_LABEL);
+        if view.task.is_some() && stack.is_some_and(|stack| stacks.contains(stack)) {
+            return Ok(());
+        }
+
+        Err(Status::permission_denied(format!(
+            "permission denied: {} is not a task that a deployer of your stacks has deployed; ask an admin",
+            view.name
+        )))
     }
 
     fn visible(&self) -> Visible {
@@ -157,6 +175,7 @@ macro_rules! delegate {
             type AccessLogsStream = ResponseStream<wire::AccessLogBatch>;
             type FollowOutputStream = ResponseStream<wire::LiveOutput>;
             type AttachStream = ResponseStream<wire::StreamOutput>;
+            type AttachOneOffStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
             type SubscribeWaitStream = ResponseStream<wire::WaitContainerResponse>;
             type StatsStream = ResponseStream<wire::StatsResponse>;
@@ -202,6 +221,7 @@ delegate! {
     access_logs::access_logs(wire::AccessLogsRequest) -> ResponseStream<wire::AccessLogBatch>;
     live_output::follow_output(wire::FollowOutputRequest) -> ResponseStream<wire::LiveOutput>;
     attach::attach(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
+    attach::attach_one_off(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
     exec::create_exec(wire::ExecStart) -> wire::CreateExecResponse;
     exec::exec(Streaming<wire::ExecInput>) -> ResponseStream<wire::StreamOutput>;
     images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageResponse;

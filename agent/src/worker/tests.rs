@@ -261,6 +261,21 @@ fn shared_label_of_a_candidate_does_not_apply_to_the_serving_revision() {
 }
 
 #[test]
+fn one_off_task_and_replica_wait_for_each_other() {
+    let mut spec = TaskSpec::default();
+    spec.container.labels.insert(model::one_off::ORIGIN_LABEL.into(), ServiceId::from_random(1).to_string());
+    let one_off = Task { spec: spec.into(), ..task(2, "2", TaskState::Running) };
+    let tasks = desired([task(1, "1", TaskState::Running), one_off]);
+
+    for (running, waiting) in [(1, 2), (2, 1)] {
+        let mount = data_mount(false, false);
+        let now = observed([mounting(1, 1, 1, mount.clone(), running == 1), mounting(2, 2, 1, mount, running == 2)]);
+        let wait = DesiredState::AwaitVolumes { writer: Some(id(running)) };
+        assert!(reconcile(&tasks, &now).contains(&set(waiting, wait)));
+    }
+}
+
+#[test]
 fn one_pass_admits_one_writer_of_a_slot() {
     let tasks = desired([task(1, "1", TaskState::Running), task(2, "2", TaskState::Running)]);
     let now = observed([1, 2].map(|n| mounting(n, 1, 1, data_mount(false, false), false)));

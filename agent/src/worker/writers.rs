@@ -51,7 +51,8 @@ impl<'a> Writers<'a> {
         let service = self.desired.endpoints.get(&writer.service);
         let task = container.task.and_then(|task| self.desired.tasks.get(&task));
         let is_shared = service.zip(task).is_some_and(|(it, task)| has_shared_label(it.labels_for(task.spec_version)));
-        if !is_shared && let Some((other, _)) = self.admitted.iter().find(|(_, other)| self.precedes(other, writer)) {
+        let blocks = |other: &ObservedContainer| self.precedes(other, writer) || self.take_turns(other, container);
+        if !is_shared && let Some((other, _)) = self.admitted.iter().find(|(_, other)| blocks(other)) {
             return Err(*other);
         }
 
@@ -72,6 +73,17 @@ impl<'a> Writers<'a> {
         let task = container.task.and_then(|task| self.desired.tasks.get(&task));
         let is_earlier = is_same_service && writer.slot == next.slot || task.is_none_or(|task| is_withdrawn(task));
         (is_earlier || self.are_namesakes(writer.service, next.service)) && !writer.volumes.is_disjoint(&next.exclusive)
+    }
+
+    /// Returns whether two containers of one service write to the same volume, and at least one is a one-off task.
+    fn take_turns(&self, running: &ObservedContainer, next: &ObservedContainer) -> bool {
+        let (Some(one), Some(other)) = (&running.writer, &next.writer) else { return false };
+        let origin = |it: &ObservedContainer| self.desired.tasks.get(&it.task?)?.spec.container.origin();
+        let is_related = match (origin(running), origin(next)) {
+            (None, None) => false,
+            (of_one, of_other) => of_one.unwrap_or(one.service) == of_other.unwrap_or(other.service),
+        };
+        is_related && !one.volumes.is_disjoint(&other.exclusive)
     }
 
     /// Returns whether the services belong to a project and a stack of one name, which gives their volumes equal names.

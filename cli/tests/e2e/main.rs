@@ -62,6 +62,7 @@ mod mesh;
 mod metrics;
 mod network_drivers;
 mod networks;
+mod one_off;
 mod package;
 mod partition;
 mod pebble;

@@ -48,6 +48,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/ResizeContainer",
     "/orca.node.v1.Node/LogsBatched",
     "/orca.node.v1.Node/Attach",
+    "/orca.node.v1.Node/AttachOneOff",
     "/orca.node.v1.Node/CreateExec",
     "/orca.node.v1.Node/Exec",
     "/orca.node.v1.Node/ListImages",

@@ -18,6 +18,7 @@ pub mod images;
 pub mod layers;
 pub mod log_mux;
 pub mod networks;
+pub mod one_off;
 pub mod pinned_image;
 pub mod private_images;
 pub mod projects;

@@ -69,6 +69,16 @@ impl TaskFilter {
     }
 }
 
+/// Returns the tasks of a service that run and are meant to. Healthy tasks of the serving revision come first, by slot.
+pub async fn running(client: &Connection, service: &Service) -> Result<Vec<Task>> {
+    let request = api::control::ListTasksRequest { services: vec![service.id.to_string()], ..Default::default() };
+    let mut tasks = client.control.clone().tasks(request).await?.tasks;
+
+    tasks.retain(|task| task.is_live() && task.status.state == TaskState::Running && !task.is_down());
+    tasks.sort_by_key(|it| (!it.status.is_serving(), it.spec_version != service.serving_version(), it.slot_key()));
+    Ok(tasks)
+}
+
 fn task_state(name: &str) -> Result<TaskState, InvalidFilter> {
     let found = TaskState::ALL.into_iter().find(|state| state.to_string().eq_ignore_ascii_case(name));
     found.ok_or_else(|| InvalidFilter {

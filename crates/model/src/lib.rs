@@ -67,6 +67,7 @@ mod name;
 mod network;
 mod network_driver;
 mod object;
+pub mod one_off;
 pub mod path;
 mod placement;
 pub mod port;

@@ -15,7 +15,7 @@ pub fn check(state: &State, before: Option<&ServiceSpec>, spec: &ServiceSpec, st
 
     // `exec`, `cp` and `logs` find a task as `STACK_KEY.SLOT`.
     let key = spec.key();
-    if before.is_none_or(|old| old.key() != key) && spec.name != format!("{stack}_{key}") {
+    if !spec.is_derived() && before.is_none_or(|old| old.key() != key) && spec.name != format!("{stack}_{key}") {
         return Err(Forbidden::new("", format!("the key {key:?}, which is not the service's name without {stack}_")));
     }
 

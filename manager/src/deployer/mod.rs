@@ -179,6 +179,9 @@ fn confine(state: &State, scope: &Scope, spec: &mut ServiceSpec) -> Result<(), R
     // The state machine parses these secrets, and its errors describe their content.
     service::check_route_secrets(state, spec, &stack)?;
     spec.labels.insert(CONFINED_LABEL.into(), stack);
+    if let Some(client) = spec.container.labels.get_mut(model::one_off::CLIENT_LABEL) {
+        *client = model::one_off::DEPLOYER_CLIENT.into();
+    }
     Ok(())
 }
 

@@ -83,6 +83,23 @@ fn assert_denied(result: Result<(), Refusal>, expected: &str) {
 }
 
 #[test]
+fn one_off_task_stays_in_its_stack_and_counts_against_the_quota() {
+    let mut world = cluster();
+    deploy(&mut world, stack([web(|_| ())])).unwrap();
+    let job = model::one_off::OneOff::default().job(world.service("web"), 1);
+    let create = |spec| Command::CreateService { spec: Box::new(spec), ids: IdSource::new(77) };
+
+    // The job would get the registry credentials of its origin.
+    let mut forged = job.clone();
+    let foreign = world.state.service_named("shop_eu_db").unwrap().id;
+    forged.container.labels.insert(model::one_off::ORIGIN_LABEL.into(), foreign.to_string());
+    assert!(run(&mut world, create(forged)).is_err());
+
+    run(&mut world, create(job)).unwrap();
+    assert_eq!(usage(&world.state, STACK, model::grants::Resource::Replicas), 2);
+}
+
+#[test]
 fn images_of_other_stacks_cannot_be_run_or_mounted() {
     let mut world = cluster();
     let mounting = |image: &str, id: Option<String>| {

@@ -42,6 +42,9 @@ impl DependencyStatus {
 /// allowed to run, the other tasks and their replacements start regardless of the dependencies. A scheduled job
 /// checks them for each run.
 pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
+    if service.create_only && service.spec.is_derived() && state.tasks_of(service.id).all(|it| it.node.is_some()) {
+        return DependencyStatus::Waiting("waiting for its client to attach".into());
+    }
     if let Some(old) = state.predecessor_of(service) {
         return DependencyStatus::Waiting(format!("waiting for the removal of service {}", old.spec.name));
     }

@@ -11,6 +11,7 @@ pub mod evacuation;
 pub mod jobs;
 mod moves;
 mod occurrences;
+mod one_off;
 mod open_slots;
 pub mod orphaned;
 pub mod progress;
@@ -227,6 +228,7 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
 
     match (service.spec.is_swarm(), service.spec.mode.is_job()) {
         _ if service.removing => return retire::remove_service(state, service, plan),
+        _ if service.spec.is_derived() => return one_off::reconcile(state, service, now, ids, plan),
         _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, plan),
         (false, _) => recreate::reconcile(state, service, now, ids, plan),
         (true, true) => jobs::reconcile(state, service, now, ids, plan),

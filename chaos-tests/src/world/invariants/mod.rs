@@ -17,6 +17,7 @@ mod jobs;
 mod monotonic;
 mod moves;
 mod no_spurious_restart;
+mod one_off;
 mod one_writer;
 mod paused_drain;
 pub mod placement;
@@ -60,6 +61,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(addresses::Addresses::default()),
         Box::new(budget::Budget::default()),
         Box::new(deployed::Deployed::default()),
+        Box::new(one_off::OneOff::default()),
         Box::new(one_writer::OneWriter::default()),
         Box::new(canary::Canary),
         Box::new(placement::Placement),

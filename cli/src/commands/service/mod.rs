@@ -5,6 +5,7 @@ mod create;
 pub mod inspect;
 mod list;
 mod logs;
+mod one_off;
 mod pretty;
 mod progress;
 mod promote;
@@ -54,8 +55,8 @@ pub enum Command {
     Rm(remove::RemoveArgs),
     /// Revert changes to a service's configuration
     Rollback(rollback::RollbackArgs),
-    /// Run a job now, show its logs and exit with its exit code
-    Run(run_job::Args),
+    /// Run a one-off command with the settings of a service, or run a job now
+    Run(Box<run_job::Args>),
     /// Scale one or multiple replicated services
     Scale(scale::ScaleArgs),
     /// Update a service
@@ -93,7 +94,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Rebalance(args) => rebalance::rebalance(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Rollback(args) => rollback::rollback(host, args).await,
-        Command::Run(args) => run_job::run(host, args).await,
+        Command::Run(args) => run_job::run(host, *args).await,
         Command::Scale(args) => scale::scale(host, args).await,
         Command::Update(args) => update::update(host, *args).await,
         Command::Wait(args) => wait_command::wait(host, args).await,

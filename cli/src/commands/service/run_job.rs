@@ -26,14 +26,20 @@ pub struct Args {
     /// Exit immediately instead of waiting for the run to finish
     #[arg(short, long)]
     detach: bool,
-    /// Name or ID of a job
+    /// Name or ID of a service, which must be a job if there is no command
     service: String,
+    #[command(flatten)]
+    one_off: super::one_off::OneOffArgs,
 }
 
-/// Runs a job now. Interrupting the command does not stop the run.
+/// Runs a one-off task, or runs a job now. Interrupting the command does not stop a job's run.
 pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = services::connect_to_owner(host, &args.service).await?;
     let job = fetch(&mut client, &args.service).await?;
+    if args.one_off.has_program() {
+        return super::one_off::run(client, &job, args.one_off, args.detach).await;
+    }
+
     let started = run_job(&client, RunJobRequest { service: job.id.to_string() }).await?;
     let number = started.run.unwrap_or(started.spec_version);
     if args.detach {

@@ -83,7 +83,7 @@ fn container(path: &str) -> Option<Action> {
             ("rename", reader!(node::RenameContainerRequest, |it| name = it.container, detail = it.name))
         }
         "Node/UpdateContainer" => ("update", reader!(node::UpdateContainerRequest, |it| name = it.container)),
-        "Node/Attach" => (
+        "Node/Attach" | "Node/AttachOneOff" => (
             "attach",
             reader!(node::AttachInput [input: node::attach_input::Input::Start],
                 |it| name = it.container, action = it.start_container.then(|| "start".into())?),

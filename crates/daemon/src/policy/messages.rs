@@ -40,7 +40,7 @@ pub fn filter_upload(body: Body, filter: Option<Filter>, principal: Principal) -
         total += frame.data_ref().map_or(0, |data| data.len() as u64);
         if total > STREAM_BYTES {
             let limit = STREAM_BYTES >> 30;
-            return Err(Status::out_of_range(format!("a deployer can send at most {limit} GiB to one build")));
+            return Err(Status::out_of_range(format!("a deployer can send at most {limit} GiB in one stream")));
         }
         Ok(frame)
     });

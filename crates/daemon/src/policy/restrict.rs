@@ -34,6 +34,13 @@ restrict_to_page!(control::ListSecretsRequest);
 restrict_to_page!(control::ListServicesRequest);
 restrict_to_page!(control::ListTasksRequest);
 
+impl Restrict for api::node::AttachInput {
+    /// Only the node knows whose container it is. Decoding drops the fields that this daemon does not know.
+    fn restrict(&mut self) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
 impl Restrict for LogsRequest {
     /// The details include the environment variables that the logging options select.
     fn restrict(&mut self) -> Result<(), Status> {

@@ -128,6 +128,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/ResizeContainer", ADMIN),
     ("/orca.node.v1.Node/FollowOutput", ADMIN),
     ("/orca.node.v1.Node/Attach", ADMIN.audited()),
+    ("/orca.node.v1.Node/AttachOneOff", DEPLOYER.streamed().restrict::<node::AttachInput>().audited()),
     ("/orca.node.v1.Node/CreateExec", ADMIN),
     ("/orca.node.v1.Node/Exec", ADMIN.audited()),
     ("/orca.node.v1.Node/ImportImage", ADMIN.audited()),

@@ -47,7 +47,7 @@ pub fn applicable(service: &Service) -> Vec<&'static str> {
         ("rollback", service.can_roll_back() && !has_canary),
     ];
 
-    let is_managed = service.removing || spec.step_of.is_some();
+    let is_managed = service.removing || spec.step_of.is_some() || spec.is_derived();
     actions.into_iter().filter(|(_, applies)| *applies && !is_managed).map(|(name, _)| name).collect()
 }
 

@@ -10,6 +10,7 @@ mod fallback;
 mod global;
 mod handover;
 mod jobs;
+mod one_off;
 mod orphans;
 mod placement;
 mod progress;

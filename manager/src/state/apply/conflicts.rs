@@ -33,6 +33,7 @@ impl Draft<'_> {
     pub(super) fn check_service(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         super::replicas::check_replicas(spec)?;
         super::size_limits::check_spec(spec)?;
+        self.check_one_off(spec)?;
         let slots = spec.mode.slots();
         let service = || spec.name.clone();
         let many = |why| match slots {

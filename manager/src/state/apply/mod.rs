@@ -13,6 +13,7 @@ mod ipam;
 mod moves;
 mod networks;
 mod objects;
+mod one_off;
 mod orphans;
 mod partial_release;
 mod pull_credentials;

@@ -243,6 +243,9 @@ impl Draft<'_> {
         self.events.insert(Event::Service(id));
         self.state.drop_service(id);
         self.release_volumes(&service.spec.name);
+        if service.spec.is_derived() {
+            self.unbind_one_off(&service.spec.name);
+        }
         if let Some(member) = &service.spec.stack {
             self.delete_releases_if_empty(&member.stack);
         }

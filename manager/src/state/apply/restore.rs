@@ -70,6 +70,9 @@ impl Draft<'_> {
         let unreported = self.state.nodes.keys().copied().collect();
         self.state.restore = Restore { at: self.now, unreported, ..Restore::default() };
         saved.services.values().for_each(|service| self.resume_from_backup(&saved, service));
+
+        // These may have run since the backup.
+        self.withdraw_one_offs(|job| !job.has_started());
         Ok(())
     }
 

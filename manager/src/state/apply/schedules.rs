@@ -172,10 +172,13 @@ impl Draft<'_> {
         if service.removing {
             return Err(cannot_run(&service, "it is being removed"));
         }
+        if service.spec.is_derived() {
+            return Err(cannot_run(&service, super::one_off::RUNS_ONCE));
+        }
 
         if !service.spec.mode.is_job() {
             let reason = if service.spec.is_swarm() {
-                "it is not a job; to restart its tasks, use `orca service update --force`"
+                "it is not a job; add a command to run, or restart its tasks with `orca service update --force`"
             } else {
                 "it is not a job; to restart its containers, use `orca compose restart`"
             };

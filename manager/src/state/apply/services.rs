@@ -22,14 +22,21 @@ impl Draft<'_> {
             return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
 
-        let mut spec = spec.clone();
-        self.join_labelled_stack(&mut spec)?;
-        self.pin_secrets_and_configs(&mut spec)?;
-        self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
         let id = ServiceId::from_random(ids.next_unused(is_taken));
+
+        let mut spec = spec.clone();
+        if let Some(origin) = spec.container.origin() {
+            self.derive_job(id, &spec, origin)?;
+        } else {
+            self.join_labelled_stack(&mut spec)?;
+            self.pin_secrets_and_configs(&mut spec)?;
+        }
+        self.check_service(&spec)?;
         super::orphans::check_created_service(&self.state, &spec, self.now)?;
-        self.submit_service(Service::new(id, self.new_meta(), spec, false))
+
+        let create_only = spec.container.needs_client();
+        self.submit_service(Service::new(id, self.new_meta(), spec, create_only))
     }
 
     /// Stores a service that a client has created or changed on its own, and checks it against the others.

@@ -303,7 +303,10 @@ impl Draft<'_> {
 
         let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
         let concerned = |service: &&Service| {
-            !declared.contains(service.spec.name.as_str()) && !service.retiring && changed.affects(&service.spec)
+            !declared.contains(service.spec.name.as_str())
+                && !service.retiring
+                && !service.spec.is_derived()
+                && changed.affects(&service.spec)
         };
         for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
             recreated.insert(service.id);
@@ -421,6 +424,7 @@ impl Draft<'_> {
 
         if self.state.services_of_stack(stack).all(|service| service.removing) {
             self.forget_services(|spec| spec.owning_stack() == Some(stack));
+            self.withdraw_one_offs(|job| job.spec.owning_stack() == Some(stack));
         }
         Ok(())
     }

@@ -190,6 +190,14 @@ impl Draft<'_> {
                     let reason = "the containers of a scheduled job are not started again; use `orca service run`";
                     return Err(ApplyError::CannotRun { service: service.spec.name.clone(), reason });
                 }
+                IntentAction::Start if service.spec.is_derived() && service.create_only => {
+                    self.clear_create_only(task.service);
+                    continue;
+                }
+                IntentAction::Start | IntentAction::Restart if service.spec.is_derived() => {
+                    let reason = super::one_off::RUNS_ONCE;
+                    return Err(ApplyError::CannotRun { service: service.spec.name.clone(), reason });
+                }
                 // As with `docker start`, an explicit start does not wait for the service's dependencies.
                 IntentAction::Start | IntentAction::Restart if !rolls && task.desired == TaskState::Ready => {
                     task.desired = TaskState::Running;

@@ -1,0 +1,233 @@
+//! One-off tasks: a command that runs once, as a job that is derived from another service (ADR 110).
+
+use std::collections::BTreeMap;
+
+use crate::{
+    CACHE_VOLUME_LABEL, Constraint, ContainerSpec, EndpointMode, MountSource, NetworkMode, RestartPolicy, STACK_LABEL,
+    Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, TemplateContext, UpdateConfig,
+};
+
+/// The container label of a one-off task. Its value is the ID of the service that the task is derived from.
+pub const ORIGIN_LABEL: &str = "io.orca.one-off";
+
+/// The container label of a one-off task that runs only while its client is attached.
+pub const CLIENT_LABEL: &str = "io.orca.one-off.client";
+
+/// The value of [`CLIENT_LABEL`] that lets the deployers of the stack attach. The leader sets it.
+pub const DEPLOYER_CLIENT: &str = "deployer";
+
+/// The mode of a one-off task's job.
+pub const MODE: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+
+/// A one-off task's access to the named volumes and bind mounts of its service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum VolumeAccess {
+    /// They are not mounted.
+    #[default]
+    None,
+    ReadOnly,
+    /// They are mounted as in the service.
+    ReadWrite,
+}
+
+/// The ways in which a one-off task differs from the tasks of its service.
+#[derive(Debug, Clone, Default)]
+pub struct OneOff {
+    pub command: Vec<String>,
+    pub entrypoint: Option<Vec<String>>,
+    /// Environment variables, merged over those of the service.
+    pub env: BTreeMap<String, String>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub tty: bool,
+    pub open_stdin: bool,
+    /// Whether the task waits for a client to attach, and stops when that client has gone.
+    pub is_attached: bool,
+    pub volumes: VolumeAccess,
+    /// Placement constraints in addition to those of the service.
+    pub constraints: Vec<Constraint>,
+}
+
+impl OneOff {
+    /// Derives the task's job from the serving revision of `origin`. `random` makes its name unique.
+    pub fn job(&self, origin: &Service, random: u32) -> ServiceSpec {
+        let serving = origin.serving_spec();
+        let mut labels = inherited_labels(&serving.labels);
+        let mut container = self.container(origin);
+        if let Some(stack) = origin.spec.owning_stack() {
+            labels.insert(STACK_LABEL.into(), stack.into());
+            container.labels.insert(STACK_LABEL.into(), stack.into());
+        }
+
+        // Every node has its own copy of a global service's volumes, and none may be recorded as the only one.
+        if origin.spec.mode.is_global() {
+            labels.insert(CACHE_VOLUME_LABEL.into(), "true".into());
+        }
+
+        let mut placement = origin.placement_for(origin.serving_version()).clone();
+        placement.constraints.extend_from_slice(&self.constraints);
+
+        ServiceSpec {
+            name: format!("{}-run-{random:08x}", serving.name),
+            labels,
+            mode: MODE,
+            container,
+            network: without_identity(serving.network.clone()),
+            endpoint_mode: EndpointMode::Dnsrr,
+            placement,
+            kind: ServiceKind::Swarm(UpdateConfig::default()),
+            ..ServiceSpec::default()
+        }
+    }
+
+    fn container(&self, origin: &Service) -> ContainerSpec {
+        let mut base = expanded_container(origin);
+        base.unset_env.retain(|name| !self.env.contains_key(name));
+        base.env.extend(self.env.clone());
+
+        base.mounts.retain_mut(|mount| {
+            let is_private = matches!(
+                mount.source,
+                MountSource::Volume { name: None, .. } | MountSource::Tmpfs { .. } | MountSource::Image { .. }
+            );
+            mount.read_only |= !is_private && self.volumes == VolumeAccess::ReadOnly;
+            is_private || self.volumes != VolumeAccess::None
+        });
+
+        let mut labels = inherited_labels(&base.labels);
+        labels.insert(ORIGIN_LABEL.into(), origin.id.to_string());
+        if self.is_attached {
+            labels.insert(CLIENT_LABEL.into(), "admin".into());
+        }
+
+        ContainerSpec {
+            command: Some(self.command.clone()),
+            entrypoint: self.entrypoint.clone().or(base.entrypoint),
+            user: self.user.clone().or(base.user),
+            working_dir: self.working_dir.clone().or(base.working_dir),
+            tty: self.tty,
+            open_stdin: self.open_stdin,
+            labels,
+            hostname: None,
+            // A job does not inherit the health check of its image either.
+            healthcheck: None,
+            restart: RestartPolicy::default(),
+            post_start: Vec::new(),
+            pre_stop: Vec::new(),
+            ..base
+        }
+    }
+}
+
+/// Returns the serving container, with the placeholders for the service expanded as in its first replica.
+fn expanded_container(origin: &Service) -> ContainerSpec {
+    let serving = origin.serving_spec();
+    let task_slot = match origin.spec.mode.slots() {
+        None => "{{.Node.ID}}".to_owned(),
+        Some(0) => "1".to_owned(),
+        Some(_) => (1..=u32::from(u16::MAX)).find(|slot| origin.has_slot(*slot)).unwrap_or(1).to_string(),
+    };
+    let context = TemplateContext {
+        node_id: "{{.Node.ID}}".into(),
+        node_hostname: "{{.Node.Hostname}}".into(),
+        node_architecture: "{{.Node.Platform.Architecture}}".into(),
+        service_id: origin.id.to_string(),
+        service_name: serving.name.clone(),
+        service_labels: serving.labels.clone(),
+        task_id: "{{.Task.ID}}".into(),
+        task_name: "{{.Task.Name}}".into(),
+        task_slot,
+    };
+
+    // Only the node can evaluate template functions in the environment, because they may read its values.
+    let mut container = ContainerSpec { env: BTreeMap::new(), ..serving.container.clone() };
+    context.expand_spec(&mut container);
+    container.env = serving.container.env.iter().map(|(name, value)| (name.clone(), context.expand(value))).collect();
+    container
+}
+
+/// Keeps Orca's own labels, except those that add routes or schedules. Tools such as Traefik route by other labels.
+fn inherited_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let mut labels = labels.clone();
+    labels.retain(|key, _| key.starts_with("io.orca.") && !crate::setting_label::is_setting(key));
+    labels
+}
+
+/// Removes the names and addresses at which clients expect the service.
+fn without_identity(mut network: NetworkMode) -> NetworkMode {
+    if let NetworkMode::Networks(attachments) = &mut network {
+        for on in attachments {
+            on.aliases.clear();
+            on.link_local.clear();
+            on.ipv4_address = None;
+            on.ipv6_address = None;
+            on.mac_address = None;
+        }
+    }
+    network
+}
+
+impl ContainerSpec {
+    /// Returns the service that this one-off task is derived from, or `None` for any other container.
+    pub fn origin(&self) -> Option<ServiceId> {
+        self.labels.get(ORIGIN_LABEL)?.parse().ok()
+    }
+
+    /// Returns whether this is a one-off task that runs only while its client is attached.
+    pub fn needs_client(&self) -> bool {
+        self.labels.contains_key(CLIENT_LABEL) && self.origin().is_some()
+    }
+}
+
+impl ServiceSpec {
+    /// Returns whether this is the job of a one-off task.
+    pub fn is_derived(&self) -> bool {
+        self.container.origin().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{AttachmentSpec, Meta, Mount, Revision};
+
+    fn web() -> Service {
+        let mut spec = ServiceSpec { name: "web".into(), routes: vec![Default::default()], ..ServiceSpec::default() };
+        spec.labels.insert("traefik.enable".into(), "true".into());
+        spec.container.hostname = Some("www".into());
+        spec.network = NetworkMode::Networks(vec![AttachmentSpec {
+            aliases: vec!["www".into()],
+            ipv4_address: "10.0.0.9".parse().ok(),
+            ..AttachmentSpec::default()
+        }]);
+
+        let name = Some("{{.Service.Name}}-{{.Task.Slot}}".into());
+        let source = MountSource::Volume { name, no_copy: false, subpath: None, spec: Default::default() };
+        spec.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        Service::new(ServiceId::from_random(1), Meta::default(), spec, false)
+    }
+
+    #[test]
+    fn job_has_the_serving_revision_and_attracts_no_traffic() {
+        let mut web = web();
+        web.previous = Some(Box::new(Revision::new(web.spec.clone(), 1)));
+        web.is_candidate = true;
+        web.spec.container.image = "candidate".into();
+
+        let job = OneOff::default().job(&web, 1);
+        assert_eq!(job.container.image, "");
+        assert_eq!(job.container.hostname, None);
+        assert_eq!(job.network.attachments(), [AttachmentSpec::default()]);
+        assert!(job.routes.is_empty());
+        assert!(job.labels.is_empty());
+    }
+
+    #[test]
+    fn volumes_are_those_of_the_first_replica_and_only_on_request() {
+        let mounts = |volumes| OneOff { volumes, ..OneOff::default() }.job(&web(), 1).container.mounts;
+
+        assert!(mounts(VolumeAccess::None).is_empty());
+        assert!(mounts(VolumeAccess::ReadOnly)[0].read_only);
+        assert_eq!(mounts(VolumeAccess::ReadWrite)[0].writable_volume(), Some("web-1"));
+    }
+}
