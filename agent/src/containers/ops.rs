@@ -192,6 +192,23 @@ impl ContainerManager {
         Some((record.name.clone(), pid, self.shared.executor.cgroup(record), record.network.clone()))
     }
 
+    /// Returns the path of a running container's network namespace.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotRunning`].
+    pub(crate) fn network_namespace(&self, id: ContainerId) -> Result<std::path::PathBuf> {
+        let state = self.shared.state.lock();
+        let entry = state.get(id)?;
+        let ContainerState::Running { pid, .. } = entry.machine.state() else {
+            return Err(Error::NotRunning { name: entry.record.name.clone() });
+        };
+
+        Ok(match entry.record.network {
+            NetworkMode::None | NetworkMode::Networks(_) => self.paths().netns(id, entry.machine.generation()),
+            _ => format!("/proc/{pid}/ns/net").into(),
+        })
+    }
+
     /// Returns a container's resource limits, or `None` if it no longer exists.
     pub(crate) fn limits(&self, id: ContainerId) -> Option<model::Limits> {
         self.shared.state.lock().entries.get(&id).map(|entry| entry.record.spec.resources.limits.clone())

@@ -24,6 +24,7 @@ mod live_output;
 mod logs;
 mod networks;
 mod node;
+mod port_forward;
 mod preflight;
 mod reset;
 mod stats;
@@ -80,6 +81,7 @@ pub struct NodeParts {
 pub struct NodeService {
     parts: Arc<NodeParts>,
     execs: Arc<exec::ActiveExecs>,
+    forwards: Arc<port_forward::Slots>,
     pipe_broker: Arc<PipeBroker>,
     scope: Arc<ReadScope>,
     /// The stacks that the client may change, unless it is an admin.
@@ -93,6 +95,7 @@ impl NodeService {
             image_access: ImageAccess::new(&parts.node, &Request::new(())),
             parts: Arc::new(parts),
             execs: Arc::default(),
+            forwards: Arc::default(),
             pipe_broker: Arc::default(),
             scope: Arc::new(ReadScope::All),
             deployer: None,
@@ -177,6 +180,7 @@ macro_rules! delegate {
             type AttachStream = ResponseStream<wire::StreamOutput>;
             type AttachOneOffStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
+            type PortForwardStream = ResponseStream<wire::ForwardMessage>;
             type SubscribeWaitStream = ResponseStream<wire::WaitContainerResponse>;
             type StatsStream = ResponseStream<wire::StatsResponse>;
             type ExportVolumeStream = ResponseStream<wire::VolumeChunk>;
@@ -224,6 +228,7 @@ delegate! {
     attach::attach_one_off(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
     exec::create_exec(wire::ExecStart) -> wire::CreateExecResponse;
     exec::exec(Streaming<wire::ExecInput>) -> ResponseStream<wire::StreamOutput>;
+    port_forward::port_forward(Streaming<wire::ForwardMessage>) -> ResponseStream<wire::ForwardMessage>;
     images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageResponse;
     images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageResponse;
     images::list_images(wire::ListImagesRequest) -> wire::ListImagesResponse;

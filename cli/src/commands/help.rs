@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 6] = [
     ("Common Commands", "up down compose run exec ps logs build pull push images why dashboard"),
     ("Cluster Commands", "swarm node stack service plan apply secret config user"),
-    ("Network and Storage Commands", "network route firewall volume"),
+    ("Network and Storage Commands", "network route port-forward firewall volume"),
     (
         "Container Commands",
         "container attach commit cp create diff export kill pause port rename restart rm start stats stop top unpause \
@@ -26,7 +26,7 @@ pub fn with_groups(root: Command) -> Command {
         template.push_str(&format!("\n{header}{heading}:{header:#}\n"));
         for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            template.push_str(&format!("  {literal}{:10}{literal:#}  {about}\n", command.get_name()));
+            template.push_str(&format!("  {literal}{:12}{literal:#}  {about}\n", command.get_name()));
         }
     }
 
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn common_commands_come_first() {
         let help = help_command().render_help().to_string();
-        assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  up          Create and start"), "{help}");
+        assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  up            Create and start"), "{help}");
         assert!(help.contains("\nOptions:\n  -H, --host"), "{help}");
     }
 }

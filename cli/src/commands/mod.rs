@@ -17,6 +17,7 @@ mod manifest;
 mod network;
 mod node;
 mod plan;
+mod port_forward;
 mod registry;
 mod route;
 mod secret;
@@ -120,6 +121,8 @@ enum Command {
     Rename(container::rename::RenameArgs),
     /// List port mappings or a specific mapping for the container
     Port(container::port::PortArgs),
+    /// Forward local ports to a service, task or container on any node
+    PortForward(port_forward::Args),
     /// Display a live stream of container resource usage statistics
     Stats(container::stats::StatsArgs),
     /// Display the running processes of a container
@@ -453,6 +456,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Update(args) => container::update::update(host, args).await,
         Command::Rename(args) => container::rename::rename(host, args).await,
         Command::Port(args) => container::port::port(host, args).await,
+        Command::PortForward(args) => port_forward::run(host, args).await,
         Command::Stats(args) => container::stats::stats(host, args).await,
         Command::Top(args) => container::top::top(host, args).await,
         Command::Rm(args) => container::remove::remove(host, args).await,

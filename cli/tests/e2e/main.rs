@@ -66,6 +66,7 @@ mod one_off;
 mod package;
 mod partition;
 mod pebble;
+mod port_forward;
 mod projects_in_swarm;
 mod providers;
 mod proxy_process;

@@ -43,17 +43,17 @@ pub fn assert_fails(command: Command, expected: &str) {
 }
 
 /// A client with an open stream.
-struct Stream(Child);
+pub struct Stream(Child);
 
 impl Stream {
     /// Starts the client and waits for its first line.
-    fn open(mut command: Command) -> Self {
+    pub fn open(mut command: Command) -> Self {
         let mut stream = Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
         assert!(BufReader::new(stream.0.stdout.as_mut().unwrap()).skip_until(b'\n').unwrap() > 0, "{command:?}");
         stream
     }
 
-    fn is_closed(&mut self) -> bool {
+    pub fn is_closed(&mut self) -> bool {
         self.0.try_wait().unwrap().is_some()
     }
 }

@@ -12,6 +12,7 @@
 //! - [`held_task`]: the tasks that a node reports when it connects
 //! - [`read_scope`]: the stacks to which the handler of a request must limit its response
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
+//! - [`port_forward`]: a TCP connection inside a gRPC stream
 //! - [`scope`]: the header with the stacks of a forwarded request
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
 //! - [`version`]: protocol version negotiation
@@ -40,6 +41,7 @@ pub mod missing;
 mod network_requests;
 pub mod overload;
 pub mod pages;
+pub mod port_forward;
 pub mod read_scope;
 pub mod reconnect;
 pub mod rejected_setting;

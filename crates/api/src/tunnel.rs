@@ -51,6 +51,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/AttachOneOff",
     "/orca.node.v1.Node/CreateExec",
     "/orca.node.v1.Node/Exec",
+    "/orca.node.v1.Node/PortForward",
     "/orca.node.v1.Node/ListImages",
     "/orca.node.v1.Node/InspectImage",
     "/orca.image.v1.Images/RegistryTunnel",

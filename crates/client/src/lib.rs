@@ -20,6 +20,7 @@ pub mod log_mux;
 pub mod networks;
 pub mod one_off;
 pub mod pinned_image;
+pub mod port_forward;
 pub mod private_images;
 pub mod projects;
 pub mod routes;

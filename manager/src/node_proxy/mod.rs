@@ -37,10 +37,10 @@ pub use body::until;
 /// The header that identifies the target node of a proxied call.
 pub const NODE_HEADER: HeaderName = HeaderName::from_static(tunnel::NODE_HEADER);
 
-/// The log-streaming RPCs, which share tunnels. Following a service's logs makes one call per task, and a node may have
-/// hundreds of tasks.
-const LOG_RPC_PATH: &str = "/orca.node.v1.Node/LogsBatched";
-/// The maximum number of log-streaming RPCs that share one tunnel.
+/// The RPCs that share tunnels, because one command makes many calls: one for each task's log, or for each forwarded
+/// connection.
+const SHARING_RPCS: [&str; 2] = ["/orca.node.v1.Node/LogsBatched", "/orca.node.v1.Node/PortForward"];
+/// The maximum number of calls that share one tunnel.
 const MAX_CALLS_PER_TUNNEL: u32 = 16;
 /// Flow-control window in bytes of each call on a shared tunnel, so that a slow reader does not block the others.
 const SHARED_STREAM_WINDOW: u32 = WINDOW / 8;
@@ -61,7 +61,7 @@ pub struct NodeProxy {
     sessions: watch::Sender<BTreeMap<NodeId, (u64, Session)>>,
     pending: Mutex<BTreeMap<Ticket, PendingDial>>,
     permits: Mutex<Permits>,
-    /// The tunnels that log-streaming RPCs share.
+    /// The tunnels that the [`SHARING_RPCS`] share.
     shared_tunnels: Mutex<BTreeMap<TunnelKey, Vec<Weak<Tunnel>>>>,
 }
 
@@ -150,7 +150,7 @@ impl NodeProxy {
         request.headers_mut().remove(NODE_HEADER);
         api::scope::add_header(&mut request)?;
         let key = TunnelKey { node, is_restricted: request.extensions().get::<Scope>().is_some() };
-        let tunnel = self.get_or_create_tunnel(key, &name, request.uri().path() == LOG_RPC_PATH)?;
+        let tunnel = self.get_or_create_tunnel(key, &name, SHARING_RPCS.contains(&request.uri().path()))?;
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = tunnel.opened.clone().await?.channel;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(api::root_cause(&error)))?;

@@ -93,6 +93,11 @@ fn container(path: &str) -> Option<Action> {
             reader!(node::ExecInput [input: node::exec_input::Input::Start],
                 |it| name = it.container, detail = it.args.first()?.split(' ').next()?.into()),
         ),
+        "Node/PortForward" => (
+            "port-forward",
+            reader!(node::ForwardMessage [part: node::forward_message::Part::Start],
+                |it| name = it.container, detail = it.port.to_string()),
+        ),
         "Files/CopyTo" => (
             "copy",
             reader!(files::CopyToRequest [part: files::copy_to_request::Part::Header],

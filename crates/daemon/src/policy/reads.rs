@@ -90,6 +90,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.node.v1.Node/LogsBatched", Scoped),
     ("/orca.node.v1.Node/AccessLogs", Scoped),
     ("/orca.node.v1.Node/AttachOneOff", Scoped),
+    ("/orca.node.v1.Node/PortForward", Scoped),
     ("/orca.node.v1.Node/ListImages", Scoped),
     ("/orca.node.v1.Node/InspectImage", Scoped),
     ("/orca.node.v1.Node/ListVolumes", Scoped),

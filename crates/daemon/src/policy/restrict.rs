@@ -41,6 +41,16 @@ impl Restrict for api::node::AttachInput {
     }
 }
 
+impl Restrict for api::node::ForwardMessage {
+    /// The call may share a tunnel with those of other users, which a large message would delay.
+    fn restrict(&mut self) -> Result<(), Status> {
+        if prost::Message::encoded_len(&*self) > 2 * api::port_forward::CHUNK_BYTES {
+            return Err(Status::out_of_range("protocol error: a message of a forwarded connection is too large"));
+        }
+        Ok(())
+    }
+}
+
 impl Restrict for LogsRequest {
     /// The details include the environment variables that the logging options select.
     fn restrict(&mut self) -> Result<(), Status> {

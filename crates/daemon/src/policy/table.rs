@@ -131,6 +131,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/AttachOneOff", DEPLOYER.streamed().restrict::<node::AttachInput>().audited()),
     ("/orca.node.v1.Node/CreateExec", ADMIN),
     ("/orca.node.v1.Node/Exec", ADMIN.audited()),
+    ("/orca.node.v1.Node/PortForward", DEPLOYER.streamed().restrict::<node::ForwardMessage>().audited()),
     ("/orca.node.v1.Node/ImportImage", ADMIN.audited()),
     ("/orca.node.v1.Node/LoadImage", ADMIN.audited()),
     ("/orca.node.v1.Node/RemoveImage", DEPLOYER.audited()),
