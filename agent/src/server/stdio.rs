@@ -12,6 +12,8 @@ use super::terminal_size;
 use crate::shim_client::{Event, SessionInput, SessionOutput};
 use crate::{Error, signal};
 
+type OutputItem = Result<wire::StreamOutput, Status>;
+
 /// The sender for output messages to the client.
 pub type OutputSender = mpsc::Sender<Result<wire::StreamOutput, Status>>;
 
@@ -77,6 +79,60 @@ pub async fn pump_output(session: &mut SessionOutput, sender: &OutputSender) -> 
             return OutputEnd::ClientGone;
         }
     }
+}
+
+/// Like [`pump_output`], but buffers what remains once the process has `exited`. A shim then waits only briefly for its
+/// client, which on a slow link would lose the end of the output.
+pub async fn pump_all_output(
+    session: &mut SessionOutput,
+    sender: &OutputSender,
+    exited: impl Future<Output = ()>,
+) -> OutputEnd {
+    let (queue, mut queued) = mpsc::channel::<OutputItem>(1);
+    let read = async move { pump_output(session, &queue).await };
+    let write = async move {
+        tokio::select! {
+            () = pass_on(&mut queued, sender) => return,
+            () = sender.closed() => return,
+            () = exited => {}
+        }
+
+        for message in read_ahead(&mut queued).await {
+            // The client may have disconnected.
+            let _ = sender.send(message).await;
+        }
+        pass_on(&mut queued, sender).await;
+    };
+
+    match tokio::join!(read, write) {
+        (OutputEnd::Closed, ()) => OutputEnd::Failed(Status::data_loss("the end of its output may be missing")),
+        (end, ()) => end,
+    }
+}
+
+/// Moves messages until either channel closes. Cancel safe.
+async fn pass_on<T>(queued: &mut mpsc::Receiver<T>, sender: &mpsc::Sender<T>) {
+    while let Ok(permit) = sender.reserve().await {
+        let Some(message) = queued.recv().await else { return };
+        permit.send(message);
+    }
+}
+
+async fn read_ahead(queued: &mut mpsc::Receiver<OutputItem>) -> Vec<OutputItem> {
+    /// More than a shim and a container's pipes can hold.
+    const BYTES_MAX: usize = 8 << 20;
+
+    let mut messages = Vec::new();
+    let mut total = 0;
+    while total < BYTES_MAX
+        && let Some(message) = queued.recv().await
+    {
+        if let Ok(wire::StreamOutput { output: Some(Output::Stdout(bytes) | Output::Stderr(bytes)) }) = &message {
+            total += size_of::<OutputItem>() + bytes.len();
+        }
+        messages.push(message);
+    }
+    messages
 }
 
 /// Forwards a client's input to the process until the client closes its stream or the process exits.
@@ -198,6 +254,27 @@ mod tests {
         for number in 0..100u8 {
             tokio::task::yield_now().await;
             assert_eq!(receiver.recv().await.unwrap().unwrap(), output(Output::Stdout(vec![number].into())));
+        }
+        assert!(matches!(pump.await.unwrap(), OutputEnd::Exited(9)));
+    }
+
+    #[tokio::test]
+    async fn output_of_an_exited_process_does_not_wait_for_the_client() {
+        let (done, flushed) = tokio::sync::oneshot::channel();
+        let (_dir, mut session) = session(|mut stream| async move {
+            for _ in 0..500 {
+                send(&mut stream, Kind::Stdout, &[0; 8192]).await;
+            }
+            send_reply(&mut stream, &Reply::ExecExit { exit_code: 9 }).await;
+            done.send(()).unwrap();
+        })
+        .await;
+
+        let (sender, mut receiver) = mpsc::channel(1);
+        let pump = tokio::spawn(async move { pump_all_output(&mut session.output, &sender, async {}).await });
+        flushed.await.unwrap();
+        for _ in 0..500 {
+            receiver.recv().await.unwrap().unwrap();
         }
         assert!(matches!(pump.await.unwrap(), OutputEnd::Exited(9)));
     }

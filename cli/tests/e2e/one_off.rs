@@ -50,6 +50,7 @@ fn command_runs_on_a_worker_and_ends_with_its_client() {
 #[test]
 fn only_the_deployer_of_the_stack_runs_commands() {
     let node = Node::start_with(&LISTEN).with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
     node.ok(&["stack", "deploy", "-c", node.file("shop.yml", STACK).to_str().unwrap(), "shop"]);
     let greet = |user: &[&str]| {
         let args = ["service", "run", "shop_web", "sh", "-c", "echo $GREETING"];

@@ -53,6 +53,7 @@ fn connections_reach_loopback_on_a_worker_and_follow_the_service() {
 #[test]
 fn deployer_reaches_only_its_own_tasks_until_it_is_revoked() {
     let node = Node::start_with(&LISTEN).with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
     let ann = create(&node, &["ann", "--role=deployer", "--stack=shop"]);
     let bob = create(&node, &["bob", "--role=deployer", "--stack=blog", "--read-all"]);
     let orca = |user: &std::path::Path, args: &[&str]| as_user(node.host_command(orca_binary()), user, args);

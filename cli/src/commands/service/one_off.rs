@@ -16,7 +16,7 @@ use crate::output::table::printable;
 use crate::output::{format, reporter, terminal};
 use crate::stdio::{self, AttachEnd, AttachOptions};
 
-/// How long a step may take before the user is told about it.
+/// How long a step may take before it is reported.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How long to try to remove the job. The managers remove it later in any case.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
