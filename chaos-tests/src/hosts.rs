@@ -31,11 +31,22 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
     for number in 1..=CHANGES {
         let command = next_change(world.state(), &mut random, IdSource::new(number));
         world.commit(Author::User, vec![command]);
+        if number.is_multiple_of(5)
+            && let Some(command) = toggle_maintenance(world.state())
+        {
+            world.commit(Author::User, vec![command]);
+        }
         world.run_until(world.now() + random.millis(1, 500));
     }
 
     converge(&mut world, |_| None)?;
     Ok(())
+}
+
+fn toggle_maintenance(state: &State) -> Option<Command> {
+    let service = state.routed_services().next()?;
+    let maintenance = service.maintenance.is_none().then(model::Maintenance::default);
+    Some(Command::SetMaintenance { services: vec![service.id], maintenance })
 }
 
 fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {

@@ -129,6 +129,8 @@ pub enum Mutant {
     ReapsLabelledSecrets,
     /// An automatic rollback restores a host that another stack has taken. Only [`crate::hosts`] detects this.
     ReclaimsHosts,
+    /// An update ends the maintenance of its service. Only [`crate::hosts`] detects this.
+    EndsMaintenance,
     /// Every node gets the registry credentials of all tasks. Only [`crate::pull_credentials`] detects this.
     BroadcastsCredentials,
     /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
@@ -310,6 +312,9 @@ impl Mutant {
     pub fn mutate_state(self, entry: &Entry, state: &mut State) {
         if self == Self::ReclaimsHosts {
             hosts::reclaim(entry, state);
+        }
+        if self == Self::EndsMaintenance {
+            hosts::end_maintenance(entry, state);
         }
 
         if let (Self::RecreatesAllReplicas, [Command::ApplyStack(apply)]) = (self, &entry.commands[..]) {

@@ -89,6 +89,9 @@ fn only_admins_share_a_host() {
     let found = errors(Some(Mutant::ReclaimsHosts));
     assert!(found.iter().any(|error| error.contains("both claim")), "{found:?}");
 
+    let found = errors(Some(Mutant::EndsMaintenance));
+    assert!(found.iter().any(|error| error.contains("left maintenance")), "{found:?}");
+
     let found = errors(Some(Mutant::TakesOverEarly));
     assert!(found.iter().any(|error| error.contains("without a serving task")), "{found:?}");
 }

@@ -18,8 +18,8 @@ pub fn name(route: &Node) -> Option<String> {
 /// Returns the keys of the top-level secrets that the routes of a service refer to.
 pub fn secrets(service: &Node) -> impl Iterator<Item = (&str, &Node)> {
     let routes = service.items(ROUTES_ATTRIBUTE).iter();
-    let references = routes
-        .flat_map(|it| [it.get("basic_auth"), it.get_path(&["tls", "certificate"]), it.get_path(&["tls", "key"])]);
+    let references =
+        routes.flat_map(|it| RouteSpec::SECRET_KEYS.map(|key| it.get(key).or_else(|| it.get("tls")?.get(key))));
     references.flatten().filter_map(|node| Some((node.as_str()?, node)))
 }
 

@@ -114,6 +114,7 @@ pub(crate) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
         ports,
         backends: vec![backend(1, 1, 65, true), backend(1, 2, 66, true), backend(1, 1, 67, false)],
         granted_ports: Vec::new(),
+        route_state: model::RouteState::default(),
         may_be_idle: false,
         revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),

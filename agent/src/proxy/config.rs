@@ -42,6 +42,7 @@ pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
             id: endpoint.service,
             name: endpoint.name.clone(),
             routes: endpoint.routes.clone(),
+            route_state: endpoint.route_state.clone(),
             backends: ready.filter_map(|task| backend(endpoint, task)).collect(),
             canary: endpoint.canary,
         }

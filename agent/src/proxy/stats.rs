@@ -64,7 +64,14 @@ mod tests {
     fn histogram_is_cumulative_and_covers_each_configured_route_once() {
         let id = ServiceId::from_random(1);
         let routes = vec![RouteSpec { host: "a".into(), ..RouteSpec::default() }];
-        let services = vec![RoutedService { id, name: "web".into(), routes, backends: Vec::new(), canary: None }];
+        let services = vec![RoutedService {
+            id,
+            name: "web".into(),
+            routes,
+            route_state: Default::default(),
+            backends: Vec::new(),
+            canary: None,
+        }];
         let counts = RequestCounts { latencies: [1; 25], latency_sum_micros: 1_500_000, ..RequestCounts::default() };
         let stats = |host: &str| RouteStats { service: "web".into(), host: host.into(), path: String::new(), counts };
         let metrics = per_route(&ProxyConfig { services, ..ProxyConfig::default() }, &["a", "a", "forged"].map(stats));

@@ -1,4 +1,4 @@
-//! The mutant that breaks host ownership.
+//! The mutants that break host ownership and maintenance.
 
 use manager::state::{Command, Entry, State};
 
@@ -10,5 +10,13 @@ pub fn reclaim(entry: &Entry, state: &mut State) {
         && service.update.as_ref().is_some_and(|it| it.state.is_paused())
     {
         service.spec.routes.clone_from(&previous.spec.routes);
+    }
+}
+
+/// Ends the maintenance of the service that `entry` has updated.
+pub fn end_maintenance(entry: &Entry, state: &mut State) {
+    let [Command::UpdateService { service, .. }] = entry.commands.as_slice() else { return };
+    if let Some(service) = state.services.get_mut(service) {
+        service.maintenance = None;
     }
 }

@@ -21,6 +21,18 @@ secrets:
   users: {file: users}
 ";
 
+const WITH_OPTIONS: &str = "services:
+  web:
+    x-orca-routes:
+      - host: shop.localhost
+        target: 80
+        forward_auth: ${AUTH}/
+        response_headers: {X-Frame-Options: DENY}
+        maintenance_page: page
+secrets:
+  page: {file: page.html}
+";
+
 fn write(node: &Node, name: &str, text: &str) -> String {
     node.file(name, text).to_str().unwrap().to_owned()
 }
@@ -76,6 +88,33 @@ fn routes_and_their_secrets_change_without_recreating_containers() {
 
     node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
     assert_contains(&list(), &[url]);
+}
+
+#[test]
+fn maintenance_outlasts_a_deployment_and_options_reach_the_proxy() {
+    let node = Node::start_with_demo();
+    let url = "https://shop.localhost";
+    let base = write(&node, "compose.yml", SHOP);
+    write(&node, "page.html", "<p>Back soon");
+    let deploy = |auth: &str| {
+        let options = write(&node, "options.yml", &WITH_OPTIONS.replace("${AUTH}", auth));
+        progress(&node, &["up", "-d", "-pshop", "-f", &base, "-f", &options])
+    };
+
+    assert_contains(&deploy("typo"), &["denies every request", "typo"]);
+    wait_for_status(&node, url, "503");
+    let container = node.ok(&["ps", "-aq"]);
+
+    assert_eq!(node.ok(&["route", "maintenance", "on", "shop.localhost"]), "shop-web\n");
+    assert_contains(&deploy("web"), &["shop-web is in maintenance"]);
+    let response = || node.in_host(&["curl", "-ski", "--noproxy", "*", url]);
+    node.wait_for("the page shows", || response().contains("<p>Back soon"));
+    assert_contains(&response(), &["503", "x-frame-options: DENY"]);
+    assert_contains(&node.ok(&["why", "shop.localhost"]), &["the maintenance page"]);
+
+    node.ok(&["route", "maintenance", "off", "shop-web"]);
+    wait_for_status(&node, url, "200");
+    assert_eq!(node.ok(&["ps", "-aq"]), container);
 }
 
 #[test]

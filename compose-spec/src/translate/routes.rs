@@ -68,11 +68,27 @@ fn set_keys(
         match (key, node.as_list(), node.as_map()) {
             ("tls", _, Some(map)) if !map.is_empty() => set_keys(project, route, node, &["certificate", "key"], &path)?,
             ("allow", Some([]), _) => return Err(Error::invalid(node.span, path, "expected at least one range")),
-            ("allow", Some(ranges), _) => ranges.iter().try_for_each(|it| set_value(project, route, key, it, &path))?,
+            ("response_headers", _, Some(_)) => set_headers(route, node, &path)?,
+            (_, Some(values), _) if RouteSpec::LIST_KEYS.contains(&key) => {
+                values.iter().try_for_each(|it| set_value(project, route, key, it, &path))?
+            }
             _ => set_value(project, route, key, node, &path)?,
         }
     }
     Ok(())
+}
+
+fn set_headers(route: &mut RouteSpec, mapping: &Node, path: &str) -> Result<(), Error> {
+    for (name, node) in mapping.as_map().into_iter().flatten() {
+        let line = format!("{name}: {}", single_value(node, path)?);
+        route.set("response_headers", &line).map_err(|error| Error::invalid(node.span, path, error.reason))?;
+    }
+    Ok(())
+}
+
+fn single_value(node: &Node, path: &str) -> Result<String, Error> {
+    let text = node.scalar_text().filter(|_| !node.is_null());
+    text.ok_or_else(|| Error::invalid(node.key_span, path, "expected a single value"))
 }
 
 fn set_value(
@@ -82,9 +98,8 @@ fn set_value(
     node: &Node,
     path: &str,
 ) -> Result<(), Error> {
-    let text = node.scalar_text().filter(|_| !node.is_null());
-    let text = text.ok_or_else(|| Error::invalid(node.key_span, path, "expected a single value"))?;
-    let secret = project.secrets.get(&text).filter(|_| matches!(key, "basic_auth" | "certificate" | "key"));
+    let text = single_value(node, path)?;
+    let secret = project.secrets.get(&text).filter(|_| RouteSpec::SECRET_KEYS.contains(&key));
     let value = secret.and_then(|secret| secret.get("name")?.as_str()).unwrap_or(&text);
     route.set(key, value).map_err(|error| Error::invalid(node.span, path, error.reason))
 }

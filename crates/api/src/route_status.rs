@@ -17,6 +17,8 @@ impl ServiceRoutes {
             stack: service.spec.owning_stack().unwrap_or_default().to_owned(),
             routes: service.active_routes().cloned().map(Into::into).collect(),
             backends: tasks.filter(|(task, _)| task.is_live()).map(backend).collect(),
+            maintenance: service.maintenance.clone().map(Into::into),
+            missing_auth_services: Vec::new(),
         }
     }
 }

@@ -1,19 +1,20 @@
 //! Reads the status of HTTP routes, and manages their certificates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{
     DnsZone, GetCertificateRequest, ListDnsZonesRequest, ListRoutesRequest, ListRoutesResponse, ProxyFailure,
-    RenewCertificateRequest, RouteBackend, ServiceRoutes, TlsNode, UpdateAcmeRequest, UpdateDnsZoneRequest,
+    RenewCertificateRequest, RouteBackend, ServiceRoutes, SetMaintenanceRequest, TlsNode, UpdateAcmeRequest,
+    UpdateDnsZoneRequest,
 };
 use api::node::PreflightRequest;
 use api::swarm::GetSwarmRequest;
 use api::types::NodeRole;
 use model::proxy::ProxyPorts;
-use model::{CertificateStatus, Node, RouteSpec, ServiceSpec, Setting};
+use model::{CertificateStatus, Maintenance, Node, RouteSpec, ServiceId, ServiceSpec, Setting};
 use tonic::Status;
 
 use crate::error::Result;
@@ -41,6 +42,9 @@ pub struct RouteStatus {
     pub certificate: Option<CertificateStatus>,
     /// The nodes that terminate TLS. Empty if the route does not use TLS, or does not belong to a swarm.
     pub tls_nodes: Arc<[TlsNode]>,
+    pub maintenance: Option<Maintenance>,
+    /// The service in `forward_auth`, if the route cannot use it.
+    pub missing_auth_service: Option<String>,
 }
 
 impl RouteStatus {
@@ -58,7 +62,8 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
         let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
         let mut table = Self { routes: Vec::new(), failures, edge: edge.unwrap_or_default().try_into()? };
-        for ServiceRoutes { name, stack, routes, backends } in services {
+        for ServiceRoutes { name, stack, routes, backends, maintenance, missing_auth_services } in services {
+            let maintenance = maintenance.map(Maintenance::try_from).transpose()?;
             let backends: Arc<[RouteBackend]> = backends.into();
             for spec in routes {
                 let spec = RouteSpec::try_from(spec)?;
@@ -69,7 +74,19 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
                 let backends = backends.clone();
                 let tls_nodes =
                     if certificates.contains_key(&spec.host) { Arc::clone(&tls_nodes) } else { Arc::default() };
-                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate, tls_nodes });
+                let auth_service = spec.options.forward_auth.as_ref().map(|auth| auth.service.clone());
+
+                table.routes.push(RouteStatus {
+                    spec,
+                    url,
+                    service,
+                    stack,
+                    backends,
+                    certificate,
+                    tls_nodes,
+                    maintenance: maintenance.clone(),
+                    missing_auth_service: auth_service.filter(|name| missing_auth_services.contains(name)),
+                });
             }
         }
 
@@ -85,7 +102,7 @@ impl RouteTable {
         Ok(client.control.clone().list_routes(request).await?.into_inner().try_into()?)
     }
 
-    /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
+    /// Describes each closed route and failed certificate or proxy, as a phrase that follows the word "the".
     pub fn problems(&self) -> Vec<String> {
         let certificates: BTreeMap<&String, &CertificateStatus> =
             self.routes.iter().filter_map(|it| Some((&it.spec.host, it.certificate.as_ref()?))).collect();
@@ -95,7 +112,25 @@ impl RouteTable {
             false => format!("certificate for {host} is missing: {}", status.error),
         });
         let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
-        failed.chain(proxies).chain(self.tls_outage()).collect()
+        failed.chain(proxies).chain(self.tls_outage()).chain(self.closures()).collect()
+    }
+
+    fn closures(&self) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        for RouteStatus { url, service, maintenance, missing_auth_service, .. } in &self.routes {
+            if maintenance.is_some() {
+                found.insert(format!(
+                    "service {service} is in maintenance: end it with `orca route maintenance off {service}`"
+                ));
+            }
+            if let Some(name) = missing_auth_service {
+                found.insert(format!(
+                    "route {url} denies every request: its forward_auth service {name} must exist, have a route with \
+                     a target, and belong to the same stack or be shared with it"
+                ));
+            }
+        }
+        found
     }
 
     fn tls_outage(&self) -> Option<String> {
@@ -156,6 +191,19 @@ pub async fn list_zones(client: &mut Connection) -> Result<BTreeMap<String, DnsZ
         zones.append(&mut manager.control.list_dns_zones(ListDnsZonesRequest {}).await?.into_inner().zones);
     }
     Ok(zones)
+}
+
+/// Starts the maintenance of `services`, or ends it with `None`. Waits until the proxies that respond have applied it.
+pub async fn set_maintenance(
+    client: &Connection,
+    services: &[ServiceId],
+    maintenance: Option<Maintenance>,
+) -> Result<(), Status> {
+    let request = SetMaintenanceRequest {
+        services: services.iter().map(ToString::to_string).collect(),
+        maintenance: maintenance.map(Into::into),
+    };
+    client.control.clone().set_maintenance(request).await.map(drop)
 }
 
 /// Requests a new certificate for `host`.

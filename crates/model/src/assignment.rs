@@ -114,6 +114,8 @@ pub struct ServiceEndpoint {
     pub routes: Vec<RouteSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
+    #[serde(default, skip_serializing_if = "crate::RouteState::is_empty")]
+    pub route_state: crate::RouteState,
     /// Whether it is normal for the service to have no backends, as for a job between its runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_idle: bool,
@@ -169,6 +171,7 @@ impl ServiceEndpoint {
             granted_ports,
             routes,
             backends,
+            route_state,
             may_be_idle,
             revised_at,
             canary,
@@ -180,6 +183,7 @@ impl ServiceEndpoint {
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && *serving_labels == other.serving_labels
             && *revised_at == other.revised_at
+            && *route_state == other.route_state
             && *may_be_idle == other.may_be_idle
             && *granted_ports == other.granted_ports
             && (routes, *canary) == (&other.routes, other.canary)

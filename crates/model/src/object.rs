@@ -79,6 +79,8 @@ pub struct Service {
     pub incoming: crate::Traffic,
     /// What the service no longer declares, but keeps until another service has taken it over.
     pub outgoing: crate::Traffic,
+    /// Set while the service's routes show the maintenance page. It is not in the spec, so that deployments keep it.
+    pub maintenance: Option<crate::Maintenance>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
@@ -129,6 +131,7 @@ impl Service {
             retiring: false,
             incoming: crate::Traffic::default(),
             outgoing: crate::Traffic::default(),
+            maintenance: None,
             is_candidate: false,
             started_version: 0,
             revised_at: meta.created_at,

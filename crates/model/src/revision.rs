@@ -143,6 +143,11 @@ impl Service {
         own.chain(self.outgoing.routes.iter().filter(|kept| !declared.iter().any(|route| route.has_same_name(kept))))
     }
 
+    /// Returns the names of the services that authenticate the requests of the active routes.
+    pub fn auth_service_names(&self) -> std::collections::BTreeSet<&String> {
+        self.active_routes().filter_map(|route| Some(&route.options.forward_auth.as_ref()?.service)).collect()
+    }
+
     /// Returns whether the proxies serve any route of the service.
     pub fn is_routed(&self) -> bool {
         self.active_routes().next().is_some()

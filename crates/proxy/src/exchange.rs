@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::access_log::{self, Entry};
 use crate::balancer::Backend;
+use crate::compress::{BodyError, Compressed, Preference};
 use crate::counts::GaugeGuard;
 use crate::memory;
 use crate::options::{BUFFER_MAX, HEALTH_PATH};
@@ -35,6 +36,10 @@ pub struct Exchange {
     pub route: Option<Arc<Route>>,
     pub lease: Option<Lease>,
     pub error: Option<Rejection>,
+    /// Set if the route compresses responses.
+    pub compression: Option<Preference>,
+    /// The cookies that the authentication service has set while it approved the request.
+    pub auth_cookies: Vec<HeaderValue>,
     pub sent_bytes: u64,
     pub version: Version,
     method: Method,
@@ -68,6 +73,8 @@ impl Exchange {
             route: None,
             lease: None,
             error: None,
+            compression: None,
+            auth_cookies: Vec::new(),
             sent_bytes: 0,
             version: head.version,
             method: head.method.clone(),
@@ -112,6 +119,15 @@ impl Exchange {
         if let Some(observer) = self.lease.as_mut().and_then(|lease| lease.observer.take()) {
             observer.end(end);
         }
+    }
+
+    /// Ends the use of a task whose response was for the proxy. `is_complete` says whether all of it was read.
+    pub fn end_subrequest(&mut self, is_complete: bool) {
+        if is_complete {
+            self.release_upstream();
+        }
+        self.end(End::Delivered);
+        self.lease = None;
     }
 
     /// Returns the connection to the pool. The task's response must be complete.
@@ -178,6 +194,7 @@ pub enum Content {
     Empty,
     Text(Bytes),
     Task(Incoming),
+    Compressed(Box<Compressed>),
 }
 
 /// The body that is sent to the client.
@@ -221,12 +238,13 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let body = self.get_mut();
         let polled = match &mut body.content {
-            Content::Task(source) => Pin::new(source).poll_frame(context),
+            Content::Task(source) => Pin::new(source).poll_frame(context).map_err(BodyError::from),
+            Content::Compressed(source) => Pin::new(&mut **source).poll_frame(context),
             Content::Text(text) if !text.is_empty() => Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
             Content::Text(_) | Content::Empty => Poll::Ready(None),
         };
@@ -256,6 +274,7 @@ impl Body for ResponseBody {
             Content::Empty => true,
             Content::Text(text) => text.is_empty(),
             Content::Task(source) => source.is_end_stream(),
+            Content::Compressed(source) => source.is_end_stream(),
         }
     }
 
@@ -264,6 +283,7 @@ impl Body for ResponseBody {
             Content::Empty => SizeHint::with_exact(0),
             Content::Text(text) => SizeHint::with_exact(text.len() as u64),
             Content::Task(source) => source.size_hint(),
+            Content::Compressed(_) => SizeHint::default(),
         }
     }
 }

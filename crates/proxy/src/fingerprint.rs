@@ -15,3 +15,8 @@ pub fn fingerprint(parts: &[&[u8]]) -> Fingerprint {
     digest.copy_from_slice(context.finish().as_ref());
     digest
 }
+
+/// Returns the start of the [`fingerprint`], for keys that requests compare.
+pub fn short_fingerprint(parts: &[&[u8]]) -> u64 {
+    fingerprint(parts)[..8].iter().fold(0, |bits, byte| (bits << 8) | u64::from(*byte))
+}

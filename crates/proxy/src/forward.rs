@@ -47,6 +47,10 @@ pub async fn forward(
     route: &Route,
     request: &mut Outbound,
 ) -> Result<Response<Incoming>, Rejection> {
+    if route.spec.protocol == BackendProtocol::Https && route.backend_tls.is_none() {
+        return Err(Rejection::NoBackendTls);
+    }
+
     let client = Rc::clone(&exchange.client);
     let shared = &client.local.shared;
     let own = &client.source.forwarded_requests;
@@ -115,7 +119,7 @@ impl Forwarder<'_> {
     fn choose_again(&self) -> Option<Choice> {
         let shared = &self.client.local.shared;
         let table = shared.table.read();
-        let balancer = table.current_balancer(self.route).filter(|_| self.failed.len() < ATTEMPTS_MAX)?;
+        let balancer = &table.current_route(self.route).filter(|_| self.failed.len() < ATTEMPTS_MAX)?.balancer;
         balancer.choose(&self.request.headers, self.cookie(), &self.failed, shared.limits.ejection_time)
     }
 
@@ -134,7 +138,8 @@ impl Forwarder<'_> {
                 return Err(Failure::Removed);
             }
 
-            let sent = pin!(upstream.send(self.request.request()));
+            let is_http2 = matches!(upstream, Upstream::Http2(_));
+            let sent = pin!(upstream.send(self.request.request(is_http2)));
             let result = self.await_response(sent).await;
             if let Some(error) = self.request.upload.as_ref().and_then(|upload| upload.client_error.get()) {
                 return Err(Failure::External(error));
@@ -167,7 +172,16 @@ impl Forwarder<'_> {
             return None;
         }
         let max_idle = if self.request.is_replayable() { Duration::MAX } else { SAFE_IDLE_TIME };
-        self.client.local.pool.take(backend, self.request.is_http2, max_idle)
+        let take = |is_http2| self.client.local.pool.take(backend, self.route.backend_tls.as_ref(), is_http2, max_idle);
+        if self.negotiates_version() && !self.request.is_grpc {
+            return take(true).or_else(|| take(false));
+        }
+        take(self.request.is_http2 || self.request.is_grpc)
+    }
+
+    /// Returns whether the task selects the HTTP version by ALPN.
+    fn negotiates_version(&self) -> bool {
+        self.route.backend_tls.is_some() && !self.request.is_websocket
     }
 
     fn connect_timeout(&self) -> Duration {
@@ -175,9 +189,14 @@ impl Forwarder<'_> {
     }
 
     async fn connect(&self, backend: &Arc<Backend>) -> Result<Upstream, Failure> {
-        let connected = self.client.local.pool.connect(backend, self.request.is_http2, self.connect_timeout()).await;
+        let tls = self.route.backend_tls.as_ref();
+        let is_http2 = self.request.is_http2 || self.negotiates_version();
+
+        let connected = self.client.local.pool.connect(backend, tls, is_http2, self.connect_timeout()).await;
         connected.inspect(|_| backend.restore()).map_err(|error| match error {
             Rejection::Overloaded => Failure::External(error),
+            // Any client can ask for a WebSocket, also from a service that supports only HTTP/2.
+            Rejection::BackendVersion if self.request.is_websocket => Failure::External(error),
             _ if backend.is_removed() => Failure::Removed,
             _ => Failure::Connect(error),
         })

@@ -1,9 +1,11 @@
 //! Handles one request: validates it, finds its route, applies the route's rules, and builds the response.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::future::LocalBoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
@@ -11,14 +13,16 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use model::RouteTls;
 
+use crate::compress::{Compressed, Preference};
 use crate::exchange::{Content, Exchange, ResponseBody};
 use crate::forward::forward;
+use crate::forward_auth::{self, Verdict};
 use crate::options::{HEALTH_PATH, Scheme};
 use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::{Host, Route, Table};
-use crate::{forwarded, headers, tunnel, upload};
+use crate::{forwarded, headers, maintenance, request_buffer, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -39,7 +43,8 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
                 upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace);
             }
             exchange.error = result.as_ref().err().copied();
-            Ok(finish(exchange, result.unwrap_or_else(error_response), head.extensions.remove()))
+            let response = final_response(&mut exchange, result);
+            Ok(finish(exchange, response, head.extensions.remove()))
         })
     }
 }
@@ -67,6 +72,8 @@ async fn respond(
         ControlFlow::Continue(route) => route,
         ControlFlow::Break(response) => return Ok(response),
     };
+    admit(&route, exchange.client.address)?;
+
     let mut user = None;
     if route.spec.basic_auth.is_some() {
         let users = route.users.as_ref().ok_or(Rejection::NoPasswordFile)?;
@@ -76,17 +83,97 @@ async fn respond(
         );
     }
 
+    forward_auth::remove_identity(&route, &mut head.headers);
+    let mut identity = None;
+    if let Some(auth) = &route.spec.options.forward_auth {
+        // The futures of options are boxed, so that other requests do not allocate room for them.
+        match Box::pin(forward_auth::ask(exchange, head, &authority, &route, auth)).await? {
+            Verdict::Approved(fields) => identity = Some(fields),
+            Verdict::Denied(response) => return Ok(response),
+        }
+    }
+
     if let Some(url) = &route.spec.redirect {
         return redirect(format!("{}{}", url.trim_end_matches('/'), outbound::target(&head.uri, &route)?));
     }
 
     let max_size = route.spec.max_body_size.unwrap_or(u64::MAX);
     let body = body.take_if(|body| body.size_hint().lower() <= max_size).ok_or(Rejection::BodyTooLarge)?;
-    let mut request = Outbound::new(head, body, authority, &route, &exchange.client)?;
+    let mut request = Outbound::new(head, Some(body), authority, &route, &exchange.client)?;
     if let Some(user) = user {
         request.headers.insert(headers::X_FORWARDED_USER, user);
     }
-    Ok(forward(exchange, &route, &mut request).await?.map(Content::Task))
+    if let Some(identity) = identity {
+        request.headers.extend(identity);
+    }
+    if !route.identity_fields.is_empty() {
+        request.body.drop_trailers();
+    }
+
+    send(exchange, route, &mut request).await
+}
+
+/// Applies the rules that need only the client's address. They precede authentication, which is expensive.
+fn admit(route: &Route, client: IpAddr) -> Result<(), Rejection> {
+    if let Some(limiter) = &route.rate_limiter {
+        limiter.admit(client, Instant::now())?;
+    }
+    maintenance::admit(route, client)
+}
+
+/// Forwards a request that has passed the route's rules.
+async fn send(
+    exchange: &mut Exchange,
+    mut route: Arc<Route>,
+    request: &mut Outbound,
+) -> Result<Response<Content>, Rejection> {
+    if let Some(limit) = route.spec.options.request_buffer {
+        Box::pin(request_buffer::fill(request, limit, &exchange.client)).await?;
+
+        // During a slow upload, the tasks may have been replaced, or maintenance may have begun.
+        let current = exchange.client.local.shared.table.read().current_route(&route).cloned();
+        route = current.filter(|current| current.spec.protocol == route.spec.protocol).unwrap_or(route);
+        maintenance::admit(&route, exchange.client.address)?;
+    }
+
+    exchange.compression = route.spec.options.compress.then(|| Preference::new(&request.headers));
+    Ok(forward(exchange, &route, request).await?.map(Content::Task))
+}
+
+/// Applies the route's options to a task's response or to the proxy's own.
+fn final_response(exchange: &mut Exchange, result: Result<Response<Content>, Rejection>) -> Response<Content> {
+    let Some(route) = &exchange.route else { return result.unwrap_or_else(error_response) };
+    let mut response =
+        result.unwrap_or_else(|error| maintenance::page(route, error).unwrap_or_else(|| error_response(error)));
+
+    for cookie in exchange.auth_cookies.drain(..) {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+    route.header_rules.apply(response.headers_mut());
+
+    // A long lifetime that is meant for the route's content would keep the error in caches.
+    if exchange.error.is_some()
+        && let Some(lifetime) = response.headers_mut().get_mut(header::CACHE_CONTROL)
+    {
+        *lifetime = HeaderValue::from_static("no-store");
+    }
+
+    match exchange.compression {
+        Some(preference) => compress(response, preference, &exchange.client),
+        None => response,
+    }
+}
+
+fn compress(response: Response<Content>, preference: Preference, client: &Client) -> Response<Content> {
+    let (mut head, content) = response.into_parts();
+    let content = match content {
+        Content::Task(body) => match preference.negotiate(&mut head, &body, client) {
+            Some(encoder) => Content::Compressed(Box::new(Compressed::new(body, encoder))),
+            None => Content::Task(body),
+        },
+        own => own,
+    };
+    Response::from_parts(head, content)
 }
 
 /// Answers a load balancer's health check, which may have no `Host` field.
@@ -205,6 +292,9 @@ fn error_response(error: Rejection) -> Response<Content> {
     if error == Rejection::Unauthorized {
         let challenge = HeaderValue::from_static("Basic realm=\"restricted\", charset=\"UTF-8\"");
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    if let Rejection::RateLimited { retry_after_secs } = error {
+        response.headers_mut().insert(header::RETRY_AFTER, retry_after_secs.into());
     }
     response
 }

@@ -147,11 +147,8 @@ pub fn remove_reserved(headers: &mut HeaderMap) {
         "x-rewrite-url",
     ];
 
-    // CGI, WSGI and PHP give `X_Real_IP` and `X.Real.IP` the same variable name as `X-Real-IP`.
-    let is_alias = |name: &str, reserved: &str| {
-        name.len() == reserved.len()
-            && name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' }).eq(reserved.bytes())
-    };
+    let is_alias =
+        |name: &str, reserved: &str| name.len() == reserved.len() && canonical_name(name).eq(reserved.bytes());
 
     remove_matching(headers, |name| {
         name.get(..PREFIX.len()).is_some_and(|start| is_alias(start, PREFIX))
@@ -159,7 +156,13 @@ pub fn remove_reserved(headers: &mut HeaderMap) {
     });
 }
 
-fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
+/// Replaces punctuation with `-`. CGI, WSGI and PHP give `X_Real_IP` and `X.Real.IP` the variable name of `X-Real-IP`.
+pub fn canonical_name(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' })
+}
+
+/// Removes the fields whose lowercase name `matches`.
+pub fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
     for name in headers.keys().filter(|name| matches(name.as_str())).cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -5,6 +5,7 @@
 //! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
 //!    Without the host's key, `relay` passes the connection to another node instead.
 //! 2. `handler` finds the route in `table` and applies its rules. Behind a trusted proxy, `forwarded` names the client.
+//!    Each option of a route has its own module (ADR 111).
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
 //!
@@ -13,17 +14,21 @@
 
 mod access_log;
 mod auth;
+mod backend_tls;
 mod balancer;
+mod compress;
 mod connection;
 mod counts;
 mod exchange;
 mod fingerprint;
 mod forward;
+mod forward_auth;
 mod forwarded;
 mod handler;
 mod headers;
 mod io_thread;
 mod liveness;
+mod maintenance;
 mod memory;
 mod options;
 mod outbound;
@@ -32,8 +37,11 @@ mod path;
 mod pool;
 pub mod process;
 mod proxy_protocol;
+mod rate_limit;
 mod rejection;
 mod relay;
+mod request_buffer;
+mod response_headers;
 mod server;
 mod source;
 mod state;

@@ -3,12 +3,13 @@
 //! Each request adds an estimate to its connection. Only whole blocks count towards the shared totals, so that small
 //! requests need no atomic operation.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::request;
 
-use crate::source::exceeds_share;
-use crate::state::Client;
+use crate::source::{Source, exceeds_share};
+use crate::state::{Client, Shared};
 
 const BLOCK_BYTES: usize = 64 << 10;
 /// The futures of a request, and the smallest buffers of its connection to a task.
@@ -61,5 +62,45 @@ impl<'a> Reservation<'a> {
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.resize(0);
+    }
+}
+
+/// The memory of a route option. It is refused well before the totals make the proxy close connections.
+pub struct Allowance {
+    shared: Arc<Shared>,
+    source: Arc<Source>,
+    limit: usize,
+    bytes: usize,
+}
+
+impl Allowance {
+    /// Returns an empty allowance for a request body.
+    pub fn for_upload(client: &Client) -> Self {
+        Self::new(client, client.local.shared.limits.max_buffered_bytes / 2)
+    }
+
+    /// Returns an empty allowance for an encoder. Its limit is lower, because a response also works without one.
+    pub fn for_encoder(client: &Client) -> Self {
+        Self::new(client, client.local.shared.limits.max_buffered_bytes / 4)
+    }
+
+    fn new(client: &Client, limit: usize) -> Self {
+        Self { shared: Arc::clone(&client.local.shared), source: Arc::clone(&client.source), limit, bytes: 0 }
+    }
+
+    /// Adds `bytes`. Returns `false` if that exceeds a limit, and the caller must then drop the allowance.
+    pub fn grow(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes;
+        let own = self.source.buffered_bytes.fetch_add(bytes, Relaxed) + bytes;
+        let total = self.shared.buffered_bytes.fetch_add(bytes, Relaxed) + bytes;
+
+        total <= self.limit && own <= self.limit / 2 && !exceeds_share(own as u64, total as u64, self.limit)
+    }
+}
+
+impl Drop for Allowance {
+    fn drop(&mut self) {
+        self.source.buffered_bytes.fetch_sub(self.bytes, Relaxed);
+        self.shared.buffered_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }

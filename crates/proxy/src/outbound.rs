@@ -22,6 +22,7 @@ pub struct Outbound {
     pub body: RequestBody,
     /// `None` if the request has no body.
     pub upload: Option<Rc<Progress>>,
+    /// Whether the request needs HTTP/2 without TLS. With TLS, the task selects the version.
     pub is_http2: bool,
     pub is_grpc: bool,
     pub is_websocket: bool,
@@ -31,19 +32,24 @@ impl Outbound {
     /// Takes the header fields out of `head`.
     pub fn new(
         head: &mut request::Parts,
-        body: Incoming,
+        body: Option<Incoming>,
         authority: HeaderValue,
         route: &Route,
         client: &Client,
     ) -> Result<Self, Rejection> {
         let is_grpc = headers::is_grpc(head);
-        let is_websocket = headers::is_websocket(head) && body.is_end_stream();
-        let is_http2 = !is_websocket && (is_grpc || route.spec.protocol == BackendProtocol::H2c);
+        let is_websocket = headers::is_websocket(head) && body.as_ref().is_none_or(Incoming::is_end_stream);
+        let is_http2 = match route.spec.protocol {
+            BackendProtocol::Http => is_grpc,
+            BackendProtocol::H2c => !is_websocket,
+            BackendProtocol::Https => false,
+        };
 
         // A gRPC stream may be silent for any length of time.
         let stall_timeout = (!is_grpc).then_some(client.local.shared.limits.stall_timeout);
         let discard_time = (head.version == Version::HTTP_2).then_some(client.local.shared.limits.shutdown_grace);
-        let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout, discard_time);
+        let body = body.map(|body| RequestBody::new(body, route.spec.max_body_size, stall_timeout, discard_time));
+        let body = body.unwrap_or_default();
         let mut headers = sanitize(head, &body);
         if is_websocket {
             headers::set_websocket_upgrade(&mut headers);
@@ -73,17 +79,30 @@ impl Outbound {
     }
 
     /// Returns the request for one attempt, which takes the body.
-    pub fn request(&mut self) -> Request<RequestBody> {
+    pub fn request(&mut self, is_http2: bool) -> Request<RequestBody> {
         let mut request = Request::new(std::mem::take(&mut self.body));
         *request.method_mut() = self.method.clone();
         *request.uri_mut() = self.uri.clone();
         *request.headers_mut() = self.headers.clone();
+        if is_http2 && !self.is_http2 {
+            move_host_to_uri(&mut request);
+        }
         request
     }
 
     /// Returns whether the request may be sent again although a task may have received it.
     pub fn is_replayable(&self) -> bool {
         self.upload.is_none() && self.method.is_idempotent()
+    }
+}
+
+/// Converts an HTTP/1.1 request for a TLS connection on which the task has selected HTTP/2.
+fn move_host_to_uri(request: &mut Request<RequestBody>) {
+    if let Some(host) = request.headers_mut().remove(header::HOST)
+        && let Some(target) = request.uri().path_and_query().cloned()
+        && let Ok(uri) = Uri::builder().scheme("https").authority(host.as_bytes()).path_and_query(target).build()
+    {
+        *request.uri_mut() = uri;
     }
 }
 

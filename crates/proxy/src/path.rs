@@ -6,6 +6,7 @@
 use percent_encoding::percent_decode_str;
 
 /// The percent-decoded segments of a route's path.
+#[derive(Clone)]
 pub struct Prefix(Vec<Vec<u8>>);
 
 impl Prefix {

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +13,11 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
+use crate::backend_tls::BackendTls;
 use crate::balancer::{Backend, BackendKey};
 use crate::liveness::TaskStream;
 use crate::options::{BUFFER_MAX, FIELDS_MAX, HEADER_MAX};
@@ -30,6 +32,9 @@ const STREAMS_MAX: u32 = 100;
 
 pub type SendResult = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
 
+/// The [`BackendTls::id`] of a connection, or `None` if it is not encrypted.
+type TlsId = Option<u64>;
+
 /// A connection to a task, held for the duration of one request.
 pub enum Upstream {
     Http1(Http1),
@@ -37,6 +42,7 @@ pub enum Upstream {
 }
 
 pub struct Http1 {
+    tls: TlsId,
     sender: http1::SendRequest<RequestBody>,
     driver: JoinHandle<hyper::Result<()>>,
     /// `None` until a response has been received completely.
@@ -52,16 +58,15 @@ impl Drop for Http1 {
 
 pub struct Http2 {
     sender: RefCell<http2::SendRequest<RequestBody>>,
-    driver: Weak<RefCell<Http2Driver>>,
+    /// Returns the task's current limit on streams, or 0 once the connection has ended.
+    max_streams: Box<dyn Fn() -> usize>,
     last_used: Cell<Option<Instant>>,
 }
-
-type Http2Driver = http2::Connection<TokioIo<TaskStream>, RequestBody, LocalExecutor>;
 
 impl Http2 {
     /// Returns how many requests can be in progress. A further one would wait for a stream that may never end.
     fn capacity(&self) -> usize {
-        self.driver.upgrade().map_or(0, |driver| driver.borrow().current_max_send_streams().min(STREAMS_MAX as usize))
+        (self.max_streams)().min(STREAMS_MAX as usize)
     }
 }
 
@@ -84,7 +89,7 @@ impl Upstream {
 
 #[derive(Default)]
 pub struct Pool {
-    backends: RefCell<BTreeMap<BackendKey, Connections>>,
+    backends: RefCell<BTreeMap<(BackendKey, TlsId), Connections>>,
     is_closed: Cell<bool>,
 }
 
@@ -97,9 +102,15 @@ struct Connections {
 
 impl Pool {
     /// Returns an open connection. An HTTP/1.1 connection must have been idle for less than `max_idle`.
-    pub fn take(&self, backend: &Backend, is_http2: bool, max_idle: Duration) -> Option<Upstream> {
+    pub fn take(
+        &self,
+        backend: &Backend,
+        tls: Option<&BackendTls>,
+        is_http2: bool,
+        max_idle: Duration,
+    ) -> Option<Upstream> {
         let mut backends = self.backends.borrow_mut();
-        let connections = backends.get_mut(&backend.key())?;
+        let connections = backends.get_mut(&(backend.key(), tls.map(|tls| tls.id)))?;
         if is_http2 {
             connections.multiplexed.retain(|connection| !connection.sender.borrow().is_closed());
             let has_room = |connection: &&Rc<Http2>| Rc::strong_count(connection) <= connection.capacity();
@@ -109,10 +120,11 @@ impl Pool {
         is_recent(newest.last_used, max_idle).then_some(Upstream::Http1(newest))
     }
 
-    /// Opens a new connection.
+    /// Opens a new connection. With `tls`, HTTP/2 is only an offer, and the handshake gets its own `limit`.
     pub async fn connect(
         &self,
         backend: &Arc<Backend>,
+        tls: Option<&BackendTls>,
         is_http2: bool,
         limit: Duration,
     ) -> Result<Upstream, Rejection> {
@@ -121,18 +133,35 @@ impl Pool {
         transport::set_task_options(&stream).map_err(classify)?;
         let stream = TaskStream::new(stream, Arc::clone(backend));
 
+        let Some(tls) = tls else { return self.start_http(backend, stream, None, is_http2).await };
+        let secure = async move {
+            let secured = tokio::time::timeout(limit, tls.connect(stream, is_http2)).await;
+            let (stream, is_http2) = secured.map_err(|_| Rejection::ConnectTimeout)??;
+            self.start_http(backend, stream, Some(tls.id), is_http2).await
+        };
+        // Boxed, so that plain connections do not allocate room for the TLS state.
+        Box::pin(secure).await
+    }
+
+    async fn start_http(
+        &self,
+        backend: &Arc<Backend>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        tls: TlsId,
+        is_http2: bool,
+    ) -> Result<Upstream, Rejection> {
         if !is_http2 {
-            return handshake_http1(stream).await.map(Upstream::Http1).map_err(|_| Rejection::Unreachable);
+            return handshake_http1(stream, tls).await.map(Upstream::Http1).map_err(|_| Rejection::Unreachable);
         }
         let connection = Rc::new(handshake_http2(stream).await.map_err(|_| Rejection::Unreachable)?);
-        self.update(backend, |connections| connections.multiplexed.push(Rc::clone(&connection)));
+        self.update(backend, tls, |connections| connections.multiplexed.push(Rc::clone(&connection)));
         Ok(Upstream::Http2(connection))
     }
 
     /// Takes back a connection whose response was received completely.
     pub fn release(&self, backend: &Arc<Backend>, upstream: Upstream, now: Instant) {
         match upstream {
-            Upstream::Http1(mut connection) => self.update(backend, |connections| {
+            Upstream::Http1(mut connection) => self.update(backend, connection.tls, |connections| {
                 if connection.sender.is_ready() && connections.idle.len() < IDLE_MAX {
                     connection.last_used = Some(now);
                     connections.idle.push(connection);
@@ -158,10 +187,10 @@ impl Pool {
         self.backends.borrow_mut().clear();
     }
 
-    fn update(&self, backend: &Arc<Backend>, change: impl FnOnce(&mut Connections)) {
+    fn update(&self, backend: &Arc<Backend>, tls: TlsId, change: impl FnOnce(&mut Connections)) {
         if !backend.is_removed() && !self.is_closed.get() {
             let new = || Connections { backend: Arc::clone(backend), idle: Vec::new(), multiplexed: Vec::new() };
-            change(self.backends.borrow_mut().entry(backend.key()).or_insert_with(new));
+            change(self.backends.borrow_mut().entry((backend.key(), tls)).or_insert_with(new));
         }
     }
 }
@@ -171,7 +200,10 @@ fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the proxy pools its own connections to backends")]
-async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
+async fn handshake_http1(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    tls: TlsId,
+) -> hyper::Result<Http1> {
     let (sender, connection) = http1::Builder::new()
         .max_header_size(HEADER_MAX as usize)
         .max_headers(FIELDS_MAX)
@@ -181,10 +213,10 @@ async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
         .max_buf_size(BUFFER_MAX as usize)
         .handshake(TokioIo::new(stream))
         .await?;
-    Ok(Http1 { sender, driver: spawn_local(connection.with_upgrades()), last_used: None })
+    Ok(Http1 { tls, sender, driver: spawn_local(connection.with_upgrades()), last_used: None })
 }
 
-async fn handshake_http2(stream: TaskStream) -> hyper::Result<Http2> {
+async fn handshake_http2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Http2> {
     let (sender, connection) = http2::Builder::new(LocalExecutor)
         .max_header_list_size(HEADER_MAX)
         // This applies until the task's settings arrive.
@@ -198,6 +230,7 @@ async fn handshake_http2(stream: TaskStream) -> hyper::Result<Http2> {
 
     let connection = Rc::new(RefCell::new(connection));
     let driver = Rc::downgrade(&connection);
+    let max_streams = Box::new(move || driver.upgrade().map_or(0, |driver| driver.borrow().current_max_send_streams()));
     spawn_local(poll_fn(move |context| connection.borrow_mut().poll_unpin(context)));
-    Ok(Http2 { sender: RefCell::new(sender), driver, last_used: Cell::new(None) })
+    Ok(Http2 { sender: RefCell::new(sender), max_streams, last_used: Cell::new(None) })
 }

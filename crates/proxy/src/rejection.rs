@@ -27,16 +27,30 @@ pub enum Rejection {
     Misdirected,
     #[error("too many passwords are waiting to be verified")]
     TooManyLogins,
+    #[error("the client has exceeded the rate limit")]
+    RateLimited { retry_after_secs: u32 },
     #[error("the transfer encoding is not supported")]
     TransferEncoding,
     #[error("cannot connect to the service")]
     Unreachable,
+    #[error("the TLS handshake with the service failed")]
+    BackendHandshake,
+    #[error("the service does not support the HTTP version that the request needs")]
+    BackendVersion,
+    #[error("the service's certificate has expired, or does not match backend_ca and backend_name")]
+    BackendCertificate,
     #[error("the service closed the connection or sent an invalid response")]
     InvalidResponse,
     #[error("the service has no available task")]
     NoBackend,
     #[error("the route's password file is missing or invalid")]
     NoPasswordFile,
+    #[error("the route's backend_ca or backend_name is missing or invalid")]
+    NoBackendTls,
+    #[error("the authentication service is unavailable")]
+    AuthUnavailable,
+    #[error("the service is in maintenance")]
+    Maintenance,
     #[error("the proxy is overloaded")]
     Overloaded,
     #[error("timed out connecting to the service")]
@@ -56,10 +70,12 @@ impl Rejection {
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
-            Self::TooManyLogins => StatusCode::TOO_MANY_REQUESTS,
+            Self::TooManyLogins | Self::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
             Self::TransferEncoding => StatusCode::NOT_IMPLEMENTED,
             Self::Unreachable | Self::InvalidResponse => StatusCode::BAD_GATEWAY,
             Self::NoBackend | Self::NoPasswordFile | Self::Overloaded => StatusCode::SERVICE_UNAVAILABLE,
+            Self::BackendHandshake | Self::BackendVersion | Self::BackendCertificate => StatusCode::BAD_GATEWAY,
+            Self::NoBackendTls | Self::AuthUnavailable | Self::Maintenance => StatusCode::SERVICE_UNAVAILABLE,
             Self::ConnectTimeout | Self::ResponseTimeout => StatusCode::GATEWAY_TIMEOUT,
         }
     }

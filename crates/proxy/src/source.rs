@@ -41,10 +41,7 @@ impl Sources {
 
     /// Returns the source that `address` belongs to.
     pub fn get(&self, address: IpAddr) -> Arc<Source> {
-        let key = match address {
-            IpAddr::V4(_) => address,
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
-        };
+        let key = source_of(address);
         let mut sources = self.0.lock();
         if sources.by_address.len() > 2 * sources.kept + 1024 {
             sources.by_address.retain(|_, source| source.strong_count() > 0);
@@ -55,6 +52,14 @@ impl Sources {
         let source = entry.upgrade().unwrap_or_default();
         *entry = Arc::downgrade(&source);
         source
+    }
+}
+
+/// Returns the first address of the source that `address` belongs to.
+pub fn source_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
     }
 }
 

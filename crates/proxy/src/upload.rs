@@ -38,6 +38,11 @@ pub struct RequestBody(Option<Box<Upload>>);
 
 struct Upload {
     source: Incoming,
+    /// Data that was read ahead, and precedes the rest of `source`.
+    buffered: Option<Bytes>,
+    /// Whether `source` was read ahead to its end.
+    is_exhausted: bool,
+    keeps_trailers: bool,
     remaining_bytes: u64,
     stall_timeout: Option<Duration>,
     /// How long the part of the body that the task does not read is discarded.
@@ -59,12 +64,30 @@ impl RequestBody {
         }
         Self(Some(Box::new(Upload {
             source,
+            buffered: None,
+            is_exhausted: false,
+            keeps_trailers: true,
             remaining_bytes,
             stall_timeout,
             discard_time,
             stall: None,
             progress: Rc::default(),
         })))
+    }
+
+    /// Makes the body start with `data`, which was read from it. If `is_complete`, nothing follows.
+    pub fn put_back(&mut self, data: Bytes, is_complete: bool) {
+        if let Some(upload) = &mut self.0 {
+            upload.buffered = (!data.is_empty()).then_some(data);
+            upload.is_exhausted = is_complete;
+        }
+    }
+
+    /// Keeps the client's trailer fields from the task.
+    pub fn drop_trailers(&mut self) {
+        if let Some(upload) = &mut self.0 {
+            upload.keeps_trailers = false;
+        }
     }
 
     /// Returns `None` if the body is empty.
@@ -75,6 +98,11 @@ impl RequestBody {
 
 impl Upload {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Rejection>> {
+        if self.buffered.is_some() || self.is_exhausted {
+            self.progress.last_frame.set(Some(Instant::now()));
+            return Poll::Ready(Ok(self.buffered.take().map(Frame::data)));
+        }
+
         let polled = Pin::new(&mut self.source).poll_frame(context);
         self.progress.is_waiting_for_client.set(polled.is_pending());
         let Poll::Ready(next) = polled else {
@@ -97,6 +125,9 @@ impl Upload {
         let size = frame.data_ref().map_or(0, Bytes::len) as u64;
         self.remaining_bytes = self.remaining_bytes.checked_sub(size).ok_or(Rejection::BodyTooLarge)?;
         if let Some(trailers) = frame.trailers_mut() {
+            if !self.keeps_trailers {
+                trailers.clear();
+            }
             headers::remove_hop_by_hop(trailers);
             headers::remove_reserved(trailers);
         }
@@ -128,11 +159,16 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|upload| upload.source.is_end_stream())
+        self.0
+            .as_ref()
+            .is_none_or(|upload| upload.buffered.is_none() && (upload.is_exhausted || upload.source.is_end_stream()))
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.source.size_hint())
+        let Some(upload) = &self.0 else { return SizeHint::with_exact(0) };
+        let buffered = upload.buffered.as_ref().map_or(0, Bytes::len) as u64;
+        let rest = if upload.is_exhausted { Some(0) } else { upload.source.size_hint().exact() };
+        rest.map(|rest| SizeHint::with_exact(buffered + rest)).unwrap_or_default()
     }
 }
 

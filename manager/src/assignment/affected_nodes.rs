@@ -135,6 +135,7 @@ impl AffectedNodes {
             affected.add_volume(name, node);
         }
 
+        affected.add_route_states(before, after);
         affected.add_credentials(before, after);
         affected.add_pull_credentials(before, after);
         affected.add_images(before, after);
@@ -324,6 +325,21 @@ impl AffectedNodes {
         if was != is {
             for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {
                 self.add_host(&route.host);
+            }
+        }
+    }
+
+    /// Marks the services whose maintenance or authentication services changed.
+    fn add_route_states(&mut self, before: &State, after: &State) {
+        if before.services.ptr_eq(&after.services) {
+            return;
+        }
+
+        for new in after.routed_services() {
+            let Some(old) = before.services.get(&new.id) else { continue };
+            if routes::route_state(before, old) != routes::route_state(after, new) {
+                self.changes.services.insert(new.id);
+                self.add_consumers(after, new);
             }
         }
     }

@@ -26,8 +26,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
 
     for route in &mut endpoint.routes {
         if let Some(own) = counterpart_route(spec, route) {
-            route.target = own.target;
-            route.protocol = own.protocol;
+            route.copy_target(own);
         }
     }
     for port in &mut endpoint.ports {
@@ -37,9 +36,7 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
 }
 
 fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let is_route_moved = |route: &RouteSpec| {
-        counterpart_route(new, route).is_some_and(|it| (it.target, it.protocol) != (route.target, route.protocol))
-    };
+    let is_route_moved = |route: &RouteSpec| counterpart_route(new, route).is_some_and(|it| !it.has_same_target(route));
     let is_port_moved = |port: &PortSpec| counterpart_port(new, port).is_some_and(|it| it.target != port.target);
     old.routes != new.routes && old.routes.iter().any(is_route_moved)
         || old.ports != new.ports && old.ports.iter().any(is_port_moved)

@@ -3,13 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::proxy::{AcmeChallenge, HostCredentials};
-use model::{Node, NodeId, RouteSpec, Service, Task, TaskState};
+use model::{Node, NodeId, RouteSpec, RouteState, Service, Task, TaskState};
 
 use crate::state::{State, uses_routing_mesh};
 
 /// Returns the routes that the proxies serve. A service that is being removed has already released its hosts.
 pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
     service.active_routes().filter(|_| !service.removing).cloned().collect()
+}
+
+/// Returns the service's maintenance, and the authentication services that its routes may use.
+pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
+    let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
+    RouteState {
+        maintenance: service.maintenance.clone(),
+        auth_services: service.auth_service_names().into_iter().filter_map(resolve).collect(),
+    }
 }
 
 /// Returns whether every node balances traffic to the service, through an ingress port or its proxy.
@@ -40,14 +49,14 @@ pub(super) fn credentials<'a>(
 
 /// Returns only what a proxy needs to answer plain HTTP requests for `host` (ADR 95).
 fn plain_http_credentials(state: &State, host: &str) -> HostCredentials {
-    let HostCredentials { certificate: _, challenge, mut htpasswd } = state.host_credentials(host);
+    let HostCredentials { certificate: _, challenge, mut htpasswd, public_files } = state.host_credentials(host);
     let challenge = challenge.filter(|challenge| matches!(challenge, AcmeChallenge::Http { .. }));
 
     let plain = state.routes_of_host(host).filter(|(_, route)| !route.requires_https());
     let needed: BTreeSet<&String> = plain.filter_map(|(_, route)| route.basic_auth.as_ref()).collect();
     htpasswd.retain(|name, _| needed.contains(name));
 
-    HostCredentials { certificate: None, challenge, htpasswd }
+    HostCredentials { certificate: None, challenge, htpasswd, public_files }
 }
 
 #[cfg(test)]
@@ -102,6 +111,34 @@ mod tests {
             let assigned = after(&mut world, |world| world.run(&task, health));
             let backend = &assigned.endpoints[&task.service].backends[0];
             assert_eq!((backend.is_serving, backend.accepts_requests()), (true, is_ready));
+        }
+    }
+
+    #[test]
+    fn maintenance_reaches_every_node() {
+        let mut world = routed();
+        let id = world.service("web").id;
+
+        for maintenance in [Some(model::Maintenance::default()), None] {
+            let command =
+                crate::state::Command::SetMaintenance { services: vec![id], maintenance: maintenance.clone() };
+            let assigned = after(&mut world, |world| drop(world.apply([command])));
+            assert_eq!(assigned.endpoints[&id].route_state.maintenance, maintenance);
+        }
+    }
+
+    #[test]
+    fn route_gains_and_loses_its_auth_service_without_changing() {
+        let mut world = TestCluster::new(2);
+        let route = "host=a.test,target=80,forward-auth=sso/check".parse().unwrap();
+        let web = ServiceSpec { routes: vec![route], ..service("web") };
+        world.up(stack([web, service("sso")])).unwrap();
+        let id = world.service("web").id;
+
+        for count in [1, 0] {
+            let routes = vec![RouteSpec { target: 80, ..RouteSpec::named("sso.test") }; count];
+            let assigned = after(&mut world, |world| world.update("sso", |spec| spec.routes = routes));
+            assert_eq!(assigned.endpoints[&id].route_state.auth_services.len(), count);
         }
     }
 

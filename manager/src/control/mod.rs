@@ -66,6 +66,7 @@ use api::control::{
 use api::control::{ListDnsZonesRequest, ListDnsZonesResponse, UpdateDnsZoneRequest, UpdateDnsZoneResponse};
 use api::control::{ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
+use api::control::{SetMaintenanceRequest, SetMaintenanceResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use api::read_scope;
 use model::{ServiceId, TaskId};
@@ -355,6 +356,13 @@ impl Control for ControlApi {
         request: Request<ListDnsZonesRequest>,
     ) -> Result<Response<ListDnsZonesResponse>, Status> {
         self.read(request, |state, _| Ok(certificates::list_zones(state))).await
+    }
+
+    async fn set_maintenance(
+        &self,
+        request: Request<SetMaintenanceRequest>,
+    ) -> Result<Response<SetMaintenanceResponse>, Status> {
+        routes::set_maintenance(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn renew_certificate(

@@ -1,13 +1,15 @@
-//! Lists the HTTP routes and their status.
+//! Lists the HTTP routes and their status, and switches their maintenance.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
-use model::Service;
+use api::control::{SetMaintenanceRequest, SetMaintenanceResponse};
+use model::{Maintenance, Service};
+use tonic::Status;
 
-use super::ControlApi;
-use crate::state::State;
+use super::{ControlApi, parse};
+use crate::state::{Command, State};
 
 /// How long a deployment waits for a node that does not respond, but is not down yet.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,6 +18,19 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn wait_for_proxies(api: &ControlApi) {
     let applied = api.acks.wait_until_applied(&api.store, api.store.snapshot().version);
     let _ = tokio::time::timeout(ACK_TIMEOUT, applied).await;
+}
+
+/// Starts or ends the maintenance of services. Waits for the proxies, because a migration may follow immediately.
+pub async fn set_maintenance(
+    api: &ControlApi,
+    request: SetMaintenanceRequest,
+) -> Result<SetMaintenanceResponse, Status> {
+    let services = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<_>, _>>()?;
+    let maintenance = request.maintenance.map(Maintenance::try_from).transpose()?;
+
+    api.propose(Command::SetMaintenance { services: Vec::from_iter(services), maintenance }).await?;
+    wait_for_proxies(api).await;
+    Ok(SetMaintenanceResponse {})
 }
 
 pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
@@ -36,5 +51,7 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
 
 fn describe(state: &State, service: &Service) -> ServiceRoutes {
     let tasks = state.tasks_of(service.id).map(|task| (task, task.node.and_then(|id| state.nodes.get(&id))));
-    ServiceRoutes::new(service, tasks)
+    let names = service.auth_service_names().into_iter();
+    let missing = names.filter(|name| state.whole().auth_service(service, name).is_none());
+    ServiceRoutes { missing_auth_services: missing.cloned().collect(), ..ServiceRoutes::new(service, tasks) }
 }

@@ -140,6 +140,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         | Command::PauseSchedule { service, .. }
         | Command::WithdrawService { service, .. }
         | Command::SetRebalance { service, .. } => check_service(service),
+        Command::SetMaintenance { services, .. } => services.iter().try_for_each(check_service),
         Command::SetPullCredentials { services, credentials } => {
             credentials.by_deployer = true;
             services.iter().try_for_each(|name| scope.check(state.service_named(name).map(|it| &it.spec)))

@@ -16,7 +16,7 @@ use crate::state::{MAX_RELEASES, State, size};
 const BLOCK_BYTES: u64 = 4096;
 /// The copies of its spec for which a service is charged in advance: two revisions, and those of its task history.
 const SPEC_COPIES: u64 = 8;
-/// A route counts once more for this many bytes of secrets, because all routes share one size limit.
+/// A route counts once more for this many bytes of secrets and options, because all routes share one size limit.
 const ROUTE_BYTES: usize = 16 << 10;
 /// A stack with at most this many objects is cheap to apply, so its refusal has the exact usage and cause.
 const EXACTLY_CHECKED_OBJECTS: u64 = 256;
@@ -172,7 +172,7 @@ fn of_service(state: &State, service: &Service, resource: Resource) -> u64 {
 
 fn of_route(state: &State, route: &RouteSpec) -> u64 {
     let bytes: usize = route.secrets().filter_map(|name| state.secret_named(name)).map(|it| it.spec.size()).sum();
-    1 + (bytes / ROUTE_BYTES) as u64
+    1 + ((bytes + route.options.size()) / ROUTE_BYTES) as u64
 }
 
 fn limit_and_reservation(Resources { limits, reservations }: &Resources, resource: Resource) -> (u64, u64) {

@@ -88,7 +88,7 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
     Ok(())
 }
 
-/// Checks that `stack` may use the certificates and htpasswd files that the routes of `spec` name.
+/// Checks that `stack` may use the secrets that the routes of `spec` name.
 pub fn check_route_secrets(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
     spec.route_secrets().filter_map(|name| state.secret_named(name)).try_for_each(|it| it.spec.check_usable_by(stack))
 }

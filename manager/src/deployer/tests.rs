@@ -151,8 +151,22 @@ fn routes_cannot_use_the_hosts_or_secrets_of_another_stack() {
         assert!(route(taken).unwrap_err().to_string().contains("belongs to stack shop_eu"));
     }
     assert_denied(route("host=shop.test,target=80,basic-auth=shop_eu_key"), "secret shop_eu_key does not belong");
+    assert_denied(route("host=shop.test,target=80,maintenance-page=shop_eu_key"), "secret shop_eu_key does not belong");
     assert_denied(route("host=example.com,target=80,tls=local"), "public host name");
     route("shop.test:80").unwrap();
+}
+
+#[test]
+fn deployer_starts_maintenance_only_in_its_own_stacks() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, stack([web(|it| it.routes = vec!["shop.test:80".parse().unwrap()])])).unwrap();
+
+    for (own, is_allowed) in [(STACK, true), ("blog", false)] {
+        let services = vec![world.service("web").id];
+        let command = Command::SetMaintenance { services, maintenance: Some(model::Maintenance::default()) };
+        let result = admit(&world.state, &Scope([own.into()].into()), &mut [command], world.now);
+        assert_eq!(result.is_ok(), is_allowed, "{result:?}");
+    }
 }
 
 #[test]

@@ -250,6 +250,12 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     if let Some((old, new)) = old.canary().zip(new.canary()) {
         changes.record("canarystep", old.step.saturating_add(1), new.step.saturating_add(1));
     }
+
+    let maintenance = |service: &Service| match &service.maintenance {
+        None => "off".to_owned(),
+        Some(order) => order.allow.iter().fold("on".to_owned(), |text, range| format!("{text} allow={range}")),
+    };
+    changes.record("maintenance", maintenance(old), maintenance(new));
     changes.record("quarantined", old.quarantine.is_some(), new.quarantine.is_some());
     (!changes.0.is_empty()).then_some(("update", name, changes))
 }

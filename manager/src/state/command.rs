@@ -226,6 +226,8 @@ pub enum Command {
     TakeOverTraffic { service: ServiceId, expected_version: u64 },
     /// Starts or stops moving a service's tasks to less loaded nodes.
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
+    /// Starts the maintenance of services, or ends it with `None`.
+    SetMaintenance { services: Vec<ServiceId>, maintenance: Option<model::Maintenance> },
     /// Quarantines a service, or lifts its quarantine.
     SetQuarantine { service: ServiceId, quarantine: Option<model::Quarantine>, expected_version: u64 },
     /// Records that a node has left the cluster.

@@ -1,5 +1,6 @@
 //! Queries for HTTP routes.
 
+use model::confinement::is_shared_with;
 use model::proxy::ProxyPorts;
 use model::{EdgeSettings, RouteSpec, Service};
 
@@ -31,6 +32,21 @@ impl State {
     /// Returns the services that have routes, including those that are being removed.
     pub fn routed_services(&self) -> impl Iterator<Item = &Service> {
         self.index.routed.iter().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the service that `name` selects in a `forward_auth` of `user`, if `user` may send requests to it.
+    ///
+    /// The rule applies whenever the name is resolved, because the service may appear or change after the deployment.
+    pub fn auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
+        let stack = user.spec.owning_stack();
+        let sibling = stack.and_then(|stack| self.service_of_stack(stack, name));
+        let found = sibling.or_else(|| self.service_named(name))?;
+
+        // A service without a stack belongs to an admin.
+        let is_allowed = stack
+            .is_none_or(|stack| found.spec.owning_stack() == Some(stack) || is_shared_with(&found.spec.labels, stack));
+        let is_reachable = !found.removing && found.active_routes().any(|route| route.redirect.is_none());
+        (is_allowed && is_reachable).then_some(found)
     }
 
     /// Returns whether any route exists, so that the proxy needs its ports.

@@ -14,6 +14,7 @@ mod durability;
 mod evacuation;
 mod hosts;
 mod jobs;
+mod maintenance;
 mod monotonic;
 mod moves;
 mod no_spurious_restart;
@@ -87,6 +88,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(running_counts::RunningCounts::default()),
         Box::new(scale_down::ScaleDown),
         Box::new(hosts::HostOwnership),
+        Box::new(maintenance::MaintenanceLasts),
         Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),

@@ -53,6 +53,7 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
         "Stack": route.stack,
         "Spec": docker_types::convert::route(&route.spec),
         "Backends": Vec::from_iter(backends),
+        "Maintenance": route.maintenance.as_ref().map(|it| json!({ "Allow": it.allow })),
         "Certificate": certificate,
         "TLSNodes": Vec::from_iter(tls_nodes),
         "Proxy": {

@@ -4,6 +4,7 @@ mod certificates;
 mod inspect;
 mod list;
 mod logs;
+mod maintenance;
 mod table;
 mod zone;
 
@@ -29,6 +30,9 @@ pub enum RouteCommand {
     /// Manage the DNS zones for wildcard certificates and private hosts
     #[command(subcommand)]
     Zone(zone::ZoneCommand),
+    /// Show a maintenance page in place of services
+    #[command(subcommand)]
+    Maintenance(maintenance::MaintenanceCommand),
 }
 
 /// Runs an `orca route` subcommand.
@@ -40,5 +44,6 @@ pub async fn run(host: &DaemonTarget, command: RouteCommand) -> Result<()> {
         RouteCommand::Logs(args) => logs::logs(host, args).await,
         RouteCommand::Ls(args) => list::list(host, args).await,
         RouteCommand::Zone(command) => zone::run(host, command).await,
+        RouteCommand::Maintenance(command) => maintenance::run(host, command).await,
     }
 }

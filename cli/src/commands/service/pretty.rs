@@ -116,6 +116,7 @@ fn route(route: &model::RouteSpec) -> Vec<String> {
         other => other.as_str().to_owned(),
     };
     let ranges: Vec<String> = route.allow.iter().map(ToString::to_string).collect();
+    let options = &route.options;
     let settings = [
         ("TargetPort", route.redirect.is_none().then(|| format!("{} ({})", route.target, route.protocol))),
         ("Redirect", route.redirect.clone()),
@@ -128,10 +129,23 @@ fn route(route: &model::RouteSpec) -> Vec<String> {
         ("ConnectTimeout", route.connect_timeout.map(|it| format!("{it:?}"))),
         ("ResponseTimeout", route.response_timeout.map(|it| format!("{it:?}"))),
         ("MaxBodySize", route.max_body_size.map(human::binary_size)),
+        ("Compress", flag(options.compress)),
+        ("RateLimit", options.rate_limit.map(|it| it.to_string())),
+        ("RateBurst", options.rate_burst.map(|it| it.to_string())),
+        ("RequestBuffer", options.request_buffer.map(human::binary_size)),
+        ("BackendCA", options.backend_ca.clone()),
+        ("BackendName", options.backend_name.clone()),
+        ("BackendInsecure", flag(options.backend_insecure)),
+        ("MaintenancePage", options.maintenance_page.clone()),
+        ("ForwardAuth", options.forward_auth.as_ref().map(ToString::to_string)),
     ];
 
+    let copied = options.forward_auth_headers.iter().map(|name| format!(" ForwardAuthHeader = {name}"));
+    let set = options.response_headers.iter().map(|(name, value)| format!(" ResponseHeader = {name}: {value}"));
+    let removed = options.remove_response_headers.iter().map(|name| format!(" RemoveResponseHeader = {name}"));
+
     let given = settings.into_iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value?)));
-    [route.name()].into_iter().chain(given).collect()
+    [route.name()].into_iter().chain(given).chain(copied).chain(set).chain(removed).collect()
 }
 
 fn update_config(title: &str, config: UpdateConfig) -> Vec<String> {

@@ -22,6 +22,28 @@ secrets: {users: {file: key.txt}, crt: {file: key.txt}, key: {external: true}}
 }
 
 #[test]
+fn options_take_mappings_lists_and_secrets() {
+    let text = "
+services:
+  web:
+    image: x
+    x-orca-routes:
+      - host: a.org
+        target: 80
+        response_headers: {x-frame-options: DENY, Age: 0}
+        remove_response_headers: [Server, Via]
+        maintenance_page: page
+secrets: {page: {file: key.txt}}
+";
+
+    let Stack { services, secrets, .. } = stack(text);
+    let expected = "host=a.org,target=80,response-headers=X-Frame-Options:DENY,response-headers=age:0,\
+                    remove-response-headers=server,remove-response-headers=via,maintenance-page=p_page";
+    assert_eq!(services[0].routes, [expected.parse::<RouteSpec>().unwrap()]);
+    assert_eq!(secrets.len(), 1);
+}
+
+#[test]
 fn later_route_replaces_one_with_the_same_host_and_path() {
     let text = "
 services:

@@ -39,6 +39,7 @@ messages! {
         backends: List<Message>,
         canary: Optional<Message>,
         granted_ports: List<Ports>,
+        route_state: OmitDefault,
         may_be_idle,
         revised_at: Time,
         orphaned_addresses: List<Text>,

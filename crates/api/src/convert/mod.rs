@@ -138,7 +138,7 @@ enums! {
     RestartCondition { No, OnFailure, Always, UnlessStopped }
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }
-    BackendProtocol { Http, H2c }
+    BackendProtocol { Http, H2c, Https }
     MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Cleaning, Complete, Failed }
     MoveOutcome { Working, Retrying, Done, Failed }
     PublishMode { Ingress, Host }

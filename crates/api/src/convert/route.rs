@@ -5,13 +5,36 @@ use std::time::Duration;
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
 use model::{RouteTls, SecretData};
 
-use super::encoding::{Encoding, Text, Time, messages};
-use super::{WireEnum, nanos, parse_list, port, strings};
+use super::encoding::{Encoding, List, Map, Message, Nanos, Optional, Same, Text, Time, messages};
+use super::{WireEnum, nanos, or_default, parse_list, port, strings};
 use crate::types::host_credentials::Challenge;
 use crate::{Error, types};
 
 messages! {
     CertificateStatus as "certificate" { source: Text, issuer, expires_at: Time, error, next_attempt: Time }
+
+    RouteOptions as "route" {
+        response_headers,
+        remove_response_headers: List<Same>,
+        compress,
+        rate_limit: Optional<Message>,
+        rate_burst,
+        forward_auth: Optional<Message>,
+        forward_auth_headers: List<Same>,
+        request_buffer,
+        backend_ca,
+        backend_name,
+        backend_insecure,
+        maintenance_page,
+    }
+
+    RequestRate as "rate_limit" { requests, period: Nanos }
+
+    ForwardAuth as "forward_auth" { service, path }
+
+    Maintenance as "maintenance" { allow: List<Text> }
+
+    RouteState as "route_state" { maintenance: Optional<Message>, auth_services: Map<Same, Text> }
 }
 
 impl From<model::RouteSpec> for types::RouteSpec {
@@ -31,6 +54,7 @@ impl From<model::RouteSpec> for types::RouteSpec {
             connect_timeout,
             response_timeout,
             max_body_size,
+            options,
         } = route;
 
         let (tls, (certificate, key)) = match tls {
@@ -57,6 +81,7 @@ impl From<model::RouteSpec> for types::RouteSpec {
             connect_timeout: connect_timeout.map(nanos),
             response_timeout: response_timeout.map(nanos),
             max_body_size,
+            options: (!options.is_empty()).then(|| options.into()),
         }
     }
 }
@@ -82,6 +107,7 @@ impl TryFrom<types::RouteSpec> for model::RouteSpec {
             connect_timeout,
             response_timeout,
             max_body_size,
+            options,
         } = route;
 
         let tls = match types::RouteTls::try_from(tls).map_err(|_| Error::invalid("route.tls", tls))? {
@@ -106,6 +132,7 @@ impl TryFrom<types::RouteSpec> for model::RouteSpec {
             connect_timeout: connect_timeout.map(Duration::from_nanos),
             response_timeout: response_timeout.map(Duration::from_nanos),
             max_body_size,
+            options: or_default(options)?,
         })
     }
 }
@@ -137,7 +164,7 @@ impl From<types::KeyedCertificate> for KeyedCertificate {
 }
 
 impl From<HostCredentials> for types::HostCredentials {
-    fn from(HostCredentials { certificate, challenge, htpasswd }: HostCredentials) -> Self {
+    fn from(HostCredentials { certificate, challenge, htpasswd, public_files }: HostCredentials) -> Self {
         let challenge = challenge.map(|challenge| match challenge {
             AcmeChallenge::Http { token, key_authorization } => {
                 Challenge::Http(types::HttpChallengeResponse { token, key_authorization })
@@ -145,12 +172,13 @@ impl From<HostCredentials> for types::HostCredentials {
             AcmeChallenge::TlsAlpn(pair) => Challenge::TlsAlpn(pair.into()),
         });
         let htpasswd = htpasswd.into_iter().map(|(name, file)| (name, file.reveal().to_vec())).collect();
-        Self { certificate: certificate.map(Into::into), challenge, htpasswd }
+        let public_files = public_files.into_iter().map(|(name, file)| (name, file.reveal().to_vec())).collect();
+        Self { certificate: certificate.map(Into::into), challenge, htpasswd, public_files }
     }
 }
 
 impl From<types::HostCredentials> for HostCredentials {
-    fn from(types::HostCredentials { certificate, challenge, htpasswd }: types::HostCredentials) -> Self {
+    fn from(types::HostCredentials { certificate, challenge, htpasswd, public_files }: types::HostCredentials) -> Self {
         let challenge = challenge.map(|challenge| match challenge {
             Challenge::Http(types::HttpChallengeResponse { token, key_authorization }) => {
                 AcmeChallenge::Http { token, key_authorization }
@@ -158,6 +186,7 @@ impl From<types::HostCredentials> for HostCredentials {
             Challenge::TlsAlpn(pair) => AcmeChallenge::TlsAlpn(pair.into()),
         });
         let htpasswd = htpasswd.into_iter().map(|(name, file)| (name, SecretData::new(file))).collect();
-        Self { certificate: certificate.map(Into::into), challenge, htpasswd }
+        let public_files = public_files.into_iter().map(|(name, file)| (name, SecretData::new(file))).collect();
+        Self { certificate: certificate.map(Into::into), challenge, htpasswd, public_files }
     }
 }

@@ -310,6 +310,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         ports: vec![port()],
         backends: vec![backend],
         granted_ports: Vec::new(),
+        route_state: model::RouteState::default(),
         may_be_idle: false,
         revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),

@@ -68,6 +68,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.control.v1.Control/PauseSchedule", Change),
     ("/orca.control.v1.Control/RemoveService", Change),
     ("/orca.control.v1.Control/Rebalance", Scoped),
+    ("/orca.control.v1.Control/SetMaintenance", Change),
     ("/orca.control.v1.Control/CreateSecret", Change),
     ("/orca.control.v1.Control/CreateConfig", Change),
     ("/orca.control.v1.Control/UpdateSecret", Change),

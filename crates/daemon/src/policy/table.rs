@@ -54,6 +54,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/PauseSchedule", DEPLOYER),
     ("/orca.control.v1.Control/RemoveService", DEPLOYER),
     ("/orca.control.v1.Control/Rebalance", DEPLOYER),
+    ("/orca.control.v1.Control/SetMaintenance", DEPLOYER),
     ("/orca.control.v1.Control/CreateSecret", DEPLOYER),
     ("/orca.control.v1.Control/CreateConfig", DEPLOYER),
     ("/orca.control.v1.Control/UpdateSecret", DEPLOYER),

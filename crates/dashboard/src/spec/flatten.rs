@@ -66,6 +66,12 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
     for mut route in take(&mut rest.routes) {
         let key = format!("x-orca-routes[{}{}]", take(&mut route.host), take(&mut route.path));
         settings.set_some(&format!("{key}.max_body_size"), route.max_body_size.take().map(binary_size));
+
+        let mut options = take(&mut route.options);
+        settings.set_some(&format!("{key}.request_buffer"), options.request_buffer.take().map(binary_size));
+        settings.set_some(&format!("{key}.rate_limit"), options.rate_limit.take());
+        settings.set_some(&format!("{key}.forward_auth"), options.forward_auth.take());
+        settings.fields(&key, &options);
         settings.fields::<RouteSpec>(&key, &route);
     }
 

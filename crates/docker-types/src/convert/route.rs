@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{RouteSpec, RouteTls};
+use model::{RouteOptions, RouteSpec, RouteTls};
 
 use crate::types::Route;
 
@@ -23,7 +23,23 @@ pub fn route(spec: &RouteSpec) -> Route {
         connect_timeout,
         response_timeout,
         max_body_size,
+        options,
     } = spec.clone();
+
+    let RouteOptions {
+        response_headers,
+        remove_response_headers,
+        compress,
+        rate_limit,
+        rate_burst,
+        forward_auth,
+        forward_auth_headers,
+        request_buffer,
+        backend_ca,
+        backend_name,
+        backend_insecure,
+        maintenance_page,
+    } = options;
 
     let (certificate_secret, key_secret) = match tls {
         RouteTls::Secrets { certificate, key } => (Some(certificate), Some(key)),
@@ -48,5 +64,17 @@ pub fn route(spec: &RouteSpec) -> Route {
         connect_timeout: connect_timeout.map(nanos),
         response_timeout: response_timeout.map(nanos),
         max_body_size,
+        response_headers,
+        remove_response_headers,
+        compress,
+        rate_limit: rate_limit.map(|rate| rate.to_string()),
+        rate_burst,
+        forward_auth: forward_auth.map(|auth| auth.to_string()),
+        forward_auth_headers,
+        request_buffer,
+        backend_ca_secret: backend_ca,
+        backend_name,
+        backend_insecure,
+        maintenance_page_secret: maintenance_page,
     }
 }

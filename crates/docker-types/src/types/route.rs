@@ -1,5 +1,7 @@
 //! HTTP routes, an Orca extension.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
 
 /// The settings of a route; see [`model::RouteSpec`]. As elsewhere in the API, durations are in nanoseconds.
@@ -24,4 +26,17 @@ pub struct Route {
     pub connect_timeout: Option<u64>,
     pub response_timeout: Option<u64>,
     pub max_body_size: Option<u64>,
+    pub response_headers: BTreeMap<String, String>,
+    pub remove_response_headers: BTreeSet<String>,
+    pub compress: bool,
+    pub rate_limit: Option<String>,
+    pub rate_burst: Option<u32>,
+    pub forward_auth: Option<String>,
+    pub forward_auth_headers: BTreeSet<String>,
+    pub request_buffer: Option<u64>,
+    #[serde(rename = "BackendCASecret")]
+    pub backend_ca_secret: Option<String>,
+    pub backend_name: Option<String>,
+    pub backend_insecure: bool,
+    pub maintenance_page_secret: Option<String>,
 }

@@ -20,6 +20,8 @@ pub fn explain(table: &RouteTable, now: Timestamp) -> Vec<String> {
 
 fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
     let state = match (&route.spec.redirect, route.ready_backends(), route.backends.len()) {
+        _ if route.maintenance.is_some() => "responds with 503 and the maintenance page".to_owned(),
+        _ if route.missing_auth_service.is_some() => "responds with 503, because it cannot authenticate".to_owned(),
         (Some(url), ..) => format!("redirects to {url}"),
         (None, _, 0) => "responds with 503, because the service has no tasks".to_owned(),
         (None, 0, _) => "responds with 503, because no task is running and healthy".to_owned(),

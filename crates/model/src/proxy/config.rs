@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{EdgeSettings, RouteSpec, SecretData, ServiceId, TaskId};
+use crate::{EdgeSettings, RouteSpec, RouteState, SecretData, ServiceId, TaskId};
 
 /// The complete configuration of one node's proxy. It contains private keys and must not be written to disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +75,8 @@ pub struct RoutedService {
     pub id: ServiceId,
     pub name: String,
     pub routes: Vec<RouteSpec>,
+    #[serde(default, skip_serializing_if = "RouteState::is_empty")]
+    pub route_state: RouteState,
     pub backends: Vec<ProxyBackend>,
     /// Set while a canary release is being evaluated.
     pub canary: Option<TrafficSplit>,
@@ -113,6 +115,9 @@ pub struct HostCredentials {
     pub challenge: Option<AcmeChallenge>,
     /// The htpasswd files, keyed by [`RouteSpec::basic_auth`]. A route whose file is missing denies every request.
     pub htpasswd: BTreeMap<String, SecretData>,
+    /// The content of the routes' [public files](crate::RouteOptions::public_files), keyed by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub public_files: BTreeMap<String, SecretData>,
 }
 
 /// A certificate chain, leaf first, and its private key, both in PEM format.

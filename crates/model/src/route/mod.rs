@@ -1,7 +1,9 @@
 //! The HTTP routes of a service (`x-orca-routes`).
 
 mod edge;
+mod options;
 mod parse;
+mod state;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -15,6 +17,8 @@ use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
 use crate::{EndpointMode, IpSubnet, ServiceSpec};
 pub use edge::EdgeSettings;
+pub use options::{ForwardAuth, RequestRate, RouteOptions};
+pub use state::{Maintenance, RouteState};
 pub use validate::MAX_CLUSTER_ROUTES;
 
 /// The Compose attribute that holds a service's routes.
@@ -32,6 +36,10 @@ pub struct RouteError {
 impl RouteError {
     fn new(key: &'static str, reason: impl ToString) -> Self {
         Self { key, reason: reason.to_string() }
+    }
+
+    fn expected(key: &'static str, value: &str, what: &str) -> Self {
+        Self::new(key, format!("invalid {key} {value:?}: expected {what}"))
     }
 }
 
@@ -65,6 +73,8 @@ pub struct RouteSpec {
     pub response_timeout: Option<Duration>,
     /// The largest request body in bytes. `None` has no limit.
     pub max_body_size: Option<u64>,
+    #[serde(skip_serializing_if = "RouteOptions::is_empty")]
+    pub options: RouteOptions,
 }
 
 /// The protocol between the proxy and a task.
@@ -76,6 +86,8 @@ pub enum BackendProtocol {
     Http,
     /// HTTP/2 without TLS for every request.
     H2c,
+    /// TLS, with HTTP/2 or HTTP/1.1 as the task selects by ALPN.
+    Https,
 }
 
 /// The source of a route's certificate.
@@ -93,7 +105,7 @@ pub enum RouteTls {
     Secrets { certificate: String, key: String },
 }
 
-string_enum!(BackendProtocol, "http or h2c", Http = "http", H2c = "h2c");
+string_enum!(BackendProtocol, "http, h2c or https", Http = "http", H2c = "h2c", Https = "https");
 
 impl RouteTls {
     /// Returns whether the setting selects the certificate for all stacks that share the host.
@@ -116,6 +128,28 @@ impl RouteSpec {
     /// Returns whether the route redirects plain HTTP requests to HTTPS.
     pub fn requires_https(&self) -> bool {
         self.tls != RouteTls::Off && !self.allow_http
+    }
+
+    /// Returns whether the route admits only some clients.
+    pub fn is_protected(&self) -> bool {
+        self.basic_auth.is_some() || !self.allow.is_empty() || self.options.forward_auth.is_some()
+    }
+
+    /// Returns whether both routes connect to tasks in the same way.
+    pub fn has_same_target(&self, other: &Self) -> bool {
+        self.target == other.target
+            && self.protocol == other.protocol
+            && self.options.backend_ca == other.options.backend_ca
+            && self.options.backend_name == other.options.backend_name
+    }
+
+    /// Makes the route connect to tasks as `other` does.
+    pub fn copy_target(&mut self, other: &Self) {
+        self.target = other.target;
+        self.protocol = other.protocol;
+        self.options.backend_ca.clone_from(&other.options.backend_ca);
+        self.options.backend_name.clone_from(&other.options.backend_name);
+        self.options.backend_insecure = other.options.backend_insecure;
     }
 
     /// Returns whether both routes have the same host and path.
@@ -144,7 +178,7 @@ impl RouteSpec {
             RouteTls::Secrets { certificate, key } => Some([certificate, key]),
             _ => None,
         };
-        pair.into_iter().flatten().chain(&self.basic_auth)
+        pair.into_iter().flatten().chain(&self.basic_auth).chain(self.options.public_files())
     }
 }
 

@@ -11,7 +11,7 @@ const DEFAULT_COOKIE: &str = "orca_backend";
 
 impl RouteSpec {
     /// The keys of the long form. The keys `certificate` and `key` are nested under `tls` in a Compose file.
-    pub const KEYS: [&'static str; 14] = [
+    pub const KEYS: [&'static str; 26] = [
         "host",
         "path",
         "strip_path",
@@ -26,7 +26,26 @@ impl RouteSpec {
         "connect_timeout",
         "response_timeout",
         "max_body_size",
+        "response_headers",
+        "remove_response_headers",
+        "compress",
+        "rate_limit",
+        "rate_burst",
+        "forward_auth",
+        "forward_auth_headers",
+        "request_buffer",
+        "backend_ca",
+        "backend_name",
+        "backend_insecure",
+        "maintenance_page",
     ];
+
+    /// The keys that can have several values.
+    pub const LIST_KEYS: [&'static str; 4] =
+        ["allow", "response_headers", "remove_response_headers", "forward_auth_headers"];
+
+    /// The keys whose value is the name of a secret.
+    pub const SECRET_KEYS: [&'static str; 5] = ["basic_auth", "certificate", "key", "backend_ca", "maintenance_page"];
 
     /// Returns a route with only the host and path of `HOST[/PATH]`, normalized but not validated.
     pub fn named(name: &str) -> Self {
@@ -47,12 +66,12 @@ impl RouteSpec {
         Ok(route)
     }
 
-    /// Sets one key of the long form. `allow` adds a range. The caller must [validate](Self::validate) the route.
+    /// Sets one key of the long form. A list gains a value. The caller must [validate](Self::validate) the route.
     ///
     /// # Errors
     /// Fails if the key is unknown or the value is malformed.
     pub fn set(&mut self, key: &'static str, value: &str) -> Result<(), RouteError> {
-        let expected = |what: &str| RouteError::new(key, format!("invalid {key} {value:?}: expected {what}"));
+        let expected = |what: &str| RouteError::expected(key, value, what);
         let flag = || value.parse::<bool>().map_err(|_| expected("true or false"));
         let timeout = || duration::parse(value).map(Some).map_err(|_| expected("a duration such as 30s"));
         match key {
@@ -60,7 +79,7 @@ impl RouteSpec {
             "path" => self.path = normalize_path(value),
             "strip_path" => self.strip_path = flag()?,
             "target" => self.target = parse_port(value).ok_or_else(|| expected("a port from 1 to 65535"))?,
-            "protocol" => self.protocol = value.parse().map_err(|_| expected("http or h2c"))?,
+            "protocol" => self.protocol = value.parse().map_err(|_| expected("http, h2c or https"))?,
             "redirect" => self.redirect = Some(normalize_path(value)),
             "tls" => {
                 self.tls = parse_tls(value).ok_or_else(|| expected("auto, local, off, or a certificate and key"))?
@@ -77,7 +96,7 @@ impl RouteSpec {
             "max_body_size" => {
                 self.max_body_size = Some(size::parse(value).map_err(|_| expected("a size such as 10m"))?)
             }
-            _ => return Err(unknown_key(key)),
+            _ => self.options.set(key, value)?,
         }
         Ok(())
     }
@@ -97,11 +116,12 @@ impl RouteSpec {
         for field in csv::fields(text).map_err(|error| RouteError::new("", error))? {
             let (name, value) = field.split_once('=').unwrap_or((&field, ""));
             let key = flag_keys().find(|key| *key == name.replace('-', "_")).ok_or_else(|| unknown_key(name))?;
-            if key != "allow" && seen.contains(&key) {
+            if !Self::LIST_KEYS.contains(&key) && seen.contains(&key) {
                 return Err(RouteError::new(key, format!("{name} is given twice")));
             }
             seen.push(key);
-            let is_switch = name == field && matches!(key, "strip_path" | "allow_http" | "sticky_cookie");
+            let is_switch = name == field
+                && matches!(key, "strip_path" | "allow_http" | "sticky_cookie" | "compress" | "backend_insecure");
             route.set(key, if is_switch { "true" } else { value })?;
         }
 
@@ -127,7 +147,7 @@ fn flag_keys() -> impl Iterator<Item = &'static str> {
     RouteSpec::KEYS.into_iter().chain(["certificate", "key"])
 }
 
-fn unknown_key(key: &str) -> RouteError {
+pub(super) fn unknown_key(key: &str) -> RouteError {
     let keys = Vec::from_iter(flag_keys()).join(", ").replace('_', "-");
     RouteError::new("", format!("unknown key {key:?}: the keys are {keys}"))
 }

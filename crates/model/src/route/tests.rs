@@ -36,6 +36,7 @@ fn long_form_sets_every_field() {
         connect_timeout: Some(Duration::from_secs(2)),
         response_timeout: Some(Duration::ZERO),
         max_body_size: Some(1024),
+        options: RouteOptions::default(),
     };
     assert_eq!(parsed, expected);
     assert_eq!(Vec::from_iter(parsed.secrets()), ["c", "k", "u"]);
@@ -77,6 +78,59 @@ fn invalid_routes_are_rejected_with_a_reason() {
         ("host=a.org,redirect=https://a.org/", "itself"),
     ] {
         let error = text.parse::<RouteSpec>().unwrap_err();
+        assert!(error.reason.contains(reason), "{text}: {error}");
+    }
+}
+
+#[test]
+fn long_form_sets_every_option() {
+    let parsed = route(
+        "host=a.org,target=80,\"response-headers=A: b, c=d\",response-headers=E:f,remove-response-headers=Server,\
+         compress,rate-limit=5/m,rate-burst=2,forward-auth=sso/check?a=b,forward-auth-headers=Remote-User,\
+         request-buffer=1k,protocol=https,backend-ca=ca,backend-name=web,maintenance-page=page",
+    );
+
+    let expected = RouteOptions {
+        response_headers: [("a".into(), "b, c=d".into()), ("e".into(), "f".into())].into(),
+        remove_response_headers: ["server".into()].into(),
+        compress: true,
+        rate_limit: Some(RequestRate { requests: 5, period: Duration::from_secs(60) }),
+        rate_burst: Some(2),
+        forward_auth: Some(ForwardAuth { service: "sso".into(), path: "/check?a=b".into() }),
+        forward_auth_headers: ["remote-user".into()].into(),
+        request_buffer: Some(1024),
+        backend_ca: Some("ca".into()),
+        backend_name: Some("web".into()),
+        backend_insecure: false,
+        maintenance_page: Some("page".into()),
+    };
+    assert_eq!(parsed.options, expected);
+    assert_eq!(Vec::from_iter(parsed.secrets()), ["ca", "page"]);
+}
+
+#[test]
+fn invalid_options_are_rejected_with_a_reason() {
+    for (text, reason) in [
+        ("response-headers=a: b\r\nc: d", "one line"),
+        ("response-headers=a b: c", "invalid header name"),
+        ("response-headers=a: b,response-headers=A: c", "twice"),
+        ("response-headers=Content-Length: 0", "manages the header"),
+        ("rate-limit=5", "REQUESTS/PERIOD"),
+        ("rate-limit=0/s", "must allow 1"),
+        ("rate-limit=1/25h", "24h"),
+        ("rate-burst=1", "needs a rate_limit"),
+        ("forward-auth=http://169.254.169.254/", "SERVICE/PATH"),
+        ("forward-auth=sso", "SERVICE/PATH"),
+        ("forward-auth=sso/a b", "percent-encoded"),
+        ("forward-auth=sso/,forward-auth-headers=Transfer-Encoding", "manages the header"),
+        ("forward-auth-headers=a", "needs forward_auth"),
+        ("request-buffer=1g", "64m"),
+        ("protocol=https", "either backend_ca"),
+        ("protocol=https,backend-ca=ca,backend-insecure", "either backend_ca"),
+        ("protocol=https,backend-ca=ca", "backend_name"),
+        ("backend-ca=ca", "need protocol https"),
+    ] {
+        let error = format!("host=a.org,target=80,{text}").parse::<RouteSpec>().unwrap_err();
         assert!(error.reason.contains(reason), "{text}: {error}");
     }
 }

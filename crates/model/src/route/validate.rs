@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::parse::parse_port;
 use super::{RouteError, RouteSpec, RouteTls};
-use crate::{AttachmentSpec, NetworkMode, ServiceSpec, check_object_name, is_local_name};
+use crate::{AttachmentSpec, IpSubnet, NetworkMode, ServiceSpec, check_object_name, is_local_name};
 
 /// The maximum number of routes in a cluster. Every node receives all of them.
 pub const MAX_CLUSTER_ROUTES: usize = 5000;
@@ -16,7 +16,7 @@ const MAX_URL_BYTES: usize = 1024;
 const MAX_COOKIE_BYTES: usize = 64;
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-fn require(is_met: bool, key: &'static str, reason: impl ToString) -> Result<(), RouteError> {
+pub(super) fn require(is_met: bool, key: &'static str, reason: impl ToString) -> Result<(), RouteError> {
     if is_met { Ok(()) } else { Err(RouteError::new(key, reason)) }
 }
 
@@ -32,7 +32,8 @@ impl RouteSpec {
         self.check_destination()?;
         self.check_tls()?;
         self.basic_auth.iter().try_for_each(|name| check_secret("basic_auth", name))?;
-        require(self.allow.len() <= MAX_RANGES, "allow", format_args!("allow can have at most {MAX_RANGES} ranges"))?;
+        check_ranges(&self.allow)?;
+        self.options.validate(self.protocol)?;
 
         let is_cookie = |name: &str| (1..=MAX_COOKIE_BYTES).contains(&name.len()) && consists_of(name, "-_.");
         require(
@@ -113,12 +114,12 @@ impl ServiceSpec {
 }
 
 /// Returns whether `text` has only ASCII letters, digits and characters of `punctuation`.
-fn consists_of(text: &str, punctuation: &str) -> bool {
+pub(super) fn consists_of(text: &str, punctuation: &str) -> bool {
     text.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
 /// Returns whether `name` is a host name according to RFC 1123, section 2.1.
-fn is_dns_name(name: &str) -> bool {
+pub(super) fn is_dns_name(name: &str) -> bool {
     let is_label = |it: &str| (1..=63).contains(&it.len()) && consists_of(it, "-") && it.trim_matches('-') == it;
     name.split('.').all(is_label)
 }
@@ -155,7 +156,11 @@ fn check_path(path: &str) -> Result<(), RouteError> {
     Err(RouteError::new("path", format!("invalid path {path:?}: {hint}")))
 }
 
-fn check_secret(key: &'static str, name: &str) -> Result<(), RouteError> {
+pub(super) fn check_ranges(allow: &[IpSubnet]) -> Result<(), RouteError> {
+    require(allow.len() <= MAX_RANGES, "allow", format_args!("allow can have at most {MAX_RANGES} ranges"))
+}
+
+pub(super) fn check_secret(key: &'static str, name: &str) -> Result<(), RouteError> {
     check_object_name("secret", name).map_err(|error| RouteError::new(key, error))
 }
 

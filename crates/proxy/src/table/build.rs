@@ -1,9 +1,11 @@
 //! Builds a table, reusing the counts, backends and parsed secrets of the previous one.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use hyper::body::Bytes;
 use model::RouteSpec;
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyConfig, RoutedService};
 use rustls::pki_types::pem::PemObject;
@@ -12,9 +14,13 @@ use rustls::sign::CertifiedKey;
 
 use super::{Host, Release, Route, RouteName, Table, Terminator};
 use crate::auth::Users;
+use crate::backend_tls::BackendTls;
 use crate::balancer::{Backend, BackendKey, Balancer, Version};
 use crate::fingerprint::fingerprint;
+use crate::headers::canonical_name;
 use crate::path::Prefix;
+use crate::rate_limit::RateLimiter;
+use crate::response_headers::HeaderRules;
 
 impl Table {
     /// Returns the table for `config`, and a warning for each secret that cannot be used.
@@ -30,9 +36,16 @@ impl Table {
             builder.add_host(name, credentials);
         }
 
+        builder.table.rate_buckets = Arc::clone(&previous.rate_buckets);
+        let auth_services =
+            BTreeSet::from_iter(config.services.iter().flat_map(|it| it.route_state.auth_services.values().copied()));
         for service in &config.services {
+            let identity_fields = Arc::new(identity_fields(service));
             for spec in &service.routes {
-                builder.add_route(service, spec);
+                let route = builder.add_route(service, spec, &identity_fields);
+                if spec.redirect.is_none() && auth_services.contains(&service.id) {
+                    builder.table.auth_routes.entry(service.id).or_insert_with(|| for_subrequests(&route));
+                }
             }
         }
 
@@ -84,21 +97,40 @@ impl Builder<'_> {
             }
             None => {}
         }
+
+        for (secret, file) in &credentials.public_files {
+            host.public_files.insert(secret.clone(), Bytes::copy_from_slice(file.reveal()));
+        }
         self.table.hosts.insert(name.to_owned(), host);
     }
 
-    fn add_route(&mut self, service: &RoutedService, spec: &RouteSpec) {
+    fn add_route(
+        &mut self,
+        service: &RoutedService,
+        spec: &RouteSpec,
+        identity_fields: &Arc<BTreeSet<Vec<u8>>>,
+    ) -> Arc<Route> {
         let name = RouteName { host: spec.host.clone(), path: spec.path.clone(), service: service.name.clone() };
         let recorder = self.previous.recorders.get(&name).cloned().unwrap_or_default();
 
         // A node without the key sees no password of an HTTPS route, and gets no hashes.
         let has_key = self.table.hosts.get(&spec.host).is_some_and(|host| host.certificate.is_some());
         let basic_auth = spec.basic_auth.as_ref().filter(|_| has_key || !spec.requires_https());
+        let auth = spec.options.forward_auth.as_ref();
+        let ca = self.public_file(&spec.host, spec.options.backend_ca.as_deref());
+
         let route = Route {
             spec: spec.clone(),
             service: service.name.clone(),
             service_id: service.id.to_string(),
             prefix: Prefix::new(&spec.path),
+            auth_service: auth.and_then(|auth| service.route_state.auth_services.get(&auth.service)).copied(),
+            identity_fields: Arc::clone(identity_fields),
+            rate_limiter: RateLimiter::new(spec, &self.table.rate_buckets),
+            header_rules: HeaderRules::new(&spec.options),
+            backend_tls: BackendTls::new(spec, ca.as_deref()),
+            maintenance: service.route_state.maintenance.clone(),
+            maintenance_page: self.public_file(&spec.host, spec.options.maintenance_page.as_deref()),
             users: basic_auth.and_then(|secret| {
                 let users = self.users(&spec.host, secret);
                 self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host)
@@ -106,7 +138,14 @@ impl Builder<'_> {
             balancer: self.balancer(service, spec.target),
             recorder: Arc::clone(self.table.recorders.entry(name).or_insert(recorder)),
         };
-        self.table.hosts.entry(spec.host.clone()).or_default().routes.push(Arc::new(route));
+
+        let route = Arc::new(route);
+        self.table.hosts.entry(spec.host.clone()).or_default().routes.push(Arc::clone(&route));
+        route
+    }
+
+    fn public_file(&self, host: &str, secret: Option<&str>) -> Option<Bytes> {
+        self.table.hosts.get(host)?.public_files.get(secret?).cloned()
     }
 
     fn warn_on_error<T>(&mut self, result: Result<T, String>, what: &str, host: &str) -> Option<T> {
@@ -182,6 +221,22 @@ impl Builder<'_> {
         let reuse = || self.previous.backends.get(&key).cloned().unwrap_or_else(new);
         Arc::clone(self.table.backends.entry(key).or_insert_with(reuse))
     }
+}
+
+/// Collects the copied fields of all routes, because a task does not know which route a request took. Credentials are
+/// exempt: clients must be able to send them, and the receiver verifies them.
+fn identity_fields(service: &RoutedService) -> BTreeSet<Vec<u8>> {
+    let names = service.routes.iter().flat_map(|route| &route.options.forward_auth_headers);
+    let trusted = names.filter(|name| !matches!(name.as_str(), "authorization" | "cookie"));
+    trusted.map(|name| canonical_name(name).collect()).collect()
+}
+
+/// Returns a route to the same tasks that rewrites neither the path nor the cookies.
+fn for_subrequests(route: &Route) -> Arc<Route> {
+    let mut route = route.clone();
+    route.spec.strip_path = false;
+    route.spec.sticky_cookie = None;
+    Arc::new(route)
 }
 
 /// The errors omit the PEM parser's message, which may quote the secret.

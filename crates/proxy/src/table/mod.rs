@@ -3,20 +3,25 @@
 mod build;
 mod terminator;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use hyper::body::Bytes;
 use model::proxy::{CanaryStats, Outage, RouteStats, TlsTerminator};
-use model::{EdgeSettings, RouteSpec, ServiceId};
+use model::{EdgeSettings, Maintenance, RouteSpec, ServiceId};
+use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
 use crate::auth::Users;
+use crate::backend_tls::BackendTls;
 use crate::balancer::{Backend, BackendKey, Balancer};
 use crate::counts::Recorder;
 use crate::fingerprint::Fingerprint;
 use crate::path::{LenientPath, Prefix};
+use crate::rate_limit::{Buckets, RateLimiter};
 use crate::rejection::Rejection;
+use crate::response_headers::HeaderRules;
 pub use terminator::Terminator;
 
 #[derive(Default)]
@@ -36,6 +41,10 @@ pub struct Table {
     recorders: BTreeMap<RouteName, Arc<Recorder>>,
     certificates: HashMap<Fingerprint, Arc<CertifiedKey>>,
     users: HashMap<Fingerprint, Arc<Users>>,
+    /// How the proxy reaches each service that authenticates requests.
+    auth_routes: HashMap<ServiceId, Arc<Route>>,
+    /// Consecutive tables share the buckets.
+    rate_buckets: Arc<Mutex<Buckets>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -61,8 +70,11 @@ pub struct Host {
     pub alpn_challenge: Option<Arc<CertifiedKey>>,
     /// The path and body of the HTTP-01 response.
     pub http_challenge: Option<(String, String)>,
+    /// The CA bundles and maintenance pages of the routes, keyed by the name of their secret.
+    public_files: HashMap<String, Bytes>,
 }
 
+#[derive(Clone)]
 pub struct Route {
     pub spec: RouteSpec,
     pub service: String,
@@ -70,6 +82,16 @@ pub struct Route {
     pub prefix: Prefix,
     /// `None` without basic authentication, or if the file is unusable.
     pub users: Option<Arc<Users>>,
+    /// `None` without forward authentication, or if the route cannot use the service that it names.
+    auth_service: Option<ServiceId>,
+    /// The canonical names of the fields that only an authentication service may set.
+    pub identity_fields: Arc<BTreeSet<Vec<u8>>>,
+    pub rate_limiter: Option<RateLimiter>,
+    pub header_rules: HeaderRules,
+    /// `None` without `protocol: https`, or if its settings are unusable.
+    pub backend_tls: Option<BackendTls>,
+    pub maintenance: Option<Maintenance>,
+    pub maintenance_page: Option<Bytes>,
     pub balancer: Arc<Balancer>,
     pub recorder: Arc<Recorder>,
 }
@@ -88,10 +110,15 @@ impl Table {
         self.host(&self.edge.default_host)
     }
 
-    /// Returns the current backends of a route that may belong to an earlier table.
-    pub fn current_balancer(&self, route: &Route) -> Option<&Balancer> {
+    /// Returns the current version of a route that may belong to an earlier table.
+    pub fn current_route(&self, route: &Route) -> Option<&Arc<Route>> {
         let mut routes = self.hosts.get(&route.spec.host)?.routes.iter();
-        Some(&routes.find(|other| other.spec.path == route.spec.path && other.service == route.service)?.balancer)
+        routes.find(|other| other.spec.path == route.spec.path && other.service == route.service)
+    }
+
+    /// Returns the route to the authentication service of `route`.
+    pub fn auth_route(&self, route: &Route) -> Option<Arc<Route>> {
+        self.auth_routes.get(&route.auth_service?).cloned()
     }
 
     pub fn route_stats(&self) -> Vec<RouteStats> {
@@ -136,6 +163,6 @@ impl Host {
 
 impl Route {
     fn is_restricted(&self) -> bool {
-        self.spec.basic_auth.is_some() || !self.spec.allow.is_empty()
+        self.spec.is_protected() || self.rate_limiter.is_some()
     }
 }

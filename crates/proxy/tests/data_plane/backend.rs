@@ -54,11 +54,29 @@ pub fn start(number: u8, listener: TcpListener) -> Arc<Mutex<Observed>> {
 }
 
 /// By default, the response body shows the request as the backend received it.
-async fn respond(number: u8, request: Request<Incoming>, is_reused: bool) -> io::Result<Response<Body>> {
+pub async fn respond(number: u8, request: Request<Incoming>, is_reused: bool) -> io::Result<Response<Body>> {
     let response = Response::builder().header("backend", u16::from(number));
     let chunks = stream::repeat(Bytes::from_static(&[b'x'; 16 << 10])).map(|chunk| Ok(Frame::data(chunk)));
     let response = match request.uri().path() {
         "/echo" => response.body(request.into_body().map_err(io::Error::other).boxed()),
+        // Echoes the body. A field `Reply-NAME` of the request chooses the status or a field of the response.
+        "/reply" => {
+            let wanted = request
+                .headers()
+                .iter()
+                .filter_map(|(name, value)| Some((name.as_str().strip_prefix("reply-")?, value)));
+            let response = wanted.fold(response, |response, (name, value)| match name {
+                "status" => response.status(value.as_bytes()),
+                _ => response.header(name, value),
+            });
+            response.body(request.into_body().map_err(io::Error::other).boxed())
+        }
+        "/deny" => {
+            let fields = request.headers().iter();
+            fields
+                .fold(response.status(401), |response, (name, value)| response.header(format!("saw-{name}"), value))
+                .body(full("log in"))
+        }
         "/endless" => response.body(Body::new(StreamBody::new(chunks))),
         "/fail" => response.status(500).body(full("")),
         "/grpc" => response.header("grpc-status", request.uri().query().unwrap()).body(full("")),

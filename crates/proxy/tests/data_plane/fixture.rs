@@ -89,6 +89,7 @@ impl Fixture {
             id: ServiceId::from_random(index as u128),
             name: format!("web{index}"),
             routes: vec![route],
+            route_state: model::RouteState::default(),
             backends: vec![task(backend)],
             canary: None,
         });
@@ -105,6 +106,14 @@ impl Fixture {
 
     pub fn apply(&self) {
         assert_eq!(self.proxy.configure(&self.config), [""; 0]);
+    }
+
+    /// Sets keys of the first route.
+    pub fn apply_keys(&mut self, keys: &[(&'static str, &str)]) {
+        for &(key, value) in keys {
+            self.route().set(key, value).unwrap();
+        }
+        self.apply();
     }
 
     pub fn apply_backends(&mut self, numbers: &[u8]) {

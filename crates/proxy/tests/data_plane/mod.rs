@@ -2,14 +2,21 @@
 
 mod access;
 mod backend;
+mod backend_tls;
 mod balancing;
 mod client;
+mod compress;
 mod edge;
 mod fixture;
+mod forward_auth;
 mod lifecycle;
 mod limits;
+mod maintenance;
 mod outcomes;
 mod protocols;
+mod rate_limit;
 mod relay;
+mod request_buffer;
+mod response_headers;
 mod routing;
 mod tls;

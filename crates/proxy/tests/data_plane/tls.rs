@@ -17,7 +17,7 @@ use tokio_rustls::client::TlsStream;
 use super::client::{Connection, WEBSOCKET, get};
 use super::fixture::{Fixture, connect};
 
-fn self_signed(host: &str, extensions: Vec<CustomExtension>) -> KeyedCertificate {
+pub fn self_signed(host: &str, extensions: Vec<CustomExtension>) -> KeyedCertificate {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.custom_extensions = extensions;

@@ -116,9 +116,7 @@ fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
         return Some(format!("the stable tasks still need the published port with target {}", port.target));
     }
 
-    let is_served = |old: &RouteSpec| {
-        old.redirect.is_some() || new.routes.iter().any(|it| (it.target, it.protocol) == (old.target, old.protocol))
-    };
+    let is_served = |old: &RouteSpec| old.redirect.is_some() || new.routes.iter().any(|it| it.has_same_target(old));
     let route = stable.routes.iter().find(|old| !is_served(old))?;
     let config = new.canary()?;
     (!config.is_blue_green() || config.preview.is_some()).then(|| {

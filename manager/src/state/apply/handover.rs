@@ -20,6 +20,8 @@ impl Draft<'_> {
     /// Records which traffic the stack's services must take over from each other, to get from what they served
     /// `before` to what they now declare.
     pub(super) fn plan_handover(&mut self, before: &State, stack: &str, unclaimed: Unclaimed) {
+        self.inherit_maintenance(before, stack);
+
         let is_member = |service: &&Service| !service.removing && service.spec.is_swarm();
         let members = Vec::from_iter(self.state.services_of_stack(stack).filter(is_member).cloned());
 
@@ -100,6 +102,7 @@ impl Draft<'_> {
         let taken = service.incoming.clone();
         let stack = service.spec.stack.as_ref().map(|member| member.stack.clone()).unwrap_or_default();
         self.put_service(Service { incoming: Traffic::default(), ..service });
+        self.inherit_maintenance(&before, &stack);
 
         let members = Vec::from_iter(self.state.services_of_stack(&stack).cloned());
         // A route that is split among several services stays until all of them have taken their parts.
@@ -183,7 +186,7 @@ impl<'a> Held<'a> {
             let held = self.routes_by_host.get(route.host.as_str());
             let mut held = held.or_else(|| self.routes_by_host.get(wildcard(route)?.as_str())).into_iter().flatten();
             // A new protected path applies immediately. Its requests would otherwise match a less protected route.
-            let is_protected = route.basic_auth.is_some() || !route.allow.is_empty();
+            let is_protected = route.is_protected();
             held.clone().any(|(holder, held)| *holder != service.id && (!is_protected || held.has_same_name(route)))
                 && !held.any(|(holder, held)| *holder == service.id && held.has_same_name(route))
         };

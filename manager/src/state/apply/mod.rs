@@ -10,6 +10,7 @@ mod error;
 mod grants;
 mod handover;
 mod ipam;
+mod maintenance;
 mod moves;
 mod networks;
 mod objects;
@@ -213,6 +214,7 @@ impl Draft<'_> {
             Command::SetQuarantine { service, quarantine, expected_version } => {
                 self.set_quarantine(*service, *quarantine, *expected_version)
             }
+            Command::SetMaintenance { services, maintenance } => self.set_maintenance(services, maintenance.as_ref()),
             Command::SetRebalance { service, on, expected_version } => {
                 self.set_rebalance(*service, *on, *expected_version)
             }

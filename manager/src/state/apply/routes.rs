@@ -110,6 +110,16 @@ fn conflict(state: &State, service: &Service, route: &RouteSpec, other: &Service
     }
 }
 
+fn check_backend_ca(pem: &[u8]) -> Result<(), &'static str> {
+    if sys::tls::parse_certificates(pem).is_empty() {
+        Err("contains no PEM certificate")
+    } else if String::from_utf8_lossy(pem).contains("PRIVATE KEY-----") {
+        Err("contains a private key, and every node receives a backend_ca; keep only the certificates")
+    } else {
+        Ok(())
+    }
+}
+
 impl Draft<'_> {
     /// Validates the routes of `spec` and the secrets that they name.
     pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
@@ -123,12 +133,16 @@ impl Draft<'_> {
         }
 
         let mut parsed = BTreeSet::new();
+        let mut parsed_cas = BTreeSet::new();
         for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
             let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
             let secret = self.state.secret_named(name);
             let secret = &secret.ok_or_else(|| invalid("does not exist; create it with `orca secret create`"))?.spec;
             if secret.template {
                 return Err(invalid("is a template, which only a container can use"));
+            }
+            if route.options.backend_ca.as_ref() == Some(name) && parsed_cas.insert(name) {
+                check_backend_ca(secret.data.reveal()).map_err(invalid)?;
             }
             if route.basic_auth.as_ref() == Some(name) && parsed.insert(name) {
                 let text = std::str::from_utf8(secret.data.reveal()).map_err(|_| invalid("is not UTF-8 text"))?;
@@ -175,13 +189,13 @@ impl Draft<'_> {
 
     /// Estimates the bytes that the routes of `service` add to a node's assignments.
     fn size_of_routes(&self, service: &Service) -> usize {
-        let mut size = 0;
+        let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
         let mut counted = BTreeSet::new();
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
             let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
             let secrets = names.filter_map(|name| self.state.secret_named(name)).map(|it| it.spec.data.reveal().len());
-            size += 256 + text + 48 * route.allow.len() + secrets.sum::<usize>();
+            size += 256 + text + 48 * route.allow.len() + route.options.size() + secrets.sum::<usize>();
         }
         size
     }

@@ -40,7 +40,11 @@ impl State {
             ),
             _ => (None, None),
         };
-        HostCredentials { certificate, challenge, htpasswd }
+
+        let public = BTreeSet::from_iter(self.routes_of_host(host).flat_map(|(_, route)| route.options.public_files()));
+        let public = public.into_iter().filter_map(|name| self.secret_named(name));
+        let public_files = public.map(|secret| (secret.spec.name.clone(), secret.spec.data.clone())).collect();
+        HostCredentials { certificate, challenge, htpasswd, public_files }
     }
 
     /// Returns the state of the certificate of `host`, or `None` if the host has no route with TLS.

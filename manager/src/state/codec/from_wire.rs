@@ -296,6 +296,10 @@ impl Command {
                 let quarantine = quarantine.map(model::Quarantine::try_from).transpose()?;
                 Self::SetQuarantine { service, quarantine, expected_version }
             }
+            Wire::SetMaintenance(wire::SetMaintenance { services, maintenance }) => Self::SetMaintenance {
+                services: services.into_iter().map(parse).collect::<Result<_, _>>()?,
+                maintenance: maintenance.map(TryInto::try_into).transpose()?,
+            },
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }

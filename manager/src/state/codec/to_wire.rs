@@ -224,6 +224,10 @@ impl Command {
                 let service = Some(object(service, expected_version));
                 Wire::SetQuarantine(wire::SetQuarantine { service, quarantine: quarantine.map(Into::into) })
             }
+            Command::SetMaintenance { services, maintenance } => Wire::SetMaintenance(wire::SetMaintenance {
+                services: services.iter().map(ToString::to_string).collect(),
+                maintenance: maintenance.map(Into::into),
+            }),
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }

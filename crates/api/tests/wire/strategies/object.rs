@@ -98,6 +98,7 @@ prop_compose! {
         let outcome = if retiring { RevisionOutcome::Rejected } else { RevisionOutcome::Standby };
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
+            maintenance: retiring.then(model::Maintenance::default),
             former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),
@@ -373,14 +374,15 @@ prop_compose! {
         ports in few(port_spec()),
         backends in few(backend()),
         orphaned_addresses in few(any::<IpAddr>()),
-        (balancing, may_be_idle, revised) in (balancing(), any::<bool>(), any::<i64>()),
+        (balancing, may_be_idle, revised, route_state) in
+            (balancing(), any::<bool>(), any::<i64>(), super::route::route_state()),
         version in any::<u64>(),
         (labels, serving_labels) in (labels(), maybe((any::<u64>(), labels()))).boxed(),
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
             granted_ports: ports.iter().filter_map(|port| port.choose_from).collect(),
-            canary, routes, serving_labels, may_be_idle, revised_at: model::Timestamp(revised),
+            canary, routes, serving_labels, may_be_idle, route_state, revised_at: model::Timestamp(revised),
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }
@@ -420,11 +422,13 @@ prop_compose! {
         (chain, key, token, key_authorization) in (text(), secret_data(), text(), text()),
         (has_certificate, kind) in (any::<bool>(), 0..3usize),
         htpasswd in btree_map(text(), secret_data(), 0..3),
+        public_files in btree_map(text(), secret_data(), 0..3),
     ) -> model::proxy::HostCredentials {
         use model::proxy::AcmeChallenge::{Http, TlsAlpn};
         let pair = model::proxy::KeyedCertificate { chain, key };
         let challenge = [Http { token, key_authorization }, TlsAlpn(pair.clone())].get(kind).cloned();
-        model::proxy::HostCredentials { certificate: has_certificate.then_some(pair), challenge, htpasswd }
+        let certificate = has_certificate.then_some(pair);
+        model::proxy::HostCredentials { certificate, challenge, htpasswd, public_files }
     }
 }
 

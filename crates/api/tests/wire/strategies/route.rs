@@ -11,16 +11,45 @@ fn tls() -> impl Strategy<Value = RouteTls> {
 }
 
 prop_compose! {
+    fn route_options()(
+        (set, removed, copied) in (few((text(), text())), few(text()), few(text())),
+        (compress, backend_insecure, rate_burst, request_buffer) in any::<(bool, bool, Option<u32>, Option<u64>)>(),
+        (rate, auth) in (maybe((any::<u32>(), duration())), maybe((text(), text()))),
+        (backend_ca, backend_name, maintenance_page) in (maybe(text()), maybe(text()), maybe(text())),
+    ) -> model::RouteOptions {
+        model::RouteOptions {
+            response_headers: set.into_iter().collect(),
+            remove_response_headers: removed.into_iter().collect(),
+            rate_limit: rate.map(|(requests, period)| model::RequestRate { requests, period }),
+            forward_auth: auth.map(|(service, path)| model::ForwardAuth { service, path }),
+            forward_auth_headers: copied.into_iter().collect(),
+            compress, rate_burst, request_buffer, backend_ca, backend_name, backend_insecure, maintenance_page,
+        }
+    }
+}
+
+prop_compose! {
+    pub fn route_state()(allow in maybe(few(subnet())), services in few((text(), any::<u128>()))) -> model::RouteState {
+        let services = services.into_iter().map(|(name, bits)| (name, model::ServiceId::from_random(bits)));
+        model::RouteState {
+            maintenance: allow.map(|allow| model::Maintenance { allow }),
+            auth_services: services.collect(),
+        }
+    }
+}
+
+prop_compose! {
     pub fn route_spec()(
         (host, path, tls, allow) in (text(), text(), tls(), few(subnet())),
         (strip_path, allow_http, target, max_body_size) in any::<(bool, bool, u16, Option<u64>)>(),
-        protocol in one_of(&[BackendProtocol::Http, BackendProtocol::H2c]),
+        protocol in one_of(&[BackendProtocol::Http, BackendProtocol::H2c, BackendProtocol::Https]),
+        options in route_options().boxed(),
         (redirect, basic_auth, sticky_cookie) in (maybe(text()), maybe(text()), maybe(text())),
         (connect_timeout, response_timeout) in (maybe(duration()), maybe(duration())),
     ) -> RouteSpec {
         RouteSpec {
             host, path, strip_path, target, protocol, redirect, tls, allow_http, basic_auth, allow, sticky_cookie,
-            connect_timeout, response_timeout, max_body_size,
+            connect_timeout, response_timeout, max_body_size, options,
         }
     }
 }

@@ -97,6 +97,42 @@ fn services_of_a_stack_share_a_host_and_swap_routes_without_new_tasks() {
 }
 
 #[test]
+fn maintenance_keeps_tasks_and_outlasts_updates_rollbacks_and_renaming() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+    world.finish();
+    let task = world.task("web").id;
+
+    let services = vec![world.service("web").id];
+    world.apply([Command::SetMaintenance { services, maintenance: Some(model::Maintenance::default()) }]);
+    world.finish();
+    assert_eq!(world.task("web").id, task);
+
+    world.up(stack([routed("web", "a.test:2")])).unwrap();
+    world.finish();
+    world.apply([rollback()]);
+    world.finish();
+    assert!(world.service("web").maintenance.is_some());
+
+    world.up(stack([rolling("web", |_| ()), routed("site", "a.test:1"), routed("api", "b.test:1")])).unwrap();
+    assert!(world.service("site").maintenance.is_some());
+    assert!(world.service("api").maintenance.is_none());
+}
+
+#[test]
+fn auth_service_of_another_stack_must_be_shared() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+
+    for (shared_with, is_usable) in [("wiki", false), (STACK, true), ("wiki", false)] {
+        let mut other = blog("b.test:1");
+        other.services[0].labels.insert(model::confinement::SHARED_WITH_LABEL.into(), shared_with.into());
+        world.up(other).unwrap();
+        assert_eq!(world.state.auth_service(world.service("web"), "blog_web").is_some(), is_usable);
+    }
+}
+
+#[test]
 fn rollback_cannot_take_a_host_back() {
     let mut world = TestCluster::new(1);
     world.up(stack([routed("web", "a.test:1")])).unwrap();

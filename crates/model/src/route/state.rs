@@ -1,0 +1,51 @@
+//! What the proxies need to know about a service's routes beyond their specs.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::RouteError;
+use super::validate::check_ranges;
+use crate::{IpSubnet, ServiceId};
+
+/// The facts about a service's routes that the managers supply.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteState {
+    pub maintenance: Option<Maintenance>,
+    /// The services that the routes may ask, keyed by [`ForwardAuth::service`](super::ForwardAuth::service). A route
+    /// whose service is missing denies every request.
+    pub auth_services: BTreeMap<String, ServiceId>,
+}
+
+impl RouteState {
+    /// Returns whether the specs alone describe the routes.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// An operator's order to answer a service's requests with the maintenance page.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Maintenance {
+    /// The source ranges that still reach the tasks.
+    pub allow: Vec<IpSubnet>,
+}
+
+impl Maintenance {
+    /// Parses one value of `--allow`.
+    ///
+    /// # Errors
+    /// Fails if `text` is neither an IP address nor a subnet.
+    pub fn parse_range(text: &str) -> Result<IpSubnet, RouteError> {
+        super::parse::parse_range(text).ok_or_else(|| RouteError::new("allow", "expected an IP address or a subnet"))
+    }
+
+    /// Checks the limits of the order.
+    ///
+    /// # Errors
+    /// Fails if there are too many ranges.
+    pub fn validate(&self) -> Result<(), RouteError> {
+        check_ranges(&self.allow)
+    }
+}

@@ -1,0 +1,115 @@
+//! Asks another service whether a request may pass, as Authelia and oauth2-proxy expect.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Method, Request, Response, header, request};
+use hyper::body::{Body, Bytes, Incoming};
+use model::ForwardAuth;
+
+use crate::exchange::{Content, Exchange};
+use crate::forward::forward;
+use crate::headers;
+use crate::outbound::Outbound;
+use crate::path::LenientPath;
+use crate::rejection::Rejection;
+use crate::table::Route;
+
+/// How much of an approval's body is read, and for how long, so that its connection can be used again.
+const DISCARD_BYTES_MAX: usize = 64 << 10;
+const DISCARD_TIME: Duration = Duration::from_millis(100);
+
+/// The answer of the authentication service.
+pub enum Verdict {
+    /// The request passes, with these fields.
+    Approved(HeaderMap),
+    /// The client gets this response, such as a redirect to the login page.
+    Denied(Response<Content>),
+}
+
+/// Removes the fields with which a client could pose as an authenticated user.
+pub fn remove_identity(route: &Route, fields: &mut HeaderMap) {
+    if !route.identity_fields.is_empty() {
+        headers::remove_matching(fields, |name| {
+            route.identity_fields.contains(&Vec::from_iter(headers::canonical_name(name)))
+        });
+    }
+}
+
+/// Sends the request's header to the authentication service. Only a 2xx status approves it.
+pub async fn ask(
+    exchange: &mut Exchange,
+    head: &request::Parts,
+    authority: &HeaderValue,
+    route: &Route,
+    auth: &ForwardAuth,
+) -> Result<Verdict, Rejection> {
+    // The service's rule for `/public` must not approve `/public/../admin`.
+    if LenientPath::readings(head.uri.path()).any(|path| path.has_dot_segment()) {
+        return Err(Rejection::InvalidPath);
+    }
+
+    let authority = checked_authority(authority, route)?;
+    let service = exchange.client.local.shared.table.read().auth_route(route).ok_or(Rejection::AuthUnavailable)?;
+    let mut request = Outbound::new(&mut subrequest(head, auth)?, None, authority, &service, &exchange.client)?;
+    let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?.to_string();
+    for (name, value) in [("x-forwarded-method", head.method.as_str()), ("x-forwarded-uri", target.as_str())] {
+        request.headers.insert(name, HeaderValue::from_str(value).map_err(|_| Rejection::InvalidPath)?);
+    }
+
+    let response = forward(exchange, &service, &mut request).await.map_err(|_| Rejection::AuthUnavailable)?;
+    let (answer, body) = response.into_parts();
+    if !answer.status.is_success() && head.method != Method::HEAD {
+        return Ok(Verdict::Denied(Response::from_parts(answer, Content::Task(body))));
+    }
+
+    let is_complete = tokio::time::timeout(DISCARD_TIME, discard(body)).await.unwrap_or(false);
+    exchange.end_subrequest(is_complete);
+    if !answer.status.is_success() {
+        return Ok(Verdict::Denied(Response::from_parts(answer, Content::Empty)));
+    }
+
+    // The service may have refreshed the session.
+    exchange.auth_cookies.extend(answer.headers.get_all(header::SET_COOKIE).iter().cloned());
+    let mut identity = answer.headers;
+    headers::remove_matching(&mut identity, |name| !route.spec.options.forward_auth_headers.contains(name));
+    Ok(Verdict::Approved(identity))
+}
+
+/// Returns the normalized host and the port. The service chooses its rules by this name, so it must be the route's.
+fn checked_authority(authority: &HeaderValue, route: &Route) -> Result<HeaderValue, Rejection> {
+    let name = headers::host_name(authority)?;
+    if !model::host_covers(&route.spec.host, &name) {
+        return Err(Rejection::NoRoute);
+    }
+
+    let port = authority.as_bytes().iter().copied().skip_while(|byte| *byte != b':');
+    HeaderValue::from_bytes(&Vec::from_iter(name.bytes().chain(port))).map_err(|_| Rejection::InvalidHost)
+}
+
+/// Returns the header of a GET request with the client's fields, except for those that the service would misread.
+fn subrequest(head: &request::Parts, auth: &ForwardAuth) -> Result<request::Parts, Rejection> {
+    let request = Request::get(auth.path.as_str()).version(head.version).body(());
+    let (mut parts, ()) = request.map_err(|_| Rejection::AuthUnavailable)?.into_parts();
+
+    parts.headers = head.headers.clone();
+    headers::remove_matching(&mut parts.headers, |name| {
+        matches!(name, "range" | "trailer" | "upgrade")
+            || ["content-", "if-", "x-original-"].into_iter().any(|prefix| name.starts_with(prefix))
+    });
+    Ok(parts)
+}
+
+/// Reads a short body. Returns whether it has ended.
+async fn discard(mut body: Incoming) -> bool {
+    let mut bytes = 0;
+    while bytes <= DISCARD_BYTES_MAX {
+        match poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+            Some(Ok(frame)) => bytes += frame.data_ref().map_or(0, Bytes::len),
+            Some(Err(_)) => break,
+            None => return true,
+        }
+    }
+    false
+}
