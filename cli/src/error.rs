@@ -29,6 +29,16 @@ pub enum Error {
     /// The output stream of an attached process failed in a way that may pass, as when the daemon restarts.
     #[error("{0}")]
     StreamLost(String),
+    /// The client-only build has no daemon to connect to.
+    #[error(
+        "no server is selected, and this build of Orca is only a client.\n  \
+         Set up a server:         orca node add USER@HOST\n  \
+         Or use an existing one:  orca context create NAME --docker host=ssh://USER@HOST && orca context use NAME"
+    )]
+    NoContext,
+    /// The client-only build lacks this command.
+    #[error("`orca {0}` runs on a Linux server, and this build of Orca is only a client: run it there, over SSH")]
+    HostOnly(String),
     /// A daemon could not be started in the background.
     #[error("the daemon failed to start: {reason}; see its log at {}", log.display())]
     DaemonStart {
@@ -226,10 +236,10 @@ impl From<dashboard::Error> for Error {
     }
 }
 
-impl From<builder::client::Error> for Error {
-    fn from(error: builder::client::Error) -> Self {
+impl From<build_client::Error> for Error {
+    fn from(error: build_client::Error) -> Self {
         match error {
-            builder::client::Error::Request(status) => status.into(),
+            build_client::Error::Request(status) => status.into(),
             other => Self::Files(other.to_string()),
         }
     }

@@ -7,6 +7,7 @@
 //! - [`mod@registry`]: registry credentials, pulls and pushes
 //! - [`stdio`] and [`log_mux`]: the streams and logs of containers
 //! - [`compat`]: Docker's full command line, with the reason for each unsupported part
+//! - [`platform`]: what differs in the client-only build, which lacks the feature `daemon`
 //! - [`demo`]: the program that runs in the `orca/demo` image
 //!
 //! Only `main` depends on [`commands`]. Neither the top-level modules nor the command groups depend on each other
@@ -26,6 +27,7 @@ mod clock;
 mod commands;
 mod compat;
 mod context;
+#[cfg(feature = "daemon")]
 mod demo;
 mod docker_config;
 mod error;
@@ -33,12 +35,13 @@ mod log_mux;
 mod logging;
 mod opts;
 mod output;
+mod platform;
+#[cfg(feature = "daemon")]
 mod process;
 mod registry;
 mod server_tls;
 mod stdio;
 
-use std::ffi::CStr;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -49,6 +52,21 @@ fn main() -> ExitCode {
         );
     }));
 
+    #[cfg(feature = "daemon")]
+    if let Some(code) = run_helper() {
+        return code;
+    }
+
+    let mut args = std::env::args_os();
+    match args.nth(1) {
+        Some(word) if word == "__complete" => commands::completion::dynamic::main(args),
+        _ => commands::main(),
+    }
+}
+
+/// Names this process, and runs one of the daemon's helper processes if the arguments select one.
+#[cfg(feature = "daemon")]
+fn run_helper() -> Option<ExitCode> {
     let mut args = std::env::args_os();
     let is_init = args.next().is_some_and(|program| program.as_encoded_bytes().ends_with(b"docker-init"));
     let subcommand = args.next();
@@ -59,7 +77,7 @@ fn main() -> ExitCode {
     }
 
     // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.
-    match subcommand {
+    Some(match subcommand {
         Some("shim") => shim::main(args),
         Some("init") => shim::init_main(args),
         Some("--") if is_init => shim::init_main(args),
@@ -74,14 +92,14 @@ fn main() -> ExitCode {
         Some("changeover") => daemon::upgrade::trampoline::main(args),
         Some("formats") => commands::daemon::print_formats(),
         Some("demo") => demo::main(args),
-        Some("__complete") => commands::completion::dynamic::main(args),
-        _ => commands::main(),
-    }
+        _ => return None,
+    })
 }
 
 /// Returns the name for `ps`, `ss` and the journal, of at most 15 bytes. The kernel's default is the executed file's
 /// name, which is `exe` or a number for a process that was started through `/proc/self`.
-fn process_name(subcommand: Option<&str>) -> Option<&'static CStr> {
+#[cfg(feature = "daemon")]
+fn process_name(subcommand: Option<&str>) -> Option<&'static std::ffi::CStr> {
     match subcommand {
         Some("shim") => Some(c"orca-shim"),
         Some("netd") => Some(c"orca-netd"),

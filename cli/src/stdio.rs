@@ -5,15 +5,14 @@ use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
+use api::blocking_io;
 use api::node::stream_output::Output;
 use api::node::{StreamOutput, TerminalSize};
-use api::{blocking_io, exec_fastpath};
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::event::PollFlags;
 use rustix::fs::{FileType, Stat, fstat};
 use rustix::io::read;
-use rustix::pipe::{fcntl_getpipe_size, fcntl_setpipe_size};
 use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -25,6 +24,7 @@ use crate::error::{Error, Result};
 use crate::logging::journal;
 use crate::opts::detach_keys::{self, DetachKeys};
 use crate::output::terminal::{self, InputMode};
+use crate::platform::{self, PipeOutput};
 
 /// A message from the CLI to the container.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub enum Input {
     CloseStdin,
     /// The terminal was resized.
     Resize(TerminalSize),
-    /// The number of a signal that the CLI received.
+    /// The Linux number of a signal that the CLI received.
     Signal(i32),
 }
 
@@ -89,7 +89,7 @@ const PIPE_SIZE: usize = 1 << 20;
 pub async fn attach<T: From<Input> + Send + 'static>(
     connect: impl Future<Output = Result<Streaming<StreamOutput>>>,
     inputs: mpsc::Sender<T>,
-    pipes: Option<(OwnedFd, exec_fastpath::Output)>,
+    pipes: Option<(OwnedFd, PipeOutput)>,
     options: AttachOptions,
 ) -> Result<AttachEnd> {
     // `connect` may start the container, so signals must be caught before it runs.
@@ -113,13 +113,13 @@ pub async fn attach<T: From<Input> + Send + 'static>(
 async fn copy_streams<T: From<Input> + Send + 'static>(
     outputs: Streaming<StreamOutput>,
     inputs: mpsc::Sender<T>,
-    pipes: Option<(OwnedFd, exec_fastpath::Output)>,
+    pipes: Option<(OwnedFd, PipeOutput)>,
     options: AttachOptions,
 ) -> Result<AttachEnd> {
     let _raw =
         if options.tty && options.stdin && terminal::stdin_is_terminal() { Some(InputMode::raw()?) } else { None };
     // If message buffers were returned to the kernel, every page of the next message would cause a page fault.
-    sys::allocator::retain_only_below(16 << 20);
+    platform::retain_only_below(16 << 20);
     let (detach, mut detached) = mpsc::channel::<()>(1);
     let mut feeders = Vec::new();
     let (input, first) = pipes.unzip();
@@ -158,10 +158,7 @@ impl Sink {
         let error = |source| Error::Terminal { action: "open the output", source };
         let file = |fd: BorrowedFd<'_>| -> Result<File> {
             let file = fd.try_clone_to_owned().map(File::from).map_err(error)?;
-            // Enlarge the pipe if `file` is one. If that is not permitted, the pipe keeps its current size.
-            if fcntl_getpipe_size(&file).is_ok_and(|size| size < PIPE_SIZE) {
-                let _ = fcntl_setpipe_size(&file, PIPE_SIZE);
-            }
+            platform::grow_pipe(&file, PIPE_SIZE);
             Ok(file)
         };
 
@@ -171,11 +168,7 @@ impl Sink {
         })
     }
 
-    async fn copy_from(
-        self,
-        first: Option<exec_fastpath::Output>,
-        mut rest: Streaming<StreamOutput>,
-    ) -> Result<AttachEnd> {
+    async fn copy_from(self, first: Option<PipeOutput>, mut rest: Streaming<StreamOutput>) -> Result<AttachEnd> {
         let error = |source| Error::Terminal { action: "write the container's output", source };
         let stdout = self.stdout.as_ref();
         let stderr = self.stderr.as_ref();
@@ -272,8 +265,7 @@ fn forward_stdin_to_pipe<T: Send + 'static>(attached: mpsc::WeakSender<T>, mut p
         let Ok(stdin) = std::io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
         while let Some(chunk) = read_some(&stdin).filter(|_| attached.strong_count() > 0) {
             if chunk.len() >= CHUNK / 4 {
-                // If resizing is not permitted, the pipe keeps its current size.
-                let _ = fcntl_setpipe_size(&pipe, CHUNK);
+                platform::grow_pipe(&pipe, CHUNK);
             }
             // Ignore write errors and keep reading, so that the program that feeds standard input does not block.
             let _ = pipe.write_all(&chunk);
@@ -330,9 +322,8 @@ const LOCAL_SIGNALS: [i32; 14] = [
 
 /// Returns the signals to forward. The caller skips those that cannot be caught. With a TTY, SIGHUP is excluded,
 /// because closing the terminal should only detach from the container.
-fn forwarded_signals(tty: bool) -> impl Iterator<Item = i32> {
-    let all = (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
-    all.filter(move |number| !LOCAL_SIGNALS.contains(number) && (!tty || *number != libc::SIGHUP))
+fn forwarded_signals(tty: bool) -> impl Iterator<Item = (i32, i32)> {
+    platform::signals().filter(move |(number, _)| !LOCAL_SIGNALS.contains(number) && (!tty || *number != libc::SIGHUP))
 }
 
 /// Forwards signals until the returned set is dropped. Each SIGINT or SIGTERM is also reported on `request`.
@@ -342,7 +333,7 @@ fn forward_signals<T: From<Input> + Send + 'static>(
     tty: bool,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    for number in forwarded_signals(tty) {
+    for (number, on_linux) in forwarded_signals(tty) {
         let Ok(mut signals) = signal(SignalKind::from_raw(number)) else { continue };
         let inputs = inputs.clone();
         let request = request.clone();
@@ -352,7 +343,7 @@ fn forward_signals<T: From<Input> + Send + 'static>(
                     // If the channel is full, it already holds enough signals to force an exit.
                     let _ = request.try_send(());
                 }
-                if inputs.send(Input::Signal(number).into()).await.is_err() {
+                if inputs.send(Input::Signal(on_linux).into()).await.is_err() {
                     return;
                 }
             }
@@ -425,7 +416,8 @@ mod tests {
 
     #[test]
     fn only_external_signals_are_forwarded() {
-        let [piped, shown] = [false, true].map(|tty| forwarded_signals(tty).collect::<Vec<_>>());
+        let [piped, shown] =
+            [false, true].map(|tty| forwarded_signals(tty).map(|(number, _)| number).collect::<Vec<_>>());
         for number in [libc::SIGINT, libc::SIGTERM, libc::SIGUSR1, libc::SIGALRM, libc::SIGRTMIN() + 3] {
             assert!(piped.contains(&number), "{number}");
             assert!(shown.contains(&number), "{number}");

@@ -6,9 +6,8 @@
 use std::io::{self, Read};
 
 use api::tls::Identity;
-use model::{ClusterId, Timestamp, UNLOCK_KEY_LEN, UnlockKey};
+use model::{ClusterId, Timestamp, UnlockKey};
 use prost::Message;
-use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::error::{BackupError, Error};
 use crate::raft::encryption::{ClusterCipher, RecordAad, SnapshotNonce};
@@ -72,9 +71,7 @@ struct HeaderRecord {
 /// # Errors
 /// Returns [`Error::Random`] if the kernel provides no random bytes.
 pub fn new_key() -> Result<UnlockKey, Error> {
-    let mut bytes = [0; UNLOCK_KEY_LEN];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;
-    Ok(UnlockKey::new(bytes))
+    api::aead::new_unlock_key().ok_or(Error::Random)
 }
 
 /// An iterator over the encrypted chunks of a backup file, in the order in which to write them.

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::process::ExitCode;
 
-use image::fs_archive::{self, Change, ExtractOptions, OnConflict, Owner, ResolveMode};
+use image::fs_archive::{self, Change, ExtractOptions, OnConflict, Owner};
 
 use super::protocol::{ArchiveRequest, ArchiveResponse, FileOperation, HelperError, Report, RootfsSource, Stat};
 use super::rootfs::{Rootfs, open};
@@ -69,13 +69,7 @@ fn execute(
 
             let on_conflict = if *replace { OnConflict::Replace } else { OnConflict::Fail };
             let keep_directories = *keep_directories;
-            let options = ExtractOptions {
-                owner,
-                on_conflict,
-                keep_directories,
-                resolve_mode: ResolveMode::InRoot,
-                rename: None,
-            };
+            let options = ExtractOptions { owner, on_conflict, keep_directories, rename: None };
 
             let extracted = fs_archive::extract(input, rootfs.root()?, path, options)?;
             Ok(ArchiveResponse::Extracted(extracted))

@@ -8,13 +8,7 @@ use registry::Credentials;
 /// Converts registry credentials from their protobuf form.
 pub fn credentials(credentials: wire::Credentials) -> Credentials {
     let wire::Credentials { username, password, identity_token, registry_token } = credentials;
-    if let Some(token) = registry_token {
-        return Credentials::RegistryToken(token);
-    }
-    match identity_token.filter(|token| !token.is_empty()) {
-        Some(token) => Credentials::IdentityToken(token),
-        None => Credentials::Password { username, password },
-    }
+    Credentials::from_fields(username, password, identity_token, registry_token)
 }
 
 /// Decodes the credentials that the managers store for a service.

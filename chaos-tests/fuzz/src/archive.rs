@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use image::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
+use image::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, Root, extract};
 use image::store::ImportOptions;
 use image::{Limits, Store, Unpacker};
 
@@ -30,7 +30,6 @@ pub fn run(data: &[u8]) {
         owner: Owner::Preserve(IdMap::default()),
         on_conflict: OnConflict::Fail,
         keep_directories: false,
-        resolve_mode: ResolveMode::InRoot,
         rename: None,
     };
     check(extract(archive.as_slice(), &Root::open(&destination).unwrap(), b"", options));

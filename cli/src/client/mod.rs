@@ -1,5 +1,6 @@
 //! The CLI's connection to a daemon.
 
+#[cfg(feature = "daemon")]
 pub mod autostart;
 pub mod locate;
 pub mod services;
@@ -9,13 +10,15 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use api::client::{Connection, Endpoint};
-use api::exec_fastpath::ClientPipes;
+use api::node::GetNodeRequest;
 use api::tls::Identity;
+use oci::manifest::Platform;
 use tokio::io::AsyncWriteExt;
 use tonic::transport::Channel;
 
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
+use crate::platform::ClientPipes;
 
 /// The default daemon address.
 pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
@@ -51,6 +54,10 @@ pub fn read_pem(path: &Path) -> Result<String> {
 
 /// Opens a gRPC channel to the daemon's address.
 async fn channel(host: &DaemonTarget) -> Result<Channel> {
+    if !host.explicit && !cfg!(feature = "daemon") {
+        return Err(Error::NoContext);
+    }
+
     let endpoint = Endpoint::parse(&host.address)?;
     let Endpoint::Tcp { host: name, port } = &endpoint else {
         return Ok(api::client::connect(&endpoint).await?);
@@ -129,6 +136,12 @@ impl Client {
         }
     }
 
+    /// Returns the platform of the daemon's node, which may differ from that of this machine.
+    pub async fn platform(&self) -> Result<Platform> {
+        let node = self.node.clone().get_node(GetNodeRequest {}).await?.into_inner();
+        Ok(Platform::new("linux", &node.description.unwrap_or_default().architecture).normalize())
+    }
+
     /// Returns the node that requests are forwarded to, if any.
     pub fn target_node(&self) -> Option<&str> {
         self.target_node.as_deref()
@@ -137,14 +150,21 @@ impl Client {
     /// Connects to the daemon. If none is running at the default address, first waits for the systemd service or starts
     /// a daemon in the background, except in a dry run.
     pub async fn connect_or_start(host: &DaemonTarget) -> Result<Self> {
-        match Self::connect(host).await {
-            Err(error) if autostart::is_daemon_down(&error) && !host.explicit && !host.dry_run => {
-                autostart::ensure_running(host).await?;
-                Self::connect(host).await
-            }
-            result => result,
+        let result = Self::connect(host).await;
+        #[cfg(feature = "daemon")]
+        if result.as_ref().is_err_and(autostart::is_daemon_down) && !host.explicit && !host.dry_run {
+            autostart::ensure_running(host).await?;
+            return Self::connect(host).await;
         }
+        result
     }
+}
+
+/// Returns the default platform for a command that also works without a daemon: that of the daemon if it answers, and
+/// otherwise Linux on this machine's architecture.
+pub async fn default_platform(host: &DaemonTarget) -> Platform {
+    let Ok(client) = Client::connect(host).await else { return Platform::host() };
+    client.platform().await.unwrap_or_else(|_| Platform::host())
 }
 
 /// Proxies standard input and output to the daemon's socket until the daemon closes the connection.

@@ -7,6 +7,7 @@ pub mod completion;
 mod compose;
 mod container;
 mod context;
+#[cfg(feature = "daemon")]
 pub mod daemon;
 mod dashboard;
 mod firewall;
@@ -184,6 +185,7 @@ enum Command {
     Manifest(manifest::ManifestCommand),
     /// Run a self-hosted image registry
     #[command(subcommand)]
+    #[cfg(feature = "daemon")]
     Registry(registry::RegistryCommand),
     /// Manage volumes
     #[command(subcommand)]
@@ -232,6 +234,7 @@ enum Command {
     #[command(subcommand)]
     System(SystemCommand),
     /// Run the daemon, or install it as a service
+    #[cfg(feature = "daemon")]
     Daemon(Box<daemon::DaemonArgs>),
     /// Manage contexts (named daemon connections)
     #[command(subcommand)]
@@ -321,6 +324,7 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
         usage_error.print(help_command());
         usage_error.code
     })?;
+    #[cfg(feature = "daemon")]
     if let Some(what) = daemon::unused_startup_flag(&matches) {
         let instead = "an upgraded daemon keeps its current flags; to select the daemon, put -H before `daemon`".into();
         crate::output::options::print_error(
@@ -334,18 +338,21 @@ fn parse_args() -> Result<(GlobalArgs, Command), u8> {
         crate::output::options::warn(&warning);
     }
 
+    #[cfg(feature = "daemon")]
     let daemon_flags = daemon::given_flags(&matches);
     let global = GlobalArgs::from_arg_matches_mut(&mut matches);
-    let parsed = global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?)));
-    let (global, mut command) = parsed.map_err(|error| {
-        let _ = error.print();
-        compat::BAD_FLAG
-    })?;
-
-    if let Command::Daemon(args) = &mut command {
-        args.set_given(daemon_flags);
+    match global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?))) {
+        #[cfg(feature = "daemon")]
+        Ok((global, Command::Daemon(mut args))) => {
+            args.set_given(daemon_flags);
+            Ok((global, Command::Daemon(args)))
+        }
+        Ok(parsed) => Ok(parsed),
+        Err(error) => {
+            let _ = error.print();
+            Err(compat::BAD_FLAG)
+        }
     }
-    Ok((global, command))
 }
 
 /// Parses the command line, runs the command and reports any error.
@@ -362,22 +369,10 @@ pub fn main() -> ExitCode {
     let choice = ConnectionOptions { host, context, config, tls, ..ConnectionOptions::default() }.with_environment();
     // These commands do not connect to a daemon.
     let command = match command {
-        Command::Daemon(args) if args.is_client_command() => Command::Daemon(args),
-        Command::Daemon(_) if choice.host.is_some() || choice.tls.has_flags() => {
-            let instead = "put these flags after `daemon`; before it, they select the daemon to connect to".into();
-            return report_and_exit_code(
-                Err(Error::Unsupported { what: "passing an address or certificates before `daemon`".into(), instead }),
-                1,
-            );
+        #[cfg(feature = "daemon")]
+        Command::Daemon(args) if !args.is_client_command() => {
+            return report_and_exit_code(run_daemon(*args, &choice, &log), 1);
         }
-        Command::Daemon(_) if log.is_given() => {
-            let instead = "use --log LEVEL after `daemon`; before it, these flags apply only to client commands".into();
-            return report_and_exit_code(
-                Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead }),
-                1,
-            );
-        }
-        Command::Daemon(args) => return report_and_exit_code(daemon::run(*args), 1),
         Command::Completion(args) => return report_and_exit_code(completion::completion(&args), 1),
         Command::Man { directory } => return report_and_exit_code(completion::write_man_pages(&directory), 1),
         command => command,
@@ -421,6 +416,20 @@ pub fn main() -> ExitCode {
     // A thread may still be blocked reading standard input. Do not wait for it.
     runtime.shutdown_background();
     report_and_exit_code(result, default_code)
+}
+
+/// Runs or installs the daemon, unless flags for the client precede `daemon`.
+#[cfg(feature = "daemon")]
+fn run_daemon(args: daemon::DaemonArgs, choice: &ConnectionOptions, log: &LogArgs) -> Result<()> {
+    if choice.host.is_some() || choice.tls.has_flags() {
+        let instead = "put these flags after `daemon`; before it, they select the daemon to connect to".into();
+        return Err(Error::Unsupported { what: "passing an address or certificates before `daemon`".into(), instead });
+    }
+    if log.level().is_some() {
+        let instead = "use --log LEVEL after `daemon`; before it, these flags apply only to client commands".into();
+        return Err(Error::Unsupported { what: "passing --debug or --log-level before `daemon`".into(), instead });
+    }
+    daemon::run(args)
 }
 
 fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
@@ -498,10 +507,12 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Stack(subcommand) => stack::run(host, subcommand).await,
         Command::Swarm(subcommand) => swarm::run(host, subcommand).await,
         Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
+        #[cfg(feature = "daemon")]
         Command::Registry(subcommand) => registry::run_registry(subcommand).await,
         Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,
         Command::Events(args) => system::events::events(host, args).await,
         Command::System(subcommand) => system::run_system(host, subcommand).await,
+        #[cfg(feature = "daemon")]
         Command::Daemon(args) => daemon::run_client_command(host, *args).await,
         Command::Context(_) | Command::Completion(_) | Command::Man { .. } => Ok(()),
         Command::Info(args) => system::info(host, args).await,

@@ -16,6 +16,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use crate::error::Error;
 use crate::opts::ValueError;
 use crate::output::safe::SafeText;
 
@@ -150,10 +151,22 @@ fn usage_error(root: &Command, args: &[String], error: clap::Error) -> UsageErro
     let unsupported = match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(flag))) => unsupported_flag(&position.command, flag),
         (ErrorKind::ValueValidation, Some(ContextValue::String(arg))) => unsupported_value(&position.command, arg),
-        (ErrorKind::InvalidSubcommand, _) => unsupported_command(&position.command, position.rest),
+        (ErrorKind::InvalidSubcommand, _) => {
+            host_only_command(&position).or_else(|| unsupported_command(&position.command, position.rest))
+        }
         _ => None,
     };
     UsageError { unsupported, path: position.path, error, code }
+}
+
+/// The commands that the client-only build lacks.
+const HOST_ONLY: [&str; 6] = ["daemon", "migrate", "registry", "system check", "system reset", "system stop"];
+
+/// Explains an unknown command if it is one of [`HOST_ONLY`].
+fn host_only_command(position: &CommandPosition<'_>) -> Option<String> {
+    let command = format!("{} {}", position.command, position.rest.first()?);
+    let command = command.trim_start();
+    HOST_ONLY.contains(&command).then(|| Error::HostOnly(command.into()).to_string())
 }
 
 /// Returns whether Docker's flag parser lets this mistake through, so that the command fails with its usual exit code.

@@ -1,11 +1,13 @@
 //! Sets up logging to standard error. CLI commands use `--debug` and `--log-level`, and the daemon uses `--log`.
 
+#[cfg_attr(not(feature = "daemon"), expect(dead_code, reason = "a client only detects the journal"))]
 pub mod journal;
+#[cfg(feature = "daemon")]
+mod node;
+#[cfg(feature = "daemon")]
 mod rate_limit;
+#[cfg(feature = "daemon")]
 mod rotation;
-
-use std::path::Path;
-use std::sync::OnceLock;
 
 use clap::Args;
 use tracing_subscriber::Registry;
@@ -16,27 +18,22 @@ use tracing_subscriber::fmt::{FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use self::rate_limit::RateLimitedFormat;
-use crate::opts::ValueError;
+#[cfg(feature = "daemon")]
+pub use self::node::{init_daemon, init_netd, parse_filter, set_filter};
 use crate::output::safe::SafeText;
 use crate::output::{options, screen, terminal};
-use rotation::LogRotation;
-
-/// The size at which the background daemon's log is rotated.
-const DAEMON_LOG_MAX_BYTES: u64 = 10 << 20;
-
-/// The size at which netd's log is rotated. The log is in the run directory, which is usually in RAM.
-const NETD_LOG_MAX_BYTES: u64 = 1 << 20;
 
 /// The crates that a log level without a module name, such as `debug`, applies to.
 const ORCA_CRATES: &[&str] = &[
     "agent",
+    "build_client",
     "builder",
     "client",
     "compose",
     "daemon",
     "docker_api",
     "image",
+    "image_io",
     "manager",
     "net",
     "orca",
@@ -45,16 +42,6 @@ const ORCA_CRATES: &[&str] = &[
 ];
 
 type FilterSetter = Box<dyn Fn(EnvFilter) + Send + Sync>;
-
-/// Replaces the filter of the global subscriber.
-static FILTER_SETTER: OnceLock<FilterSetter> = OnceLock::new();
-
-/// Replaces the filter that logging was initialized with.
-pub fn set_filter(filter: EnvFilter) {
-    if let Some(set) = FILTER_SETTER.get() {
-        set(filter);
-    }
-}
 
 /// The logging flags of the CLI. Nothing is logged by default.
 #[derive(Debug, Clone, Default, Args)]
@@ -68,18 +55,15 @@ pub struct LogArgs {
 }
 
 impl LogArgs {
-    /// Returns whether a logging flag was given.
-    pub fn is_given(&self) -> bool {
-        self.level().is_some()
-    }
-
     /// Initializes logging if a logging flag was given.
     pub fn init(&self) {
         let Some(level) = self.level() else { return };
-        init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), None, Format::default());
+        let _ =
+            init(default_filter(level), options::is_coloured(terminal::stderr_is_terminal()), || {}, Format::default());
     }
 
-    fn level(&self) -> Option<LevelFilter> {
+    /// Returns the level that the flags select, if any was given.
+    pub fn level(&self) -> Option<LevelFilter> {
         if self.debug { Some(LevelFilter::DEBUG) } else { self.log_level }
     }
 }
@@ -106,77 +90,23 @@ fn default_filter(level: LevelFilter) -> EnvFilter {
     EnvFilter::new(ORCA_CRATES.iter().fold(others.to_owned(), |list, name| format!("{list},{name}={level}")))
 }
 
-/// Parses the daemon's `--log` value: either a level, which applies to Orca's crates, or a list of [`EnvFilter`]
-/// directives such as `info,openraft=debug`. In a list, a level without a module applies to all other modules.
-///
-/// # Errors
-/// Returns a message if a level or directive is invalid. A word without `=` must be a level: `EnvFilter` would read a
-/// misspelled level as a module name and log nothing.
-pub fn parse_filter(text: &str) -> Result<EnvFilter, ValueError> {
-    let level = |name: &str| match name.to_ascii_lowercase().as_str() {
-        "off" => Ok(LevelFilter::OFF),
-        "trace" => Ok(LevelFilter::TRACE),
-        other => level(other)
-            .map_err(|_| format!("{name:?} is not a log level: expected off, error, warn, info, debug or trace")),
-    };
-    if !text.contains([',', '=']) {
-        return Ok(default_filter(level(text)?));
-    }
-
-    // A module name, which may be followed or replaced by a `[span]`.
-    let is_selector = |selector: &str| {
-        let module = selector.split('[').next().unwrap_or_default();
-        !selector.is_empty() && module.bytes().all(|b| b.is_ascii_alphanumeric() || b"_:".contains(&b))
-    };
-    let directives = text.split(',').map(|part| match part.rsplit_once('=') {
-        None => Ok(level(part)?.to_string()),
-        Some((selector, name)) if is_selector(selector) => Ok(format!("{selector}={}", level(name)?)),
-        Some((other, _)) => Err(format!("{other:?} is not a module name such as manager::raft")),
-    });
-
-    let directives = directives.collect::<Result<Vec<_>, String>>()?;
-    EnvFilter::try_new(directives.join(",")).map_err(|error| error.to_string().into())
-}
-
-/// Initializes logging for the daemon. Rotates the log if standard error is the file `background_log`.
-pub fn init_daemon(filter: EnvFilter, background_log: &Path) {
-    let rotation = LogRotation::new(std::io::stderr(), background_log, DAEMON_LOG_MAX_BYTES);
-    let coloured = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    init(filter, coloured, rotation, RateLimitedFormat::new(coloured));
-}
-
-/// Initializes logging for netd. Rotates the log if standard error is a file named `log_name`.
-pub fn init_netd(log_name: &str) {
-    let log = std::fs::read_link("/proc/self/fd/2").ok().filter(|path| path.ends_with(log_name));
-    let rotation = log.and_then(|path| LogRotation::new(std::io::stderr(), &path, NETD_LOG_MAX_BYTES));
-    // Silence boringtun, which would log every retry to an unresponsive peer without naming the peer.
-    init(EnvFilter::new("warn,boringtun=off"), false, rotation, RateLimitedFormat::new(false));
-}
-
 /// Installs the global `tracing` subscriber, which writes the events that pass `filter` to standard error.
 fn init(
     filter: EnvFilter,
     coloured: bool,
-    rotation: Option<LogRotation>,
+    before_write: impl Fn() + Send + Sync + 'static,
     format: impl FormatEvent<Registry, EscapedFields> + Send + Sync + 'static,
-) {
+) -> FilterSetter {
     let (filter, handle) = tracing_subscriber::reload::Layer::new(filter);
-    let _ = FILTER_SETTER.set(Box::new(move |filter: EnvFilter| {
-        // This fails only if the subscriber is gone.
-        let _ = handle.reload(filter);
-    }));
-
     let writer = move || {
-        if let Some(rotation) = &rotation {
-            // The lock keeps other threads from writing between the copy and the truncation.
-            rotation.rotate_if_full(std::io::stderr().lock());
-        }
+        before_write();
         screen::RawStderr
     };
-    // Also rotate at startup, for a process that fails repeatedly before it logs an event.
-    writer();
     let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(coloured);
     tracing_subscriber::registry().with(lines.fmt_fields(EscapedFields).event_format(format)).with(filter).init();
+
+    // This fails only if the subscriber is gone.
+    Box::new(move |filter| drop(handle.reload(filter)))
 }
 
 /// Escapes control characters and newlines in messages and fields, so that a peer's text can neither control the

@@ -18,13 +18,13 @@ use registry::login::CredentialStore;
 use crate::docker_config;
 use crate::error::{Error, Result};
 
-pub use builder::client::registry_dialer;
+pub use build_client::registry_dialer;
 pub use pin_digest::{ResolveImage, credentials_to_store, pin_images, pull_private};
 pub use progress::ProgressBars;
 pub use pull::{pull_request, resolve_digest};
 pub use pull_policy::{PullFlags, create_container};
 pub use push::push_image;
-pub use registry::{CERT_DIRS, direct_client};
+pub use registry::direct_client;
 
 impl From<registry::Error> for Error {
     fn from(error: registry::Error) -> Self {

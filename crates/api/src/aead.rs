@@ -99,3 +99,9 @@ impl RecordCipher {
         Ok(bytes)
     }
 }
+
+/// Generates a backup or unlock key. Returns `None` if the kernel provides no random bytes.
+pub fn new_unlock_key() -> Option<model::UnlockKey> {
+    let bytes = ring::rand::generate(&ring::rand::SystemRandom::new()).ok()?;
+    Some(model::UnlockKey::new(bytes.expose()))
+}

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, retry_on_intr};
@@ -19,10 +20,21 @@ pub fn retry_until_ready<T>(
     loop {
         match attempt() {
             Err(Errno::INTR) => {}
-            Err(Errno::AGAIN) => drop(retry_on_intr(|| poll(&mut [PollFd::new(file, ready)], None))?),
+            Err(Errno::AGAIN) => wait(file, ready)?,
             done => return Ok(done?),
         }
     }
+}
+
+fn wait(file: &File, ready: PollFlags) -> io::Result<()> {
+    let mut files = [PollFd::new(file, ready)];
+    retry_on_intr(|| poll(&mut files, None))?;
+
+    // macOS cannot poll `/dev/tty`, and returns immediately.
+    if files[0].revents().contains(PollFlags::NVAL) {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
 }
 
 /// Writes all of `bytes` to `file`, blocking even if the file is non-blocking.

@@ -1,10 +1,9 @@
-//! Builds images from Dockerfiles.
+//! Builds images from Dockerfiles. The client side of a build is in [`build_client`].
 //!
 //! | module | kind | purpose |
 //! |---|---|---|
 //! | [`dockerfile`] | pure | Dockerfiles, `.dockerignore` and the config instructions of `--change` |
 //! | [`layer`] | I/O | build contexts; file selection and layers for COPY and ADD; cache keys |
-//! | [`client`] | I/O | the client side of a build: contexts, remote sources and external caches |
 //! | [`frontend`] | I/O | builds over the Engine API: `POST /build` and BuildKit's protocols |
 //! | `solve` | I/O | executes the stages of a build, with the agent's containers for RUN |
 //! | `cache` | I/O | lists and prunes the build cache |
@@ -13,7 +12,6 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod cache;
-pub mod client;
 pub mod dockerfile;
 pub mod frontend;
 #[cfg(test)]
@@ -22,6 +20,5 @@ pub mod layer;
 mod service;
 mod solve;
 
-pub use cache::Filter as CacheFilter;
+use build_client as client;
 pub use service::BuilderService;
-pub use solve::split_failure;

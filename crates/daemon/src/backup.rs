@@ -7,8 +7,6 @@ use manager::BackupError;
 use manager::backup::{Backup, BackupMetadata, open};
 use model::{NodeRole, UnlockKey};
 
-pub use manager::backup::new_key;
-
 /// A backup's metadata and the number of objects of each kind in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSummary {

@@ -8,13 +8,10 @@ use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oci::Reference;
-use oci::reference::DEFAULT_DOMAIN;
+use oci::reference::registry_host;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-/// Host names that refer to Docker Hub.
-const DOCKER_HUB: [&str; 4] = ["docker.io", "index.docker.io", "registry-1.docker.io", "hub.docker.com"];
 
 /// The credentials for one registry. Keys match in any case. It has no `Debug`, so that it cannot be logged.
 #[derive(Default, Deserialize)]
@@ -72,19 +69,6 @@ impl RegistryConfig {
     pub fn for_image(&self, name: &str) -> Option<Credentials> {
         self.0.get(name.parse::<Reference>().ok()?.domain()).cloned()
     }
-}
-
-/// Extracts `HOST[:PORT]` from the name or URL of a registry. Returns `docker.io` for an empty string and for all names
-/// of Docker Hub, and `None` if the host is invalid.
-pub fn registry_host(server: &str) -> Option<String> {
-    let bare = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
-    let host = bare.split('/').next().unwrap_or_default();
-    if server.is_empty() || DOCKER_HUB.contains(&host) {
-        return Some(DEFAULT_DOMAIN.into());
-    }
-    let is_domain = |text: &str| format!("{text}/x").parse::<Reference>().is_ok_and(|name| name.domain() == text);
-    // In an image reference, a host without a dot needs a port.
-    (is_domain(host) || !host.contains(':') && is_domain(&format!("{host}:443"))).then(|| host.into())
 }
 
 fn parse_header<T: DeserializeOwned>(headers: &HeaderMap, name: &str) -> Option<T> {

@@ -19,3 +19,8 @@ pub mod select;
 pub mod types;
 
 pub use oci::json;
+
+/// The minor number of the newest Engine API version.
+pub const API_MINOR: u32 = 54;
+/// The minor number of the oldest Engine API version that is accepted.
+pub const MIN_API_MINOR: u32 = 24;

@@ -7,6 +7,8 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
+use image_io::tree::Destination;
+use image_io::tree::local::Directory;
 use oci::Digest;
 use oci::manifest::{ImageConfig, Index, Manifest};
 use oci::reference::Reference;
@@ -15,7 +17,7 @@ use testkit::{Random, rounds};
 use crate::archive::{Decoder, Entry, Kind, Limits, TarWriter};
 use crate::content::ingest;
 use crate::error::{Error, Result};
-use crate::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, ResolveMode, Root, extract};
+use crate::fs_archive::{ExtractOptions, IdMap, OnConflict, Owner, Root, extract};
 use crate::snapshot::{Layer, unpack_in_process};
 
 fn entry(path: &str, kind: Kind) -> Entry {
@@ -130,15 +132,14 @@ fn corrupt_archives_are_rejected_with_specific_errors() {
     assert!(error.to_string().contains("extension header"), "{error}");
 }
 
-fn extract_into(dir: &Path, entries: &[Entry], resolve_mode: ResolveMode, requested: Option<&str>) -> Result<()> {
+fn extract_into(root: &dyn Destination, entries: &[Entry], requested: Option<&str>) -> Result<()> {
     let options = ExtractOptions {
         owner: Owner::Preserve(IdMap::default()),
         on_conflict: OnConflict::Replace,
         keep_directories: false,
-        resolve_mode,
         rename: requested.map(|name| (name.into(), name.into())),
     };
-    extract(&archive(entries)[..], &Root::open(dir)?, b"", options).map(drop)
+    extract(&archive(entries)[..], root, b"", options).map(drop)
 }
 
 /// Regression test for containerd CVE-2021-32760 and CVE-2025-47290, moby CVE-2021-41089, and tar-rs CVE-2026-33056.
@@ -170,9 +171,11 @@ fn archive_entries_cannot_modify_host_files_through_symlinks() {
         // The parent directory is cached by the time that the symlink replaces it.
         (vec![hostile("l/a", Kind::File(1)), link(&host), hostile("l/canary", Kind::File(1))], false),
     ] {
-        let extracted = |within| extract_into(tempfile::tempdir_in(dir.path()).unwrap().path(), &entries, within, None);
+        let empty = || tempfile::tempdir_in(dir.path()).unwrap();
+        let in_container = extract_into(&Root::open(empty().path()).unwrap(), &entries, None);
+        let on_client = extract_into(&Directory::open(empty().path()).unwrap(), &entries, None);
         let unpacked = unpack(dir.path(), &archive(&entries), Limits::default());
-        for result in [unpacked, extracted(ResolveMode::InRoot), extracted(ResolveMode::NoSymlinks)] {
+        for result in [unpacked, in_container, on_client] {
             match result {
                 Ok(()) => assert!(is_accepted, "{entries:?}"),
                 Err(error) => {
@@ -190,7 +193,7 @@ fn copy_from_a_container_writes_only_the_requested_name() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("logs.key"), "private").unwrap();
     let copy = |extra: Entry| {
-        extract_into(dir.path(), &[entry("logs/", Kind::Directory), extra], ResolveMode::NoSymlinks, Some("logs"))
+        extract_into(&Directory::open(dir.path()).unwrap(), &[entry("logs/", Kind::Directory), extra], Some("logs"))
     };
 
     for extra in [
@@ -256,8 +259,7 @@ fn decompression_bomb_is_rejected_early() {
     // A copy has no declared size, so extraction stops when the compression ratio gets too high.
     let owner = Owner::Caller;
     let on_conflict = OnConflict::Fail;
-    let resolve_mode = ResolveMode::InRoot;
-    let options = ExtractOptions { owner, on_conflict, keep_directories: false, resolve_mode, rename: None };
+    let options = ExtractOptions { owner, on_conflict, keep_directories: false, rename: None };
     let error = extract(member.repeat(640).as_slice(), &Root::open(dir.path()).unwrap(), b"", options).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
 }
@@ -301,8 +303,7 @@ fn mutated_archives_never_panic_or_escape() {
             let into = tempfile::tempdir_in(dir.path()).unwrap();
             let owner = Owner::Preserve(IdMap::default());
             let on_conflict = OnConflict::Fail;
-            let resolve_mode = ResolveMode::InRoot;
-            let options = ExtractOptions { owner, on_conflict, keep_directories: false, resolve_mode, rename: None };
+            let options = ExtractOptions { owner, on_conflict, keep_directories: false, rename: None };
             let _ = extract(bytes.as_slice(), &Root::open(into.path()).unwrap(), b"", options);
         }
     }

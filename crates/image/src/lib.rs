@@ -1,6 +1,7 @@
 //! Image storage for a node, from an archive to the lower directories of a container's overlay mount.
 //!
 //! The code is synchronous. The agent calls it from blocking threads, and layers are unpacked in child processes.
+//! [`archive`], [`content`] and [`layout`] come from [`image_io`], which the CLI uses too.
 //!
 //! | module | kind | purpose |
 //! |---|---|---|
@@ -29,18 +30,12 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod archive;
 pub mod builtin;
 pub mod catalog;
-pub mod content;
-mod create;
-mod error;
 pub mod fs_archive;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod gc;
-mod hashing;
-pub mod layout;
 pub mod lookup;
 pub mod permissions;
 pub mod rootfs;
@@ -48,6 +43,9 @@ pub mod snapshot;
 pub mod store;
 pub mod symlink;
 mod xattr;
+
+pub use image_io::{archive, content, layout};
+use image_io::{create, error, hashing};
 
 pub use archive::Limits;
 pub use error::{Error, Result};

@@ -1,9 +1,10 @@
 //! Path lookups that the kernel confines to a directory.
 
 use std::ffi::CStr;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, Stat};
+pub(crate) use image_io::create::stat_at;
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 /// Maximum number of attempts for one path lookup. openat2(2) fails with `EAGAIN` if a rename or mount anywhere on
@@ -25,11 +26,9 @@ pub fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFla
     Err(Errno::AGAIN)
 }
 
-/// Returns the `stat` of `name` in `dir` without following symlinks, or `None` if it does not exist.
-pub(crate) fn stat_at(dir: &OwnedFd, name: &CStr) -> Result<Option<Stat>, Errno> {
-    match rustix::fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
-        Ok(stat) => Ok(Some(stat)),
-        Err(Errno::NOENT) => Ok(None),
-        Err(error) => Err(error),
-    }
+/// Returns a path to `name` for lsetxattr(2) and its relatives, which take no directory descriptor.
+pub(crate) fn proc_path(parent: &OwnedFd, name: &CStr) -> Vec<u8> {
+    let mut path = format!("/proc/self/fd/{}/", parent.as_raw_fd()).into_bytes();
+    path.extend_from_slice(name.to_bytes());
+    path
 }

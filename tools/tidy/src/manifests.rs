@@ -20,12 +20,29 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("agent", &["model", "api", "cgroup", "net", "registry", "image", "oci", "template", "sys"]),
-    ("builder", &["model", "api", "agent", "client", "docker-api", "docker-types", "registry", "image", "oci", "sys"]),
+    (
+        "builder",
+        &[
+            "model",
+            "api",
+            "agent",
+            "build-client",
+            "client",
+            "docker-api",
+            "docker-types",
+            "registry",
+            "image",
+            "oci",
+            "sys",
+        ],
+    ),
+    ("build-client", &["model", "api", "client", "docker-types", "image-io", "oci", "registry", "sys"]),
     ("net", &["model", "sys"]),
     ("proxy", &["model", "request-target", "sys"]),
     ("request-target", &[]),
-    ("registry", &["model", "image", "oci", "sys"]),
-    ("image", &["model", "oci", "sys"]),
+    ("registry", &["model", "image", "image-io", "oci", "sys"]),
+    ("image", &["model", "image-io", "oci", "sys"]),
+    ("image-io", &["oci", "sys"]),
     ("oci", &[]),
     ("cgroup", &["model"]),
     ("shim", &["model", "cgroup", "sys"]),
@@ -58,12 +75,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "client",
             "compose",
             "compose-spec",
-            "docker-api",
             "docker-types",
             "explain",
             "daemon",
             "dashboard",
-            "builder",
+            "build-client",
+            "image-io",
             "net",
             "proxy",
             "registry",
@@ -96,8 +113,27 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
-/// read backups and issue certificates. In addition, the tests of any crate may use `testkit`.
-const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager")];
+/// read backups, issue certificates and list the Engine API's routes. The tests of any crate may use `testkit`.
+const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager"), ("cli", "docker-api")];
+
+/// The crates of the client-only build (ADR 106). Their dependencies on other workspace crates must be optional.
+const PORTABLE: &[&str] = &[
+    "api",
+    "build-client",
+    "cli",
+    "client",
+    "compose",
+    "compose-spec",
+    "dashboard",
+    "docker-types",
+    "explain",
+    "image-io",
+    "model",
+    "oci",
+    "registry",
+    "sys",
+    "template",
+];
 
 pub fn violations() -> Vec<String> {
     let mut found = Vec::new();
@@ -110,12 +146,19 @@ pub fn violations() -> Vec<String> {
             continue;
         };
 
-        for (line, dependency, is_dev) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
+        let text = fs::read_to_string(&manifest).unwrap();
+        for (line, dependency, is_dev) in dependencies(&text) {
             if is_dev && (dependency == "testkit" || ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str()))) {
                 continue;
             }
             if members.contains(&dependency.as_str()) && !allowed.contains(&dependency.as_str()) {
                 found.push(format!("{}: {name} must not depend on {dependency}", location(&manifest, line)));
+            }
+
+            let needs_linux = members.contains(&dependency.as_str()) && !PORTABLE.contains(&dependency.as_str());
+            let is_optional = text.lines().nth(line - 1).unwrap().contains("optional = true");
+            if PORTABLE.contains(&name.as_str()) && needs_linux && !is_optional && !is_dev {
+                found.push(format!("{}: the client-only build must not need {dependency}", location(&manifest, line)));
             }
         }
     }

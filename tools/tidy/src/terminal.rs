@@ -13,6 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("output/safe.rs", "escaped text"),
     ("output/screen", "the live region, and the output of the other files"),
     ("logging/mod.rs", "log lines with escaped fields"),
+    ("logging/node.rs", "nothing: it only rotates the stream's file"),
     ("logging/journal.rs", "nothing: it only identifies the stream"),
     ("stdio.rs", "a container's own output"),
     ("commands/container/logs.rs", "a container's own output"),

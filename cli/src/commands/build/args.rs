@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use api::image::{BuildDone, BuildStart};
-use builder::client::{BuildSources, DOCKERFILE, Dockerfile, Fetcher, keeps_git_dir};
+use build_client::{BuildSources, DOCKERFILE, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 use oci::Reference;
@@ -413,7 +413,7 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
 
 fn read_stdin() -> Result<Vec<u8>> {
     let mut text = Vec::new();
-    let limit = builder::dockerfile::SIZE_LIMIT as u64 + 1;
+    let limit = build_client::DOCKERFILE_SIZE_LIMIT as u64 + 1;
     let read = std::io::stdin().lock().take(limit).read_to_end(&mut text);
     read.map_err(|source| Error::Terminal { action: "read standard input", source })?;
     Ok(text)

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use builder::client::{BuildContext, BuildSources, Dockerfile, Fetcher, Remote, ignore_rules, lowercase_fallback};
-use image::layout::SCHEME;
+use build_client::{BuildContext, BuildSources, Dockerfile, Fetcher, Remote, ignore_rules, lowercase_fallback};
+use image_io::layout::SCHEME;
 
 use super::remote_cache::CacheLocation;
 use crate::error::{Error, Result};
@@ -16,7 +16,7 @@ pub fn read_dockerfile(path: &Path) -> Result<Dockerfile> {
     let other = lowercase_fallback(path).filter(|other| !path.exists() && other.exists());
     let path = other.as_deref().unwrap_or(path);
     let mut text = Vec::new();
-    let limit = builder::dockerfile::SIZE_LIMIT as u64 + 1;
+    let limit = build_client::DOCKERFILE_SIZE_LIMIT as u64 + 1;
     let read = std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut text));
     read.map_err(|source| Error::File { action: "read the Dockerfile", path: path.into(), source })?;
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -104,7 +104,7 @@ fn load_named_context(source: &str, fetcher: &Fetcher) -> Result<BuildContext> {
 
 #[cfg(test)]
 mod tests {
-    use builder::client::DOCKERFILE;
+    use build_client::DOCKERFILE;
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use api::chunks::{Chunk, ChunkReader};
 use api::image::BuildExport;
-use builder::client::{OutputOptions, flag};
-use image::fs_archive::{ExtractOptions, OnConflict, Owner, ResolveMode, Root, extract};
+use build_client::{OutputOptions, flag};
+use image_io::tree::{ExtractOptions, OnConflict, Owner, extract, local};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -143,12 +143,11 @@ impl Sink {
             Output::Local(dir) | Output::Layout(dir) => {
                 let failed = |source| Error::File { action: "create", path: dir.clone(), source };
                 std::fs::create_dir_all(dir).map_err(failed)?;
-                let root = Root::open(dir).map_err(|error| Error::Files(error.to_string()))?;
+                let root = local::Directory::open(dir).map_err(|error| Error::Files(error.to_string()))?;
                 tokio::task::spawn_blocking(move || {
                     let options = ExtractOptions {
                         owner: Owner::Caller,
                         on_conflict: OnConflict::Replace,
-                        resolve_mode: ResolveMode::NoSymlinks,
                         rename: None,
                         keep_directories: false,
                     };

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildDone, LayerProgress};
-use builder::client::layer_status;
+use build_client::layer_status;
 
 use super::layer_progress::format_transferred;
 use super::rawjson::RawJson;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::image::build_output::Output as BuildEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use builder::client::layer_status;
+use build_client::layer_status;
 use oci::Digest;
 use serde_json::{Map, Value, json};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use api::client::Connection;
 use api::image::{BuildCacheExport, SaveRequest};
-use builder::client::{self, BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
-use image::layout::{Layout, LayoutRef};
+use build_client::{BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
+use image_io::layout::{Layout, LayoutRef};
 use oci::manifest::{Descriptor, Index, Manifest, Platform};
 use oci::{Digest, Reference};
 
@@ -79,7 +79,7 @@ fn parse_cache(text: &str, path: &str, warnings: &mut BTreeSet<String>) -> Resul
     }
 
     let (kind, attrs) = parse_typed(text)?;
-    warnings.extend(client::cache_warning(&kind, &attrs));
+    warnings.extend(build_client::cache_warning(&kind, &attrs));
     let required = |key: &str| attrs.get(key).map(String::as_str).ok_or_else(|| format!("type={kind} needs {key}=…"));
     let cache = match kind.as_str() {
         "registry" => registry(required("ref")?)?,
@@ -88,7 +88,7 @@ fn parse_cache(text: &str, path: &str, warnings: &mut BTreeSet<String>) -> Resul
         _ => return Ok(Vec::new()),
     };
 
-    let ignores_errors = client::flag(&attrs, "ignore-error").map_err(|error| error.to_string())? == Some(true);
+    let ignores_errors = build_client::flag(&attrs, "ignore-error").map_err(|error| error.to_string())? == Some(true);
     Ok(vec![CacheTo { cache, ignores_errors, is_max: attrs.get("mode").is_some_and(|mode| mode == "max") }])
 }
 
@@ -176,11 +176,11 @@ fn blob_path(layout: &Path, digest: &Digest) -> PathBuf {
     layout.join("blobs/sha256").join(digest.hex())
 }
 
-fn open(path: &Path) -> client::Result<File> {
-    File::open(path).map_err(client::Error::file("open", path))
+fn open(path: &Path) -> build_client::Result<File> {
+    File::open(path).map_err(build_client::Error::file("open", path))
 }
 
-fn read_index(layout: &Path) -> client::Result<Index> {
+fn read_index(layout: &Path) -> build_client::Result<Index> {
     let name = layout.display().to_string();
     Ok(Index::parse(&name, &read_document(open(&layout.join("index.json"))?, &name)?)?)
 }
@@ -193,15 +193,15 @@ struct LayoutImage {
 }
 
 impl BlobStore for LayoutImage {
-    fn root(&self) -> client::Result<Digest> {
+    fn root(&self) -> build_client::Result<Digest> {
         if let Some(image) = self.image {
             return Ok(image);
         }
         let first = read_index(&self.path)?.manifests.first().map(|image| image.digest);
-        first.ok_or_else(|| client::Error::Input(format!("{} has no image", self.path.display())))
+        first.ok_or_else(|| build_client::Error::Input(format!("{} has no image", self.path.display())))
     }
 
-    fn open(&self, digest: &Digest) -> client::Result<Box<dyn Read + Send>> {
+    fn open(&self, digest: &Digest) -> build_client::Result<Box<dyn Read + Send>> {
         Ok(Box::new(open(&blob_path(&self.path, digest))?))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildCacheExport, BuildDone, BuildStart, Credentials};
-use builder::client::{self, BuildContext, BuildStream, Fetcher, Keyring, LazyContext, Resources, Session};
+use build_client::{BuildContext, BuildStream, Fetcher, Keyring, LazyContext, Resources, Session};
 use oci::Reference;
 use sys::git::Access;
 
@@ -107,13 +107,13 @@ async fn receive(
 }
 
 /// Ends the progress, prints the output and the Dockerfile lines of a failed step, and returns the rest of the error.
-fn report_failure(error: client::Error, progress: &mut BuildProgress) -> Error {
+fn report_failure(error: build_client::Error, progress: &mut BuildProgress) -> Error {
     progress.finish();
 
     // In JSON mode, the whole message belongs in the error's object.
     if style() != Style::Json
-        && let client::Error::Request(status) = &error
-        && let Some((context, summary)) = builder::split_failure(status)
+        && let build_client::Error::Request(status) = &error
+        && let Some((context, summary)) = build_client::failure::split_failure(status)
     {
         eprintln!("{context}");
         return tonic::Status::with_metadata(status.code(), summary, status.metadata().clone()).into();
@@ -135,13 +135,13 @@ struct UserKeyring {
 }
 
 impl Keyring for UserKeyring {
-    fn credentials(&self, image: &Reference) -> client::Result<Option<Credentials>> {
-        registry::credentials(image).map_err(client::Error::input)
+    fn credentials(&self, image: &Reference) -> build_client::Result<Option<Credentials>> {
+        registry::credentials(image).map_err(build_client::Error::input)
     }
 
-    fn call_agent(&self, id: &str, message: &[u8]) -> client::Result<Vec<u8>> {
+    fn call_agent(&self, id: &str, message: &[u8]) -> build_client::Result<Vec<u8>> {
         let agent = self.agents.iter().find(|agent| agent.id == id);
-        let agent = agent.ok_or_else(|| client::Error::Input(format!("unknown SSH agent {id:?}")))?;
-        agent.request(message).map_err(client::Error::input)
+        let agent = agent.ok_or_else(|| build_client::Error::Input(format!("unknown SSH agent {id:?}")))?;
+        agent.request(message).map_err(build_client::Error::input)
     }
 }

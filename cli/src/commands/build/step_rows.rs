@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use api::image::build_output::Output as BuildEvent;
-use builder::client::layer_status;
+use build_client::layer_status;
 
 use super::layer_progress::format_transferred;
 use crate::output::screen::{self, Priority, Row, View};

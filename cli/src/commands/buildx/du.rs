@@ -1,7 +1,7 @@
 //! `orca buildx du`.
 
 use api::image::BuildCacheEntry;
-use builder::CacheFilter;
+use build_client::CacheFilter;
 use clap::Args;
 use serde_json::json;
 use template::Value;

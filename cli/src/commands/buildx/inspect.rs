@@ -1,6 +1,6 @@
 //! `orca buildx inspect`.
 
-use builder::frontend::BUILDKIT_VERSION;
+use build_client::BUILDKIT_VERSION;
 
 use super::builders::NameArgs;
 use crate::client::{Client, DaemonTarget};
@@ -10,7 +10,7 @@ use crate::output::format;
 /// Describes a builder. Starts the daemon as a build would, and fails if it is unreachable.
 pub async fn inspect(host: &DaemonTarget, args: NameArgs) -> Result<()> {
     let name = args.resolve(host)?;
-    Client::connect_or_start(host).await?;
+    let platform = Client::connect_or_start(host).await?.platform().await?;
 
     format::write(&format!(
         "Name:   {name}\nDriver: orca\n\nNodes:\n\
@@ -18,8 +18,7 @@ pub async fn inspect(host: &DaemonTarget, args: NameArgs) -> Result<()> {
          Endpoint:         {}\n\
          Status:           running\n\
          BuildKit version: {BUILDKIT_VERSION}\n\
-         Platforms:        {}\n",
+         Platforms:        {platform}\n",
         host.address,
-        oci::manifest::Platform::host()
     ))
 }

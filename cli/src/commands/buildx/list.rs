@@ -20,8 +20,10 @@ pub struct ListArgs {
 
 /// Lists the builders, which are inactive if the daemon is unreachable.
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
-    let platform = oci::manifest::Platform::host().to_string();
-    let status = if Client::connect(host).await.is_ok() { "running" } else { "inactive" };
+    let (status, platform) = match Client::connect(host).await {
+        Ok(client) => ("running", client.platform().await?.to_string()),
+        Err(_) => ("inactive", oci::manifest::Platform::host().to_string()),
+    };
     let current = builders::current(host);
 
     let mut table = Table::new(&["NAME/NODE", "DRIVER/ENDPOINT", "STATUS", "PLATFORMS"]);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::image::{BuildDone, BuildStart};
-use builder::client::{BuildSources, Dockerfile, Fetcher, keeps_git_dir};
+use build_client::{BuildSources, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
 use compose::build::{BuildOptions, ordered_builds};

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::process::Process;
+use crate::platform;
 
 /// How long the daemon may be away.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -62,9 +62,9 @@ pub async fn interrupted() -> Option<Signal> {
 /// daemon would not help, because systemd stops the units that require it before it starts it again.
 pub async fn signal_directly(id: &str, signal: Signal) -> Error {
     let mut outcome = format!("check whether container {id} still runs");
-    if let Some(process) = main_process(id).filter(|process| process.signal(signal)) {
+    if let Some(exited) = platform::signal_container(id, signal) {
         tokio::select! {
-            () = process.exited() => outcome = format!("container {id} received the signal and exited"),
+            () = exited => outcome = format!("container {id} received the signal and exited"),
             Some(_) = interrupted() => {}
             () = tokio::time::sleep(TIMEOUT) => {}
         }
@@ -72,32 +72,6 @@ pub async fn signal_directly(id: &str, signal: Signal) -> Error {
 
     let code = if signal == Signal::INT { 130 } else { 143 };
     Error::Incomplete(format!("interrupted while the daemon was away; {outcome}")).with_exit_code(code)
-}
-
-/// Opens the oldest process in the container's cgroup.
-fn main_process(id: &str) -> Option<Process> {
-    let started = |pid: i32| {
-        let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
-        if !is_in_container(&read("cgroup")?, id) {
-            return None;
-        }
-        start_time(&read("stat")?)
-    };
-    let entries = std::fs::read_dir("/proc").ok()?;
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
-    let (time, pid) = pids.filter_map(|pid| Some((started(pid)?, pid))).min()?;
-
-    // The PID may have been reused before it was opened.
-    Process::open(pid).filter(|_| started(pid) == Some(time))
-}
-
-/// Only a full ID counts, because a name could match an unrelated cgroup.
-fn is_in_container(cgroups: &str, id: &str) -> bool {
-    id.len() == 64 && cgroups.split(['/', '\n']).any(|name| name == id)
-}
-
-fn start_time(stat: &str) -> Option<u64> {
-    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
 fn until_stopped(container: &str) -> WaitContainerRequest {
@@ -108,22 +82,4 @@ fn removed(container: &str) -> Error {
     Error::Incomplete(format!(
         "container {container} ended and was removed while the daemon was away, so its exit code is unknown"
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_cgroup_of_the_container_matches() {
-        let id = "a".repeat(64);
-        assert!(is_in_container(&format!("0::/orca.slice/n.scope/{id}\n"), &id));
-        assert!(!is_in_container("0::/orca.slice/n-aaaaaaaaaaaa-7.scope\n", &id));
-        assert!(!is_in_container("0::/orca.slice\n", "orca.slice"));
-    }
-
-    #[test]
-    fn start_time_is_found_after_any_command_name() {
-        assert_eq!(start_time("1 (a) b) S 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23"), Some(22));
-    }
 }

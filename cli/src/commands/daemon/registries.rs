@@ -4,10 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use registry::{InsecureRegistry, Proxies, Settings, endpoint};
+use registry::{CERT_DIRS, InsecureRegistry, Proxies, Settings, endpoint};
 
 use crate::error::{Error, Result};
-use crate::registry::CERT_DIRS;
 
 /// The default idle timeout for registry connections, in seconds.
 const DEFAULT_TIMEOUT_SECS: u64 = 30;

@@ -10,6 +10,9 @@ use tokio::process::Command;
 const DESKTOP_VARIABLES: [&str; 7] =
     ["BROWSER", "DISPLAY", "LANG", "PATH", "WAYLAND_DISPLAY", "XAUTHORITY", "XDG_CURRENT_DESKTOP"];
 
+/// The program that opens a link in the default browser.
+const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+
 /// The command that opens a link.
 pub struct Browser {
     /// The user that the browser runs as. Under sudo, this is the user who ran sudo.
@@ -27,8 +30,11 @@ impl Browser {
     fn for_environment(own_uid: u32, variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
         // xdg-open interprets a `$BROWSER` that is a list or has arguments.
         let program = variable("BROWSER").filter(|program| !program.contains([':', ' ']));
-        ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().find_map(&variable)?;
-        let mut command = Command::new(program.as_deref().unwrap_or("xdg-open"));
+        let is_mac_desktop = cfg!(target_os = "macos") && variable("SSH_CONNECTION").is_none();
+        if !is_mac_desktop {
+            ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().find_map(&variable)?;
+        }
+        let mut command = Command::new(program.as_deref().unwrap_or(OPENER));
 
         // In its own process group, the browser survives the Ctrl+C that stops the dashboard.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);

@@ -4,17 +4,17 @@ use std::io::BufWriter;
 use std::path::Path;
 use std::sync::Arc;
 
-use ::image::layout::Layout;
 use ::registry::{CopyEndpoint, Registries, TunnelDialer};
 use api::node::InspectImageRequest;
 use clap::Args;
+use image_io::layout::Layout;
 use oci::manifest::Platform;
 use oci::reference::CLUSTER_DOMAIN;
 use oci::{Digest, Reference};
 use sys::fs::{AtomicFile, Durability};
 
 use super::transport::Location;
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, default_platform};
 use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -69,7 +69,10 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     let work = async {
         let source = source(host, &from).await?;
         let target = target(host, &to).await?;
-        let platform = wanted.or_else(|| to.is_single_platform().then(Platform::host));
+        let platform = match wanted {
+            None if to.is_single_platform() => Some(default_platform(host).await),
+            wanted => wanted,
+        };
         let names: Vec<&Reference> = [&from, &to].into_iter().filter_map(Location::name).collect();
         let copied = args.trust.registries(&names).copy(&source, &target, platform.as_ref()).await?;
 

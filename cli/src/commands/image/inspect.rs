@@ -10,7 +10,7 @@ use oci::manifest::{ImageConfig, Manifest, Platform};
 use serde_json::{Value as Json, json};
 
 use super::copy::with_cluster_registry;
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, default_platform};
 use crate::error::{Error, Result};
 use crate::output::format;
 use crate::registry;
@@ -38,7 +38,10 @@ pub struct InspectArgs {
 /// Prints a JSON array with one object per image.
 pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     if args.remote {
-        let platform = args.platform.unwrap_or_else(Platform::host);
+        let platform = match args.platform {
+            Some(platform) => platform,
+            None => default_platform(host).await,
+        };
         return format::print_all(args.format.as_deref(), &args.images, async |name| {
             inspect_remote(host, name, &platform, args.insecure).await
         })

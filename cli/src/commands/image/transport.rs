@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ::image::layout::LayoutRef;
+use image_io::layout::LayoutRef;
 use oci::Reference;
 use oci::reference::CLUSTER_DOMAIN;
 

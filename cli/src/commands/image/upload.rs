@@ -31,7 +31,7 @@ impl Source {
     /// Downloads an archive from a URL. Fails if it exceeds the maximum archive size.
     pub async fn fetch(text: &str) -> Result<Self> {
         let url = Url::parse(text).map_err(|error| Error::Files(format!("{text}: {error}")))?;
-        let mut spool = builder::client::spool(&std::env::temp_dir())?;
+        let mut spool = build_client::spool(&std::env::temp_dir())?;
         registry::direct_client(Vec::new()).download(&url, None, &spool).await?;
         let rewound = spool.rewind().map_err(|source| Error::File { action: "read", path: text.into(), source });
         rewound.map(|()| Self { path: text.into(), reader: Box::new(tokio::fs::File::from_std(spool)) })

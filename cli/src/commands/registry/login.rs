@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read};
 
 use clap::Args;
-use docker_api::registry_auth::registry_host;
+use oci::reference::registry_host;
 use registry::Credentials;
 
 use crate::client::{Client, DaemonTarget};

@@ -3,9 +3,11 @@
 mod login;
 mod logout;
 mod search;
+#[cfg(feature = "daemon")]
 mod serve;
 
 pub use login::{LoginArgs, login};
 pub use logout::{LogoutArgs, logout};
 pub use search::{SearchArgs, search};
+#[cfg(feature = "daemon")]
 pub use serve::{RegistryCommand, run as run_registry};

@@ -1,17 +1,15 @@
 //! `orca swarm backup`.
 
-use std::fs::File;
-use std::io::{BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::PathBuf;
 
-use daemon::backup::{BackupSummary, new_key, verify};
-use model::UnlockKey;
 use sys::fs::{AtomicFile, Durability};
 
 use super::read_key;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
+use crate::platform::verify_backup;
 
 /// The prompt for the key when `--key-file` is not given.
 pub const KEY_PROMPT: &str = "Please enter backup key: ";
@@ -40,7 +38,8 @@ pub struct BackupArgs {
 pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     if args.verify {
         let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
-        return format::write(&describe(&args.file, &read(&args.file, &key)?));
+        let summary = verify_backup(&args.file, &args.file, &key)?;
+        return format::write(&summary.ok_or_else(|| Error::HostOnly("swarm backup --verify".into()))?);
     }
     check_overwrite(&args)?;
     let given =
@@ -48,9 +47,10 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     let is_new = given.is_none();
     let key = match given {
         Some(key) => key,
-        None => {
-            new_key().map_err(|error| Error::Local { action: "generate a backup key", reason: error.to_string() })?
-        }
+        None => api::aead::new_unlock_key().ok_or_else(|| Error::Local {
+            action: "generate a backup key",
+            reason: "the kernel provides no random bytes".into(),
+        })?,
     };
     let mut client = Client::connect(host).await?;
     let mut chunks = client::swarm::backup(&mut client, &key).await?;
@@ -64,7 +64,9 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     file.as_file().sync_all().map_err(failed)?;
 
     // Verify that the backup can be read before moving it into place.
-    let backup = read(file.staged_path(), &key)?;
+    let summary = verify_backup(file.staged_path(), &args.file, &key)?.unwrap_or_else(|| {
+        format!("Wrote {}. To verify it, run `orca swarm backup --verify` on a server.\n", args.file.display())
+    });
     // Another backup may have finished in the meantime.
     check_overwrite(&args)?;
     file.commit().map_err(failed)?;
@@ -73,10 +75,9 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         (true, true) => format!("{key}\n"),
         (true, false) => String::new(),
         (false, true) => format!(
-            "{}\nThe backup is encrypted with this key, which is not stored anywhere. The backup cannot be read without it:\n\n    {key}\n\n",
-            describe(&args.file, &backup)
+            "{summary}\nThe backup is encrypted with this key, which is not stored anywhere. The backup cannot be read without it:\n\n    {key}\n\n"
         ),
-        (false, false) => describe(&args.file, &backup),
+        (false, false) => summary,
     };
     format::write(&text)
 }
@@ -87,28 +88,4 @@ fn check_overwrite(args: &BackupArgs) -> Result<()> {
     }
     let reason = format!("{} already exists: choose another name, or use --force to overwrite it", args.file.display());
     Err(Error::Local { action: "write the backup", reason })
-}
-
-pub fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {
-    let file = File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })?;
-    verify(BufReader::new(file), key)
-        .map_err(|error| Error::Local { action: "read the backup", reason: format!("{}: {error}", path.display()) })
-}
-
-fn describe(path: &Path, backup: &BackupSummary) -> String {
-    let BackupSummary { metadata, nodes, managers, services, tasks, networks, secrets, configs } = backup;
-    let digest = hex::encode(metadata.digest);
-    let lines = [
-        ("Backup", path.display().to_string()),
-        ("Cluster", metadata.cluster.to_string()),
-        ("Created", metadata.created_at.to_rfc3339()),
-        ("Release", metadata.release.clone()),
-        ("State", format!("version {}, sha256:{digest}", metadata.version)),
-        ("Nodes", format!("{nodes} ({managers} managers)")),
-        ("Services", format!("{services} ({tasks} tasks)")),
-        ("Networks", networks.to_string()),
-        ("Secrets", secrets.to_string()),
-        ("Configs", configs.to_string()),
-    ];
-    lines.into_iter().map(|(name, value)| format!("{:<10}{value}\n", format!("{name}:"))).collect()
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use api::swarm::RestoreHeader;
 
-use super::backup::{KEY_PROMPT, read};
+use super::backup::KEY_PROMPT;
 use super::read_key;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::image::upload::Source;
@@ -44,7 +44,7 @@ pub struct RestoreArgs {
 pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
     // Validate the backup before starting or contacting a daemon.
-    read(&args.file, &key)?;
+    crate::platform::verify_backup(&args.file, &args.file, &key)?;
     let mut client = Client::connect_or_start(host).await?;
     let header = RestoreHeader {
         key: key.reveal().to_vec(),

@@ -2,13 +2,16 @@
 
 mod audit;
 mod audit_sources;
+#[cfg(feature = "daemon")]
 mod check;
 mod cluster_events;
 mod df;
 pub mod events;
 mod info;
 mod prune;
+#[cfg(feature = "daemon")]
 mod reset;
+#[cfg(feature = "daemon")]
 mod stop;
 mod swarm_info;
 mod version;
@@ -27,6 +30,7 @@ pub enum SystemCommand {
     /// Show the audit log of changes to the cluster
     Audit(audit::AuditArgs),
     /// Check this host for problems that would affect Orca
+    #[cfg(feature = "daemon")]
     Check(check::CheckArgs),
     /// Show disk usage of images, containers and volumes
     Df(df::UsageArgs),
@@ -39,8 +43,10 @@ pub enum SystemCommand {
     /// Remove unused containers, networks and images, and with --volumes also unused volumes
     Prune(prune::PruneArgs),
     /// Remove all containers, networks, volumes and images on this node, then stop the daemon
+    #[cfg(feature = "daemon")]
     Reset(reset::ResetArgs),
     /// Stop all containers on this node in dependency order, then stop the daemon
+    #[cfg(feature = "daemon")]
     Stop,
 }
 
@@ -48,13 +54,16 @@ pub enum SystemCommand {
 pub async fn run_system(host: &DaemonTarget, command: SystemCommand) -> Result<()> {
     match command {
         SystemCommand::Audit(args) => audit::audit(host, args).await,
+        #[cfg(feature = "daemon")]
         SystemCommand::Check(args) => check::check(host, args).await,
         SystemCommand::Df(args) => df::usage(host, args).await,
         SystemCommand::DialStdio => client::dial_stdio(host).await,
         SystemCommand::Info(args) => info::info(host, args).await,
         SystemCommand::Events(args) => events::events(host, args).await,
         SystemCommand::Prune(args) => prune::prune(host, args).await,
+        #[cfg(feature = "daemon")]
         SystemCommand::Reset(args) => reset::reset(host, args).await,
+        #[cfg(feature = "daemon")]
         SystemCommand::Stop => stop::stop(host).await,
     }
 }

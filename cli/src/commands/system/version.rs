@@ -4,9 +4,8 @@ use std::fmt::Write as _;
 
 use api::node::GetNodeRequest;
 use clap::Args;
-use docker_api::http::ApiVersion;
-use docker_types::convert;
 use docker_types::types::{ClientVersion, PlatformInfo, SystemVersion, VersionInfo};
+use docker_types::{API_MINOR, MIN_API_MINOR, convert};
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
@@ -30,8 +29,8 @@ pub async fn version(host: &DaemonTarget, args: VersionArgs) -> Result<()> {
     };
     let node = node.await;
     let server = node.as_ref().ok().map(|node| SystemVersion {
-        min_api_version: ApiVersion::MIN.to_string(),
-        ..convert::system_version(node, &ApiVersion::CURRENT.to_string())
+        min_api_version: format!("1.{MIN_API_MINOR}"),
+        ..convert::system_version(node, &format!("1.{API_MINOR}"))
     });
     let versions = json!(VersionInfo { client: client(host), server });
     format::print_one(args.format.as_deref(), "types.VersionInfo", &versions, || render_text(&versions))?;
@@ -42,9 +41,9 @@ fn client(host: &DaemonTarget) -> ClientVersion {
     ClientVersion {
         platform: PlatformInfo { name: "Orca".into() },
         version: env!("CARGO_PKG_VERSION").into(),
-        api_version: ApiVersion::CURRENT.to_string(),
-        default_api_version: ApiVersion::CURRENT.to_string(),
-        os: std::env::consts::OS.into(),
+        api_version: format!("1.{API_MINOR}"),
+        default_api_version: format!("1.{API_MINOR}"),
+        os: std::env::consts::OS.replace("macos", "darwin"),
         arch: architecture().into(),
         context: host.context.clone(),
     }

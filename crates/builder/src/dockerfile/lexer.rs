@@ -4,7 +4,7 @@ use super::lint::LintConfig;
 use super::{ParseError, Span};
 
 /// Maximum size of a Dockerfile, in bytes.
-pub const SIZE_LIMIT: usize = 1 << 20;
+pub const SIZE_LIMIT: usize = build_client::DOCKERFILE_SIZE_LIMIT;
 
 /// The parser directives at the top of a Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,10 +19,8 @@ use super::state::{Frontend, Solve};
 use super::status::Progress;
 use super::table::RENDEZVOUS_TIMEOUT;
 use super::{gateway, llb, prune, upgrade};
-use crate::cache::Filter;
+use crate::client::{BUILDKIT_VERSION, CacheFilter};
 
-/// The release of BuildKit in Docker 27, whose API version Orca has.
-pub const BUILDKIT_VERSION: &str = "v0.17.0+orca";
 /// The architectures for which the worker looks for an emulator.
 const ARCHITECTURES: [&str; 7] = ["amd64", "arm64", "arm", "386", "ppc64le", "riscv64", "s390x"];
 
@@ -70,7 +68,7 @@ impl Control for Frontend {
 
     async fn disk_usage(&self, request: Request<UsageRequest>) -> Result<Response<Usage>, Status> {
         let UsageRequest { filters, unused_nanos } = request.into_inner();
-        let filters = Filter::parse_all(&prune::from_buildkit(&filters, unused_nanos)?)?;
+        let filters = CacheFilter::parse_all(&prune::from_buildkit(&filters, unused_nanos)?)?;
         let mut entries =
             self.engine.builder.clone().list_build_cache(ListBuildCacheRequest {}).await?.into_inner().entries;
         entries.retain(|entry| filters.iter().all(|filter| filter.matches(entry)));

@@ -32,8 +32,6 @@ use std::sync::Arc;
 
 use docker_api::http::Routes;
 
-pub use self::control::BUILDKIT_VERSION;
-
 /// Adds the Engine API's routes for builds. `registries` is the node's client, which fetches the inputs of deployers.
 pub fn routes(routes: Routes, registries: registry::Registries) -> Routes {
     routes

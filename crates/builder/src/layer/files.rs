@@ -9,7 +9,7 @@ use image::symlink::{ResolveError, follow};
 use image::{Error, Result};
 use oci::Digest;
 
-use super::archive::hash;
+use super::hash;
 
 /// The metadata of a file in a tree.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,6 @@
 //! - [`KeyWriter`]: computes the cache key of a step
 //! - [`inline_cache`]: cache keys embedded in images
 
-mod archive;
 mod cache_key;
 mod chmod;
 mod context;
@@ -20,10 +19,11 @@ mod select;
 mod tests;
 mod write;
 
-pub use archive::{TarFile, hash, read_archive};
+pub use build_client::archive::{TarFile, hash, read_archive};
+pub use build_client::entry::{ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 pub use cache_key::{KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
-pub use context::{Context, ContextEntry, ContextKind, ContextLimits, is_context_xattr};
+pub use context::Context;
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
 pub use repeats::remove_repeats;
 pub use select::{Selection, SourceItem, select, select_path};

@@ -4,8 +4,8 @@ use image::archive::Kind;
 use image::{Error, Result};
 use model::glob::{is_pattern, matches};
 
+use super::ContextLimits;
 use super::cache_key::KeyWriter;
-use super::context::ContextLimits;
 use super::files::{FileInfo, FileTree, resolve};
 use crate::dockerfile::IgnoreRules;
 

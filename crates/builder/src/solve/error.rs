@@ -1,25 +1,10 @@
 //! Build errors, formatted for the author of the Dockerfile.
 
-use std::ops::Range;
-
 use agent::Error;
-use serde::{Deserialize, Serialize};
+use build_client::failure::{LAYOUT_KEY, Layout};
 use tonic::{Code, Status};
 
 use crate::dockerfile::{ParseError, Span, excerpt};
-
-/// The metadata key for the [`Layout`] of a status.
-const LAYOUT_KEY: &str = "orca-build-failure";
-
-/// The positions of the parts of an error's message, in bytes. A second copy of the parts could exceed the size limit
-/// of gRPC trailers.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Layout {
-    excerpt: Range<usize>,
-    reason_start: usize,
-    /// The position of a failed command within the reason, and its exit code.
-    process: Option<(Range<usize>, i32)>,
-}
 
 /// The reason a build failed.
 #[derive(Debug, Clone)]
@@ -81,13 +66,6 @@ impl BuildError {
         }
         self
     }
-}
-
-/// Splits the message of a failed build after the process output and the Dockerfile lines, if it has those.
-pub fn split_failure(status: &Status) -> Option<(&str, &str)> {
-    let layout: Layout = serde_json::from_slice(status.metadata().get(LAYOUT_KEY)?.as_bytes()).ok()?;
-    let (context, summary) = status.message().split_at_checked(layout.excerpt.end)?;
-    (!context.is_empty()).then_some((context, summary.trim_start()))
 }
 
 /// The parts of a failed build's status, without the process output.

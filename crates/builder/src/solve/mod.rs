@@ -46,7 +46,7 @@ use tonic::{Status, Streaming};
 
 pub use self::confinement::BuildQueues;
 use self::confinement::Confinement;
-pub use self::error::{FailureParts, split_failure};
+pub use self::error::FailureParts;
 use self::job::BuildJob;
 pub use self::run::has_emulator;
 use self::session::BuildSession;

@@ -122,7 +122,7 @@ fn send_changes(mut watcher: FileWatcher, sender: &mpsc::Sender<Result<BTreeSet<
     loop {
         let changes = watcher.changes();
         let is_last = changes.is_err();
-        if changes.as_ref().is_ok_and(BTreeSet::is_empty) {
+        if changes.as_ref().is_ok_and(BTreeSet::is_empty) && !sender.is_closed() {
             continue;
         }
         if sender.blocking_send(changes).is_err() || is_last {

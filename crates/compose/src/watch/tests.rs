@@ -226,6 +226,25 @@ impl WatchedDir {
 }
 
 #[test]
+fn polling_finds_new_changed_and_removed_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name);
+    fs::create_dir(path("blind")).unwrap();
+    for name in ["same", "changed", "removed"] {
+        fs::write(path(name), "").unwrap();
+    }
+    let filter = |dir: &Path| !dir.ends_with("blind");
+    let mut watcher = FileWatcher::start([dir.path().to_owned()].into(), Box::new(filter), false).unwrap();
+
+    for name in ["changed", "new", "blind/new"] {
+        fs::write(path(name), "1").unwrap();
+    }
+    fs::remove_file(path("removed")).unwrap();
+    assert_eq!(watcher.changes().unwrap(), BTreeSet::from(["changed", "new", "removed"].map(path)));
+    assert!(watcher.changes().unwrap().is_empty());
+}
+
+#[test]
 fn watcher_reports_saves_new_directories_and_removals() {
     let mut watched = watched(&["src"], |dir| {
         fs::create_dir_all(dir.join("src/a")).unwrap();

@@ -1,7 +1,8 @@
 //! A recursive file watcher built on the `notify` crate.
 //!
 //! The watcher keeps a list of the existing files. This lets it report the contents of a removed directory, and find
-//! missed changes by rescanning after an event queue overflows.
+//! missed changes by rescanning after an event queue overflows. On macOS it only rescans, because kqueue needs a
+//! descriptor for each file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use notify::event::{ModifyKind, RenameMode};
 use notify::{
@@ -21,12 +23,18 @@ use crate::error::{Error, Result};
 /// The number of unhandled events at which the queue overflows.
 const MAX_QUEUED_EVENTS: usize = 4096;
 
+/// The shortest pause between two scans when polling.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// A predicate that returns `true` for the directories whose contents should be watched.
 pub type DirFilter = Box<dyn Fn(&Path) -> bool + Send>;
 
 /// Watches a set of files and directory trees for changes.
 pub struct FileWatcher {
-    backend: RecommendedWatcher,
+    /// `None` when polling.
+    backend: Option<RecommendedWatcher>,
+    /// The pause before the next scan when polling.
+    pause: Duration,
     events: mpsc::Receiver<notify::Result<Event>>,
     /// Whether an event was dropped because `events` was full.
     overflowed: Arc<AtomicBool>,
@@ -51,6 +59,11 @@ impl FileWatcher {
     /// Starts watching these files and directories, which need not exist yet. Descends only into directories that
     /// `filter` accepts.
     pub fn new(roots: BTreeSet<PathBuf>, filter: DirFilter) -> Result<Self> {
+        Self::start(roots, filter, cfg!(target_os = "linux"))
+    }
+
+    /// Like [`Self::new`], but polls unless `use_events` is set.
+    pub(super) fn start(roots: BTreeSet<PathBuf>, filter: DirFilter, use_events: bool) -> Result<Self> {
         let (sender, events) = mpsc::sync_channel(MAX_QUEUED_EVENTS);
         let overflowed = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&overflowed);
@@ -64,11 +77,13 @@ impl FileWatcher {
         };
 
         let config = Config::default().with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE);
-        let backend = RecommendedWatcher::new(handler, config).map_err(backend_error)?;
+        let backend =
+            use_events.then(|| RecommendedWatcher::new(handler, config)).transpose().map_err(backend_error)?;
 
         let roots: Vec<PathBuf> = roots.into_iter().collect();
         let mut tree = Self {
             backend,
+            pause: POLL_INTERVAL,
             events,
             overflowed,
             roots: roots.clone(),
@@ -91,6 +106,10 @@ impl FileWatcher {
 
     /// Blocks until events arrive, and returns the paths that were created, modified or deleted.
     pub fn changes(&mut self) -> Result<BTreeSet<PathBuf>> {
+        if self.backend.is_none() {
+            return self.poll();
+        }
+
         let mut events = vec![self.events.recv().map_err(|error| backend_error(error.into()))?];
         events.extend(self.events.try_iter().take(MAX_QUEUED_EVENTS));
 
@@ -107,6 +126,17 @@ impl FileWatcher {
         if missed_events {
             self.rescan(&mut changed)?;
         }
+        Ok(changed)
+    }
+
+    /// Pauses, and scans once. A large tree gets longer pauses, so that scans take at most a fifth of the time.
+    fn poll(&mut self) -> Result<BTreeSet<PathBuf>> {
+        std::thread::sleep(self.pause);
+
+        let began = Instant::now();
+        let mut changed = BTreeSet::new();
+        self.rescan(&mut changed)?;
+        self.pause = POLL_INTERVAL.max(began.elapsed() * 4);
         Ok(changed)
     }
 
@@ -185,8 +215,9 @@ impl FileWatcher {
 
     /// Watches one directory. Returns `false` if it no longer exists or is not readable.
     fn watch(&mut self, dir: &Path, follow_symlink: bool) -> Result<bool> {
+        let Some(backend) = &mut self.backend else { return Ok(true) };
         let config = WatchPathConfig::new(RecursiveMode::NonRecursive).with_dereference_symlinks(follow_symlink);
-        match self.backend.watch_with(dir, config).map_err(|error| error.kind) {
+        match backend.watch_with(dir, config).map_err(|error| error.kind) {
             Ok(()) => {
                 self.watches.insert(dir.to_owned());
                 Ok(true)
@@ -216,9 +247,10 @@ impl FileWatcher {
             changed.insert(path);
         }
 
+        let Some(backend) = &mut self.backend else { return };
         for dir in self.watches.extract_if(.., |dir| dir.starts_with(path)) {
             // The watch is already gone if the directory was deleted.
-            let _ = self.backend.unwatch(&dir);
+            let _ = backend.unwatch(&dir);
         }
     }
 

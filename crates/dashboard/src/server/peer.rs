@@ -19,6 +19,12 @@ impl Peer {
     /// Returns the owner of the client's socket, or `None` if the socket is not in this network namespace.
     pub fn uid(&self) -> Option<u32> {
         let client = self.slot.peer();
+        if cfg!(target_os = "macos") {
+            let mut lsof = std::process::Command::new("/usr/sbin/lsof");
+            lsof.args(["-nP", "-Fun", "-sTCP:ESTABLISHED", &format!("-iTCP:{}", client.port())]);
+            return owner_in_lsof(&String::from_utf8_lossy(&lsof.output().ok()?.stdout), client, self.server);
+        }
+
         let path = if client.ip().to_canonical().is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
         // A read can skip a line if other sockets close at the same time.
         (0..3).find_map(|_| owner(&std::fs::read_to_string(path).ok()?, client, self.server))
@@ -35,6 +41,13 @@ fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
     })
 }
 
+/// Finds a socket's owner in the output of `lsof -Fun`, where the user of a process precedes the names of its files.
+fn owner_in_lsof(output: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
+    let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
+    let (before, _) = output.split_once(&format!("\nn{}->{}\n", canonical(local), canonical(remote)))?;
+    before.lines().rev().find_map(|line| line.strip_prefix('u'))?.parse().ok()
+}
+
 fn encode(address: SocketAddr) -> String {
     let octets = match address.ip().to_canonical() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -47,6 +60,14 @@ fn encode(address: SocketAddr) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn owner_in_lsof_is_that_of_the_client_socket() {
+        let output = "p1\nu501\nf9\nn127.0.0.1:80->127.0.0.1:7\np2\nu502\nf3\nn127.0.0.1:7->127.0.0.1:80\n";
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        assert_eq!(owner_in_lsof(output, address(7), address(80)), Some(502));
+        assert_eq!(owner_in_lsof(output, address(7), address(8)), None);
+    }
 
     #[test]
     fn owner_is_that_of_the_established_client_socket() {

@@ -27,9 +27,9 @@ impl ApiVersion {
 
 impl ApiVersion {
     /// The newest version, which also applies to paths without a version.
-    pub const CURRENT: Self = Self(54);
+    pub const CURRENT: Self = Self(docker_types::API_MINOR);
     /// The oldest version that is accepted.
-    pub const MIN: Self = Self(24);
+    pub const MIN: Self = Self(docker_types::MIN_API_MINOR);
 
     /// Splits the version prefix from a path. Clients parse the error messages to negotiate a version.
     pub(super) fn split(path: &str) -> Result<(Self, &str)> {

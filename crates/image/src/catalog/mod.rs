@@ -21,6 +21,7 @@ pub use remove::{ImageUser, ImageUsers, Removal};
 use oci::Digest;
 use oci::manifest::{Descriptor, to_json};
 use oci::reference::Reference;
+pub use oci::reference::familiar;
 
 use crate::error::{Error, Result};
 
@@ -324,9 +325,4 @@ impl ImageRecord {
         let prefix = format!("{}:", reference.name());
         self.tags.iter().any(|tag| tag.starts_with(&prefix))
     }
-}
-
-/// Converts a canonical name to its familiar (short) form.
-pub(crate) fn familiar(name: &str) -> String {
-    name.parse::<Reference>().map_or_else(|_| name.to_owned(), |name| name.familiar())
 }

@@ -9,7 +9,7 @@ use rustix::fs::FileType;
 
 use super::node::Node;
 use super::pack::{Packer, check_depth, read_error};
-use super::{IdMap, MOUNT_POINTS, Root};
+use super::{IdMap, MOUNT_POINTS, PackStats, Root};
 use crate::archive::{Entry, Kind};
 use crate::error::{Error, Result};
 use crate::rootfs::{MergedRoot, is_whiteout};
@@ -17,17 +17,6 @@ use crate::xattr;
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
-
-/// Statistics about a written archive.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct PackStats {
-    /// Number of entries, including whiteouts.
-    pub entries: u64,
-    /// Total size of file contents, in bytes.
-    pub bytes: u64,
-    /// Number of sockets that were skipped, because tar cannot represent them.
-    pub sockets: u64,
-}
 
 /// Options that exclude paths from a layer and clamp its timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

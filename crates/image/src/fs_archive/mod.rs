@@ -15,11 +15,8 @@
 
 mod changes;
 pub mod exact;
-mod extract;
-mod idmap;
 mod layer;
 mod node;
-mod pack;
 mod remove;
 mod root;
 mod size;
@@ -27,19 +24,33 @@ mod size;
 mod tests;
 
 use std::fs::File;
+use std::io::Write;
 use std::os::fd::OwnedFd;
+
+use image_io::tree::pack;
 
 use crate::archive::Entry;
 use crate::error::Result;
 
 pub use changes::{Change, ChangeKind, changes};
-pub use extract::{ExtractOptions, ExtractStats, OnConflict, Owner, ResolveMode, extract};
-pub use idmap::IdMap;
-pub use layer::{LayerOptions, PackStats, pack_layer};
-pub use pack::{pack, pack_each};
+pub use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, PackStats, extract};
+pub use layer::{LayerOptions, pack_layer};
 pub use remove::{remove, remove_directory};
 pub use root::{PathStat, Root};
 pub use size::dir_size;
+
+/// Writes the file or directory at `path` under `root` to an archive, as an entry called `name`.
+///
+/// The entries of a directory are prefixed with `name`. The name `.` stands for the directory's contents, and an empty
+/// name omits the entry for the directory itself. The last component of `path` is not followed if it is a symlink,
+/// unless `path` ends with a slash or a dot.
+///
+/// # Errors
+/// Returns an error if `path` does not exist, cannot be read or exceeds a limit.
+pub fn pack(root: &Root, path: &[u8], name: &[u8], ids: &IdMap, out: impl Write) -> Result<PackStats> {
+    let node = node::Node::new(root.node(path)?).map_err(|error| pack::read_error(path, error))?;
+    pack::pack_tree(&node, name, ids, out)
+}
 
 /// Builds an archive entry named `path` for a descriptor opened with `O_PATH`. Returns `None` for a socket.
 pub fn entry_from_fd(fd: OwnedFd, path: &[u8]) -> Result<Option<Entry>> {

@@ -5,17 +5,16 @@ use std::ffi::{CStr, CString};
 use std::fs::File;
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use rustix::fs::{Dir, FileType, Mode, OFlags, Stat};
+use image_io::tree::pack::{self, Source};
+use image_io::xattr::Attribute;
+use rustix::fs::{FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::IdMap;
 use super::root::link_target;
-use crate::archive::{Entry, Kind};
-use crate::error::{Error, Result};
+use crate::archive::Entry;
+use crate::error::Result;
 use crate::xattr;
-
-/// Maximum number of entries in one directory. The limit bounds the memory needed to sort their names.
-const NAMES_LIMIT: usize = 1_000_000;
 
 /// A file of any type, held by an `O_PATH` descriptor, which cannot block or activate a device.
 pub(super) struct Node {
@@ -45,30 +44,12 @@ impl Node {
 
     /// Returns the device and inode of a file with several hard links, or `None` for other files.
     pub(super) fn hard_link_id(&self) -> Option<(u64, u64)> {
-        let shared = self.kind() != FileType::Directory && self.stat.st_nlink > 1;
-        shared.then_some((self.stat.st_dev, self.stat.st_ino))
+        pack::hard_link_id(&self.stat)
     }
 
     /// Returns the sorted names of this directory's entries.
     pub(super) fn names(&self, path: &[u8]) -> Result<Vec<CString>> {
-        let failed = |error: Errno| Error::io("read", String::from_utf8_lossy(path), error);
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let fd = rustix::fs::openat(&self.fd, c".", flags, Mode::empty()).map_err(failed)?;
-        let mut names = Vec::new();
-        for entry in Dir::new(fd).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name().to_owned();
-            if matches!(name.to_bytes(), b"." | b"..") {
-                continue;
-            }
-            if names.len() >= NAMES_LIMIT {
-                let what = "entries in one directory";
-                return Err(Error::LimitExceeded { what, limit: NAMES_LIMIT as u64 });
-            }
-            names.push(name);
-        }
-
-        names.sort_unstable();
-        Ok(names)
+        pack::names(&self.fd, path)
     }
 
     /// Opens this regular file for reading. Opens the original inode even if another file has since taken its name.
@@ -99,26 +80,32 @@ impl Node {
         ids: &IdMap,
         is_wanted: fn(&[u8]) -> bool,
     ) -> Result<Option<Entry>, Errno> {
-        let stat = &self.stat;
-        let device = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
-        let kind = match self.kind() {
-            FileType::Directory => Kind::Directory,
-            FileType::RegularFile => Kind::File(u64::try_from(stat.st_size).unwrap_or(0)),
-            FileType::Symlink => Kind::Symlink(link_target(&self.fd)?.unwrap_or_default()),
-            FileType::Fifo => Kind::Fifo,
-            FileType::CharacterDevice => Kind::CharDevice(device.0, device.1),
-            FileType::BlockDevice => Kind::BlockDevice(device.0, device.1),
-            FileType::Socket | FileType::Unknown => return Ok(None),
-        };
+        pack::describe(self, path, ids, is_wanted)
+    }
+}
 
-        let mut path = path.to_vec();
-        if kind == Kind::Directory {
-            path.push(b'/');
-        }
+impl Source for Node {
+    fn stat(&self) -> &Stat {
+        &self.stat
+    }
 
-        let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
-        // Skip the xattrs of a symlink, which are only relevant to the host.
-        let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { xattr::read(&self.fd, is_wanted)? };
-        Ok(Some(Entry { path, kind, mode: stat.st_mode & 0o7777, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
+    fn fd(&self) -> Result<&OwnedFd, Errno> {
+        Ok(&self.fd)
+    }
+
+    fn open_child(&self, name: &CStr) -> Result<Option<Node>, Errno> {
+        self.child(name)
+    }
+
+    fn open_content(&self) -> Result<File, Errno> {
+        self.content()
+    }
+
+    fn link_target(&self) -> Result<Vec<u8>, Errno> {
+        Ok(link_target(&self.fd)?.unwrap_or_default())
+    }
+
+    fn xattrs(&self, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<Attribute>, Errno> {
+        xattr::read(&self.fd, is_wanted)
     }
 }

@@ -1,12 +1,16 @@
 //! Path lookups confined to a root directory that they cannot escape.
 
 use std::convert::Infallible;
+use std::ffi::CStr;
+use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use image_io::tree::Destination;
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
+use super::node::Node;
 use crate::error::{Error, Result};
 use crate::lookup::resolve_at;
 use crate::symlink;
@@ -50,10 +54,6 @@ impl Root {
         resolve_at(&self.0, path, flags, within)
     }
 
-    pub(super) fn fd(&self) -> &OwnedFd {
-        &self.0
-    }
-
     /// Returns the metadata of `path`. A symlink in the last component is not followed, unless `path` ends with a slash
     /// or a dot.
     ///
@@ -86,6 +86,22 @@ impl Root {
         let resolved = symlink::follow(path, true, link);
         let resolved = resolved.unwrap_or_else(|_| path.strip_prefix(b"/").unwrap_or(path).to_vec());
         [b"/".to_vec(), resolved].concat()
+    }
+}
+
+/// Follows symlinks as a process chrooted into the root would.
+impl Destination for Root {
+    fn open_dir(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
+        self.resolve(path, OFlags::RDONLY | OFlags::DIRECTORY)
+    }
+
+    fn truncate(&self, parent: &OwnedFd, name: &CStr) -> Result<File, Errno> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let node = Node::new(rustix::fs::openat(parent, name, flags, Mode::empty())?)?;
+        if node.kind() != FileType::RegularFile {
+            return Err(Errno::BUSY);
+        }
+        node.reopen(OFlags::WRONLY | OFlags::TRUNC)
     }
 }
 

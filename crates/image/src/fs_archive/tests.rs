@@ -3,17 +3,17 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use image_io::tree::local;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 
 use super::*;
 use crate::error::{Error, Result};
 
-fn options(resolve_mode: ResolveMode) -> ExtractOptions {
+fn options() -> ExtractOptions {
     ExtractOptions {
         owner: Owner::Preserve(IdMap::default()),
         on_conflict: OnConflict::Fail,
         keep_directories: false,
-        resolve_mode,
         rename: None,
     }
 }
@@ -45,7 +45,11 @@ fn pack_and_extract_round_trip() {
     let _socket = std::os::unix::net::UnixListener::bind(from.join("a/socket")).unwrap();
 
     let archive = packed(&from, "/a", "a");
-    let done = unpacked(&archive, &to, "/", options(ResolveMode::InRoot)).unwrap();
+    let mut from_client = Vec::new();
+    local::pack(&from.join("a"), b"a", &mut from_client).unwrap();
+    assert_eq!(from_client, archive);
+
+    let done = unpacked(&archive, &to, "/", options()).unwrap();
     assert_eq!((done.bytes, done.entries), (7, 6));
     let file = fs::metadata(to.join("a/file")).unwrap();
     assert_eq!((file.mode() & 0o7777, file.nlink()), (0o4711, 2));
@@ -56,12 +60,8 @@ fn pack_and_extract_round_trip() {
     assert!(!to.join("a/socket").exists());
 
     // For an untrusted archive: the setuid bit is dropped and the caller owns the files.
-    let cautious = ExtractOptions {
-        owner: Owner::Caller,
-        rename: Some(("a".into(), "n".into())),
-        ..options(ResolveMode::NoSymlinks)
-    };
-    unpacked(&archive, &to, "", cautious).unwrap();
+    let cautious = ExtractOptions { owner: Owner::Caller, rename: Some(("a".into(), "n".into())), ..options() };
+    extract(&archive[..], &local::Directory::open(&to).unwrap(), b"", cautious).unwrap();
     assert_eq!(fs::metadata(to.join("n/b/same")).unwrap().mode() & 0o7777, 0o711);
     assert_eq!(fs::metadata(to.join("n/b")).unwrap().uid(), 0);
 }
@@ -77,17 +77,14 @@ fn directories_and_files_do_not_replace_each_other() {
     fs::write(to.join("x"), "").unwrap();
 
     for name in ["x", "y"] {
-        let error = unpacked(&packed(&from, name, name), &to, "", options(ResolveMode::InRoot)).unwrap_err();
+        let error = unpacked(&packed(&from, name, name), &to, "", options()).unwrap_err();
         assert!(error.to_string().contains("cannot overwrite"), "{error}");
     }
 
-    let replacing = ExtractOptions { on_conflict: OnConflict::Replace, ..options(ResolveMode::InRoot) };
+    let replacing = ExtractOptions { on_conflict: OnConflict::Replace, ..options() };
     unpacked(&packed(&from, "x", "x"), &to, "", replacing).unwrap();
     assert!(to.join("x").is_dir());
-    assert!(matches!(
-        unpacked(&packed(&from, "x", "x"), &to, "none", options(ResolveMode::InRoot)),
-        Err(Error::NoSuchPath { .. })
-    ));
+    assert!(matches!(unpacked(&packed(&from, "x", "x"), &to, "none", options()), Err(Error::NoSuchPath { .. })));
 }
 
 #[test]
@@ -115,13 +112,14 @@ fn symlinks_cannot_escape_root() {
     let from = dir.path().join("from");
     fs::create_dir(&from).unwrap();
     fs::write(from.join("new"), "").unwrap();
-    unpacked(&packed(&from, "new", "climbing/new"), &root, "", options(ResolveMode::InRoot)).unwrap();
+    unpacked(&packed(&from, "new", "climbing/new"), &root, "", options()).unwrap();
     assert!(root.join("etc/new").exists());
 
     let error =
-        unpacked(&packed(&from, "new", "absolute/new"), &root, "", options(ResolveMode::NoSymlinks)).unwrap_err();
+        extract(&packed(&from, "new", "absolute/new")[..], &local::Directory::open(&root).unwrap(), b"", options())
+            .unwrap_err();
     assert!(error.to_string().contains("symlink"), "{error}");
-    assert!(unpacked(&packed(&from, "new", "../new"), &root, "etc", options(ResolveMode::InRoot)).is_err());
+    assert!(unpacked(&packed(&from, "new", "../new"), &root, "etc", options()).is_err());
 }
 
 /// Regression test for CVE-2018-15664: a directory is swapped with a symlink to the host while files are copied into
@@ -156,7 +154,8 @@ fn symlink_swap_during_copy_cannot_escape_root() {
             if pack(&open, b"real/secret", b"s", &IdMap::default(), &mut out).is_ok() {
                 assert!(!out.windows(8).any(|text| text == b"THE HOST"));
             }
-            let _ = extract(planted.as_slice(), &open, b"real", options(ResolveMode::InRoot));
+            let _ = extract(planted.as_slice(), &open, b"real", options());
+            let _ = extract(planted.as_slice(), &local::Directory::open(&root).unwrap(), b"real", options());
         }
         finished.store(true, Ordering::Relaxed);
     });
@@ -289,13 +288,12 @@ fn pack_each_stores_files_under_given_names() {
     fs::write(from.join("d/g"), "2").unwrap();
     fs::set_permissions(to.join("app/d"), fs::Permissions::from_mode(0o700)).unwrap();
 
-    let entries: [(&[u8], &[u8]); 4] =
-        [(b"f", b"app/new/f"), (b"d", b"app/d"), (b"d/g", b"app/d/g"), (b"gone", b"gone")];
+    let entries = [("f", "app/new/f"), ("d", "app/d"), ("d/g", "app/d/g"), ("gone", "gone")];
     let mut archive = Vec::new();
-    let packed = pack_each(&Root::open(&from).unwrap(), entries, &IdMap::default(), &mut archive).unwrap();
+    let packed = local::pack_each(&entries.map(|(path, name)| (from.join(path), name)), &mut archive).unwrap();
     assert_eq!(packed.entries, 3);
 
-    let keeping = ExtractOptions { keep_directories: true, ..options(ResolveMode::InRoot) };
+    let keeping = ExtractOptions { keep_directories: true, ..options() };
     unpacked(&archive, &to, "", keeping).unwrap();
     assert_eq!(fs::read_to_string(to.join("app/new/f")).unwrap(), "1");
     assert_eq!(fs::read_to_string(to.join("app/d/g")).unwrap(), "2");

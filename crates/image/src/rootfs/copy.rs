@@ -15,8 +15,9 @@ use rustix::io::Errno;
 use super::MergedRoot;
 use super::merged::{Leaf, MergedDir, MergedEntry};
 use crate::archive::Kind;
-use crate::create::{self, open_dir, proc_path, set_owner_and_mode};
+use crate::create::{self, open_dir, set_owner_and_mode};
 use crate::error::{Error, Result};
+use crate::lookup::proc_path;
 use crate::xattr;
 
 /// Maximum directory depth that is copied.

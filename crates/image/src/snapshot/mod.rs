@@ -6,7 +6,6 @@
 //! `redirect_dir` or `metacopy`.
 
 mod child;
-mod remove;
 mod safe_path;
 #[cfg(test)]
 mod tests;
@@ -20,10 +19,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 pub use child::unpack_main;
-pub(crate) use remove::remove_at;
-pub use remove::remove_tree;
-pub(crate) use safe_path::c_string;
-pub use safe_path::components;
+pub(crate) use image_io::entry_path::c_string;
+pub use image_io::entry_path::components;
+pub(crate) use image_io::remove::remove_at;
+pub use image_io::remove::remove_tree;
 #[cfg(test)]
 pub(crate) use unpack::unpack_layer as unpack_in_process;
 

@@ -1,37 +1,17 @@
-//! Validates the paths of archive entries and opens their parent directories inside the snapshot's root.
+//! Opens the parent directories of archive entries inside the snapshot's root.
 //!
 //! The kernel resolves symlinks in parent directories as if the root were `/` (`openat2` with `RESOLVE_IN_ROOT`), so
 //! neither symlinks nor absolute paths can escape. The last component is never followed.
 
-use std::ffi::CString;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use rustix::fs::{Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_OMIT, Uid};
 use rustix::io::Errno;
 
-use crate::archive::{DEPTH_LIMIT, PATH_LIMIT};
+use super::c_string;
 use crate::error::{Error, Result};
 use crate::rootfs::MergedRoot;
-
-/// Splits an entry's path into components. Empty components and `.` are dropped, so `/etc` becomes `etc` and the root
-/// has no components.
-///
-/// # Errors
-/// Returns [`Error::InvalidEntry`] if the path contains `..` or a NUL byte, or is too long or too deep.
-pub fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
-    if path.len() > PATH_LIMIT || path.contains(&0) {
-        return Err(Error::entry(path, "the name is too long or contains a NUL byte"));
-    }
-    let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
-    if parts.contains(&&b".."[..]) {
-        return Err(Error::entry(path, "the name contains \"..\""));
-    }
-    if parts.len() > DEPTH_LIMIT {
-        return Err(Error::entry(path, format!("the name has more than {DEPTH_LIMIT} components")));
-    }
-    Ok(parts)
-}
 
 /// Removes each `..` together with the component before it. The parent of the root is the root, as in a chroot.
 pub(super) fn without_dot_dots(path: &[u8]) -> Vec<u8> {
@@ -44,10 +24,6 @@ pub(super) fn without_dot_dots(path: &[u8]) -> Vec<u8> {
         }
     }
     parts.join(&b'/')
-}
-
-pub(crate) fn c_string(name: &[u8]) -> Result<CString> {
-    CString::new(name).map_err(|_| Error::entry(name, "the name contains a NUL byte"))
 }
 
 /// Opens parent directories under one root, and creates those that the archive omits.

@@ -9,15 +9,15 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use super::remove::remove_at;
-use super::safe_path::{DirOpener, c_string, components, without_dot_dots};
+use super::safe_path::{DirOpener, without_dot_dots};
 use super::{Layer, UnpackStats};
+use super::{c_string, components, remove_at};
 use crate::archive::{Decoder, Entry, Kind, LimitedReader, Limits, TarReader, max_uncompressed_size, read_ahead};
 use crate::content::{DiskBudget, VerifiedReader};
-use crate::create::{self, open_dir, proc_path, set_owner_and_mode, times};
+use crate::create::{self, open_dir, set_owner_and_mode, times};
 use crate::error::{Error, Result};
 use crate::hashing::{HashingReader, drain};
-use crate::lookup::stat_at;
+use crate::lookup::{proc_path, stat_at};
 use crate::rootfs::is_whiteout;
 use crate::xattr::{OPAQUE_XATTR, belongs_to_file, is_overlay};
 

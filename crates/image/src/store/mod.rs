@@ -41,6 +41,7 @@ pub use build::{BuiltLayer, ScratchDir, TempImage};
 pub use cache::{CacheEntry, CacheKey, CacheRecord};
 pub use commit::CommitOptions;
 pub use history::HistoryEntry;
+pub use image_io::layout::staged::Image;
 pub use import::ImportOptions;
 pub use inspect::{ImageDetails, ImageMetadata, ImageSummary, RootFsDetails};
 pub use lease::Lease;
@@ -92,15 +93,6 @@ pub struct Store {
     temp_images: Mutex<BTreeMap<Digest, (Image, usize)>>,
     next_scratch: AtomicU64,
     _lock: File,
-}
-
-/// An image with its manifest and config.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Image {
-    /// The digest of the image config.
-    pub id: Digest,
-    pub manifest: Manifest,
-    pub config: ImageConfig,
 }
 
 /// The number of blobs and snapshots that garbage collection removed.

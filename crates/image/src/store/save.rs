@@ -6,16 +6,14 @@ mod built;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
+use image_io::layout::write::{docker_entry, write_layout};
 use oci::Digest;
-use oci::manifest::{Descriptor, MEDIA_INDEX, Manifest, Platform, to_json};
+use oci::manifest::{Descriptor, MEDIA_INDEX, Platform};
 use oci::reference::Reference;
 use serde_json::{Value, json};
-use tar::EntryType;
 
 use super::{Image, Store};
-use crate::archive::header;
 use crate::catalog::familiar;
-use crate::content::ContentStore;
 use crate::error::{Error, Result};
 
 /// An image to save, with the tags to save it under.
@@ -128,46 +126,6 @@ fn repositories(images: &[Value]) -> Option<Value> {
     repositories.is_object().then_some(repositories)
 }
 
-/// Writes an OCI layout as a tar archive: first `blobs` (digests and sizes), then the named `documents`.
-pub(crate) fn write_layout(
-    content: &ContentStore,
-    tar: &mut tar::Builder<impl Write>,
-    documents: &[(&str, Value)],
-    blobs: &BTreeMap<Digest, u64>,
-) -> io::Result<()> {
-    for dir in ["blobs/", "blobs/sha256/"] {
-        tar.append_data(&mut header(EntryType::Directory, 0o755, 0), dir, io::empty())?;
-    }
-
-    for (digest, size) in blobs {
-        let mut content = content.open_verified(digest, *size)?;
-        tar.append_data(&mut header(EntryType::Regular, 0o644, *size), path(digest), &mut content)?;
-        // Read on to the end of the file, which triggers the digest check. The tar writer stops after the blob's size.
-        io::copy(&mut content, &mut io::sink())?;
-    }
-
-    for (name, document) in documents.iter().chain([&("oci-layout", marker())]) {
-        let bytes = to_json(name, document).map_err(Error::Oci)?;
-        tar.append_data(&mut header(EntryType::Regular, 0o644, bytes.len() as u64), name, &bytes[..])?;
-    }
-
-    tar.finish()?;
-    tar.get_mut().flush()
-}
-
-/// Returns the content of the `oci-layout` file.
-pub(crate) fn marker() -> Value {
-    json!({"imageLayoutVersion": "1.0.0"})
-}
-
-/// Builds the `manifest.json` entry for an image with the given canonical tags.
-pub(crate) fn docker_entry<'a>(manifest: &Manifest, tags: impl IntoIterator<Item = &'a String>) -> Value {
-    let tags: Vec<String> = tags.into_iter().map(|tag| familiar(tag)).collect();
-    let layers: Vec<String> = manifest.layers.iter().map(|layer| path(&layer.digest)).collect();
-    let tags = if tags.is_empty() { Value::Null } else { json!(tags) };
-    json!({"Config": path(&manifest.config.digest), "RepoTags": tags, "Layers": layers})
-}
-
 impl ImageToSave {
     fn index_entries(&self) -> Vec<Value> {
         let entry = json!({"mediaType": self.manifest.media_type, "digest": self.manifest.digest,
@@ -206,8 +164,4 @@ fn check_platform(image: &Image, name: &str, wanted: &Platform) -> Result<()> {
         available: vec![actual.to_string()],
     }
     .into())
-}
-
-fn path(digest: &Digest) -> String {
-    format!("blobs/sha256/{}", digest.hex())
 }

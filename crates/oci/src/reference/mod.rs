@@ -198,3 +198,24 @@ fn split_domain(name: &str) -> (String, String) {
 fn looks_like_host(component: &str) -> bool {
     component == "localhost" || component.contains(['.', ':']) || component.bytes().any(|b| b.is_ascii_uppercase())
 }
+
+/// Converts a canonical name to its familiar (short) form.
+pub fn familiar(name: &str) -> String {
+    name.parse::<Reference>().map_or_else(|_| name.to_owned(), |name| name.familiar())
+}
+
+/// Host names that refer to Docker Hub.
+const DOCKER_HUB: [&str; 4] = ["docker.io", "index.docker.io", "registry-1.docker.io", "hub.docker.com"];
+
+/// Extracts `HOST[:PORT]` from the name or URL of a registry. Returns `docker.io` for an empty string and for all names
+/// of Docker Hub, and `None` if the host is invalid.
+pub fn registry_host(server: &str) -> Option<String> {
+    let bare = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
+    let host = bare.split('/').next().unwrap_or_default();
+    if server.is_empty() || DOCKER_HUB.contains(&host) {
+        return Some(DEFAULT_DOMAIN.into());
+    }
+    let is_domain = |text: &str| format!("{text}/x").parse::<Reference>().is_ok_and(|name| name.domain() == text);
+    // In an image reference, a host without a dot needs a port.
+    (is_domain(host) || !host.contains(':') && is_domain(&format!("{host}:443"))).then(|| host.into())
+}

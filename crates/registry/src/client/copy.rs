@@ -8,24 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use image::content::ContentStore;
-use image::layout::{Layout, LayoutRef};
-use image::store::{Lease, Store};
+use image_io::content::ContentStore;
+use image_io::layout::{Layout, LayoutRef};
 use oci::Digest;
 use oci::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, References, parse_json};
 use oci::reference::Reference;
 use url::Url;
 
-use super::documents::{tag, tag_or_digest};
+use super::documents::{media_type, tag, tag_or_digest};
 use super::proxy::TunnelDialer;
-use super::pull::blocking;
-use super::push::watch_for_stall;
 use super::repository::{Document, Repository};
 use super::resume::ResumedBody;
 use super::retry::wait_before_retry;
-use super::select_platform::media_type;
-use super::upload::BlobUpload;
-use super::{Registries, RemoteRef, Result, transfer};
+use super::upload::{BlobUpload, watch_for_stall};
+use super::{Registries, RemoteRef, Result, blocking, transfer};
 use crate::body::{Body, file_range_body};
 
 /// The source or destination of an image copy.
@@ -60,25 +56,36 @@ struct Copier {
     /// The source repository path for cross-repository mounts, if source and destination are on the same registry.
     mount: Option<String>,
     done: BTreeSet<Digest>,
-    /// If the destination is a node's store: that store, and the leases that protect the copied content from garbage
-    /// collection.
-    leases: Option<(Arc<Store>, Vec<Lease>)>,
+    /// Set if the destination is a node's store.
+    protect: Option<Protect>,
 }
+
+/// Protects blobs from garbage collection before they are copied. It may block.
+type Protect = Arc<dyn Fn(Vec<Digest>) + Send + Sync>;
 
 /// Fetches the manifest or index `top` and everything that it references, for all platforms. The content is retained as
 /// long as the returned leases are held.
+#[cfg(feature = "store")]
 pub(super) async fn fetch_all_platforms(
     from: &Arc<Repository>,
-    store: &Arc<Store>,
+    store: &Arc<image::Store>,
     top: &Digest,
-) -> Result<Vec<Lease>> {
+) -> Result<Vec<image::store::Lease>> {
     let document = from.manifest(&top.to_string()).await?;
     let to = CopyTarget::Disk(Arc::clone(store.content()));
-    let leases = Some((Arc::clone(store), Vec::new()));
-    let mut copy =
-        Copier { from: CopySource::Registry(Arc::clone(from)), to, mount: None, done: BTreeSet::new(), leases };
+    let (sender, leases) = std::sync::mpsc::channel();
+    let store = Arc::clone(store);
+    let protect: Protect = Arc::new(move |digests| drop(sender.send(store.lease(digests))));
+
+    let mut copy = Copier {
+        from: CopySource::Registry(Arc::clone(from)),
+        to,
+        mount: None,
+        done: BTreeSet::new(),
+        protect: Some(protect),
+    };
     Box::pin(copy.copy_manifest(document, "", 0)).await?;
-    Ok(copy.leases.map(|(_, leases)| leases).unwrap_or_default())
+    Ok(leases.try_iter().collect())
 }
 
 impl Registries {
@@ -149,7 +156,7 @@ impl Registries {
             (Some(from), Some(to)) if from.domain() == to.domain() => Some(from.path().to_owned()),
             _ => None,
         };
-        let mut copy = Copier { from: source, to: target, mount, done: BTreeSet::new(), leases: None };
+        let mut copy = Copier { from: source, to: target, mount, done: BTreeSet::new(), protect: None };
         Box::pin(copy.copy_manifest(document, &name, 0)).await.map_err(|error| match ends {
             (_, Some(to)) => error.for_push(to),
             (Some(from), None) => error.for_pull(from),
@@ -179,7 +186,7 @@ impl CopyEndpoint {
 /// Runs disk I/O on `layout` on a blocking thread.
 async fn on_disk<T: Send + 'static>(
     layout: &Arc<Layout>,
-    work: impl FnOnce(&Layout) -> image::Result<T> + Send + 'static,
+    work: impl FnOnce(&Layout) -> image_io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let layout = Arc::clone(layout);
     blocking("copying an image", move || Ok(work(&layout)?)).await
@@ -260,11 +267,14 @@ impl Copier {
         }
 
         let references: References = parse_json(&what, &document.bytes)?;
-        if let Some((store, leases)) = &mut self.leases {
-            let store = Arc::clone(store);
+        if let Some(protect) = self.protect.clone() {
             let blobs = references.blobs().map(|blob| blob.digest);
             let digests: Vec<Digest> = blobs.chain([document.descriptor.digest]).collect();
-            leases.push(blocking("acquiring a lease", move || Ok(store.lease(digests))).await?);
+            let lease = move || {
+                protect(digests);
+                Ok(())
+            };
+            blocking("acquiring a lease", lease).await?;
         }
 
         for blob in references.blobs() {

@@ -42,6 +42,22 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
+    /// Selects the credentials among the fields of a request. A token takes precedence over a password.
+    pub fn from_fields(
+        username: String,
+        password: String,
+        identity_token: Option<String>,
+        registry_token: Option<String>,
+    ) -> Credentials {
+        if let Some(token) = registry_token {
+            return Credentials::RegistryToken(token);
+        }
+        match identity_token.filter(|token| !token.is_empty()) {
+            Some(token) => Credentials::IdentityToken(token),
+            None => Credentials::Password { username, password },
+        }
+    }
+
     /// Returns the `Authorization` header value for Basic authentication, or `None` for a token.
     pub fn basic(&self) -> Option<String> {
         match self {

@@ -66,6 +66,9 @@ impl DnsResolver {
         if !local.is_empty() {
             return Ok(local);
         }
+        if cfg!(target_os = "macos") {
+            return system_lookup(host).await;
+        }
         self.servers.get_or_try_init(NameServers::read).await?.lookup(host).await
     }
 
@@ -89,6 +92,13 @@ impl DnsResolver {
     pub fn is_insecure(&self, host: &str) -> bool {
         self.insecure.get().is_some_and(|(name, _)| name == host)
     }
+}
+
+/// Asks the C library. On macOS, `/etc/resolv.conf` lacks the name servers of VPNs.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
+async fn system_lookup(host: &str) -> io::Result<Vec<IpAddr>> {
+    let found = tokio::net::lookup_host((host, 0)).await;
+    Ok(found.map_err(|error| io::Error::other(format!("lookup {host}: {error}")))?.map(|it| it.ip()).collect())
 }
 
 /// Resolves a host name to its IP addresses. An IP literal is returned as is.

@@ -60,3 +60,46 @@ pub fn tag(name: &Reference) -> Result<&str> {
         .filter(|_| name.digest().is_none())
         .ok_or_else(|| Error::InvalidSetting { text: name.familiar(), reason })
 }
+
+/// Returns the media type of a manifest or index, from the registry's `Content-Type` or else from the document itself.
+pub fn media_type(what: &str, document: &Document) -> Result<String> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct MediaTypeProbe {
+        media_type: Option<String>,
+        schema_version: Option<u64>,
+        manifests: Option<serde::de::IgnoredAny>,
+        layers: Option<serde::de::IgnoredAny>,
+    }
+
+    let typed: MediaTypeProbe = oci::manifest::parse_json(what, &document.bytes)?;
+    if typed.schema_version == Some(1) {
+        let reason = "Docker's schema 1 is not supported: push the image again with a newer tool".to_owned();
+        return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+    }
+
+    // Reject a document with both fields. Otherwise the server could use Content-Type to serve two different images
+    // under one digest (CVE-2021-41190).
+    if typed.manifests.is_some() && typed.layers.is_some() {
+        let reason = "it is ambiguous: it has both \"manifests\" and \"layers\"".to_owned();
+        return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+    }
+
+    let served = &document.descriptor;
+    if let Some(image_platform) = typed.media_type {
+        // If the document contradicts its Content-Type, two clients could interpret it differently.
+        if (served.is_manifest() || served.is_index()) && image_platform != served.media_type {
+            let reason =
+                format!("it is served as {:?} but declares the media type {image_platform:?}", served.media_type);
+            return Err(oci::Error::InvalidDocument { what: what.to_owned(), reason }.into());
+        }
+        return Ok(image_platform);
+    }
+
+    if served.is_manifest() || served.is_index() {
+        return Ok(served.media_type.clone());
+    }
+
+    let guess = if typed.manifests.is_some() { oci::manifest::MEDIA_INDEX } else { oci::manifest::MEDIA_MANIFEST };
+    Ok(guess.to_owned())
+}

@@ -6,8 +6,8 @@ use std::io::{Seek, Write};
 use http::header::{ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
-use image::Limits;
-use image::content::Spool;
+use image_io::Limits;
+use image_io::content::Spool;
 use oci::Digest;
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -64,7 +64,7 @@ impl Registries {
 
 /// Writes a response body to `file`, replacing its contents.
 async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, mut file: &File) -> Result<()> {
-    let failed = |error| image::Error::io("store", display_url(url), error);
+    let failed = |error| image_io::Error::io("store", display_url(url), error);
     file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
     let mut to = Spool::new(file);
     let mut body = response.into_body();

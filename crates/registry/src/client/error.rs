@@ -16,9 +16,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The local store failed. Its [`oci::Error`]s become [`Error::Oci`] instead.
-    #[cfg(target_os = "linux")]
     #[error(transparent)]
-    Image(image::Error),
+    Image(image_io::Error),
     #[error(transparent)]
     Oci(#[from] oci::Error),
     #[error("pull access denied for {name}, repository does not exist or may require 'orca login': {message}")]
@@ -86,11 +85,10 @@ pub enum Error {
     Internal(&'static str),
 }
 
-#[cfg(target_os = "linux")]
-impl From<image::Error> for Error {
-    fn from(error: image::Error) -> Self {
+impl From<image_io::Error> for Error {
+    fn from(error: image_io::Error) -> Self {
         match error {
-            image::Error::Oci(error) => Self::Oci(error),
+            image_io::Error::Oci(error) => Self::Oci(error),
             other => Self::Image(other),
         }
     }

@@ -17,7 +17,7 @@
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
 //! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
 //! | [`resume`], `upload` | I/O | resuming interrupted downloads and uploads |
-//! | `transfer`, [`multi_source`] | I/O | layer downloads shared by several pulls, or spread over several nodes |
+//! | `transfer`, `shared_transfers`, [`multi_source`] | I/O | layer downloads, shared by pulls or spread over nodes |
 //! | [`select_platform`], `pull`, `push` | I/O | platform selection; pulling and pushing complete images |
 //! | `peers` | I/O | pulling from other nodes of the cluster |
 //! | `peer_selection` | pure | which nodes to try after others have failed |
@@ -26,19 +26,17 @@
 //! The daemon sends the registry requests. The CLI reads the user's `config.json` and passes the credentials with each
 //! call; the daemon's client does not store them.
 //!
-//! The modules that use a node's image store exist only on Linux.
+//! The modules that use a node's image store need the feature `store`.
 
 pub mod artifact;
 mod auth;
 mod backoff;
 mod cache;
 mod challenge;
-#[cfg(target_os = "linux")]
 mod copy;
 pub mod credentials;
 mod dns;
 mod documents;
-#[cfg(target_os = "linux")]
 mod download;
 mod egress;
 pub mod endpoint;
@@ -47,33 +45,33 @@ mod error_body;
 mod http;
 mod inspect;
 pub mod login;
-#[cfg(target_os = "linux")]
 mod multi_source;
 mod name_service;
 mod peer_selection;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod peers;
 mod progress;
 mod proxy;
 mod proxy_rules;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod pull;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod push;
 mod range;
 pub(crate) mod repository;
 mod resume;
 mod retry;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod schema2;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod select_platform;
+#[cfg(feature = "store")]
+mod shared_transfers;
 #[cfg(test)]
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 mod tests;
 mod throughput;
 mod tls;
-#[cfg(target_os = "linux")]
 mod transfer;
 mod upload;
 mod web;
@@ -87,25 +85,23 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use url::Url;
 
-#[cfg(target_os = "linux")]
 pub use copy::CopyEndpoint;
 pub use credentials::Credentials;
 pub use dns::lookup;
-#[cfg(target_os = "linux")]
 pub use download::WebFile;
 pub use egress::{NodeNetwork, Refusal, Requester};
 pub use endpoint::InsecureRegistry;
 pub use error::{Error, Result};
 pub use inspect::{RemoteImage, SearchResult};
 pub use name_service::resolvers;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 pub use peers::Peer;
 pub use progress::{Event, LayerState, Reporter, TransferResult};
 pub use proxy::TunnelDialer;
 pub use proxy_rules::Proxies;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 pub use pull::PullRequest;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 pub use push::{PushOptions, PushRequest};
 pub use repository::{DEPLOYER_PARAM, DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
 pub use web::{WebClient, WebError};
@@ -148,11 +144,11 @@ pub struct Registries {
     /// Dialer for a node that serves the images of the cluster registry.
     cluster: Option<TunnelDialer>,
     cache: Option<Arc<cache::ManifestCache>>,
-    #[cfg(target_os = "linux")]
-    transfers: Arc<transfer::Transfers>,
+    #[cfg(feature = "store")]
+    transfers: Arc<shared_transfers::Transfers>,
     uploads: Arc<Mutex<HashMap<Requester, Arc<Semaphore>>>>,
     /// If set, a pull records its image in the build cache under this key, instead of tagging it.
-    #[cfg(target_os = "linux")]
+    #[cfg(feature = "store")]
     build_cache_key: Option<Digest>,
 }
 
@@ -187,10 +183,10 @@ impl Registries {
             egress: egress::Egress::default(),
             cluster: None,
             cache: None,
-            #[cfg(target_os = "linux")]
-            transfers: Arc::new(transfer::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
+            #[cfg(feature = "store")]
+            transfers: Arc::new(shared_transfers::Transfers::new(MAX_CONCURRENT_DOWNLOADS)),
             uploads: Arc::default(),
-            #[cfg(target_os = "linux")]
+            #[cfg(feature = "store")]
             build_cache_key: None,
         }
     }
@@ -228,7 +224,7 @@ impl Registries {
     }
 
     /// Makes a pull record its image in the build cache as `key`, and leave the node's images and tags unchanged.
-    #[cfg(target_os = "linux")]
+    #[cfg(feature = "store")]
     #[must_use]
     pub fn with_build_cache_key(self, key: Digest) -> Registries {
         Registries { build_cache_key: Some(key), ..self }
@@ -316,4 +312,12 @@ impl Registries {
         };
         Ok(endpoints.into_iter().map(repository).collect())
     }
+}
+
+/// Runs disk I/O on a blocking thread.
+async fn blocking<T: Send + 'static>(
+    what: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Internal(what))?
 }

@@ -15,7 +15,7 @@ use super::multi_source::LayerSources;
 use super::progress::{Event, LayerState, Reporter, TransferResult};
 use super::repository::{Document, Repository};
 use super::select_platform::{ManifestSelector, SelectedManifest};
-use super::{Credentials, Error, Registries, Requester, Result};
+use super::{Credentials, Error, Registries, Requester, Result, blocking};
 
 /// The parameters of a pull.
 #[derive(Clone, Debug)]
@@ -308,12 +308,4 @@ fn unpack(
         Ok(size)
     };
     image.manifest.layers.iter().map(unpack).collect()
-}
-
-/// Runs disk I/O on a blocking thread.
-pub(super) async fn blocking<T: Send + 'static>(
-    what: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Internal(what))?
 }

@@ -3,7 +3,6 @@
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
@@ -16,20 +15,14 @@ use tokio::sync::mpsc;
 use url::Url;
 
 use super::progress::{Event, LayerState, Reporter, TransferResult};
-use super::pull::blocking;
 use super::repository::{Document, Repository};
-use super::upload::BlobUpload;
-use super::{Credentials, Error, Registries, Requester, Result, http, retry, schema2};
+use super::upload::{BlobUpload, watch_for_stall};
+use super::{Credentials, Error, Registries, Requester, Result, blocking, retry, schema2};
 
 /// Size in bytes of one chunk of the request body.
 const CHUNK_SIZE: usize = 128 << 10;
 /// Maximum number of chunks buffered between the disk and the network.
 const BUFFERED_CHUNKS: usize = 8;
-/// Interval between checks of upload progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The assumed rate, in bytes per second, at which a slow registry stores an uploaded blob. Determines how long to wait
-/// for the response after the last byte is sent.
-const MIN_STORE_RATE: u64 = 1 << 20;
 /// Maximum number of source repositories to try for a cross-repository blob mount.
 const MOUNTS_MAX: usize = 3;
 
@@ -354,36 +347,6 @@ impl Push<'_> {
     }
 }
 
-/// Returns how long an upload may make no progress after `sent` of `size` bytes. Once all bytes are sent, the timeout
-/// is longer, because the registry stores the blob before it responds.
-fn stall_timeout(base: Duration, sent: u64, size: u64) -> Duration {
-    if sent < size { base } else { base + Duration::from_secs(size / MIN_STORE_RATE) }
-}
-
-/// Reports the progress of an upload of `size` bytes. Completes with an error once nothing has been sent for longer
-/// than the stall timeout.
-pub(super) async fn watch_for_stall(
-    repository: &Repository,
-    (sent, size): (&AtomicU64, u64),
-    on_progress: &impl Fn(u64),
-) -> Error {
-    let mut last = 0;
-    let mut since = tokio::time::Instant::now();
-    loop {
-        tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let now = sent.load(Ordering::Relaxed);
-        let timeout = stall_timeout(repository.http().settings().timeout, now, size);
-        if now != last {
-            (last, since) = (now, tokio::time::Instant::now());
-            on_progress(now);
-        } else if since.elapsed() > timeout {
-            let host = repository.host();
-            let what = "the upload".to_owned();
-            return Error::Interrupted { host, what, reason: http::timeout_message(timeout) };
-        }
-    }
-}
-
 /// Reads a blob from byte `offset` and sends it to `sender` in chunks. Stops early if the request has ended.
 fn read_chunks(
     store: &Store,
@@ -416,18 +379,4 @@ fn read_chunks(
 /// Converts a channel receiver into a stream.
 fn receiver_stream<T>(receiver: mpsc::Receiver<T>) -> impl futures::Stream<Item = T> {
     futures::stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|item| (item, receiver)) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stall_timeout_grows_once_blob_is_fully_sent() {
-        let base = Duration::from_secs(30);
-        let large = 600 << 20;
-        assert_eq!(stall_timeout(base, large - 1, large), base);
-        assert_eq!(stall_timeout(base, large, large), base + Duration::from_secs(600));
-        assert_eq!(stall_timeout(base, 1000, 1000), base);
-    }
 }

@@ -9,9 +9,9 @@ use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use hyper::body::Incoming;
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 use image::catalog::{ClusterTags, TagRecord, Writer};
-#[cfg(target_os = "linux")]
+#[cfg(feature = "store")]
 use image::store::TagInfo;
 use oci::Digest;
 use oci::manifest::{
@@ -218,7 +218,7 @@ impl Repository {
 
     /// Replicates a tag record to another manager. That manager fetches the image from any node that has it, or removes
     /// the tag if the record has no digest.
-    #[cfg(target_os = "linux")]
+    #[cfg(feature = "store")]
     pub async fn replicate_tag(&self, tag: &str, record: &TagRecord) -> Result<()> {
         let mut url = self.url(&format!("manifests/{tag}")).await?;
         url.query_pairs_mut().append_pair(SINCE_PARAM, &record.since.to_string());
@@ -245,7 +245,7 @@ impl Repository {
     }
 
     /// Fetches another manager's records for all tags of the cluster registry.
-    #[cfg(target_os = "linux")]
+    #[cfg(feature = "store")]
     pub async fn cluster_tags(&self) -> Result<ClusterTags> {
         let mut url = join(&self.base().await?, "v2/_catalog")?;
         url.query_pairs_mut().append_pair(NAMESPACE_PARAM, CLUSTER_DOMAIN);
@@ -261,7 +261,7 @@ impl Repository {
 
     /// Looks up a tag or digest on another node, without retries. An index is reported only if the node has its content
     /// for `platform`, which may be [`ALL_PLATFORMS`].
-    #[cfg(target_os = "linux")]
+    #[cfg(feature = "store")]
     pub async fn lookup(&self, tag_or_digest: &str, platform: Option<&str>) -> Result<Option<TagInfo>> {
         let mut url = self.url(&format!("manifests/{tag_or_digest}")).await?;
         if let Some(platform) = platform {

@@ -1,24 +1,18 @@
-//! Layer downloads. Concurrent pulls share one download per layer, and interrupted downloads are resumed.
+//! Downloads a blob, and resumes after interruptions.
 
-use std::collections::HashMap;
 use std::io::{self, Read};
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use hyper::body::Bytes;
-use image::content::ContentStore;
-use image::store::Store;
-use oci::Digest;
+use image_io::content::ContentStore;
 use oci::manifest::Descriptor;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::task::AbortHandle;
+use tokio::sync::{mpsc, watch};
 
 use super::multi_source::{LayerSources, download_ranges};
-use super::progress::{Event, LayerState, Reporter};
 use super::repository::Repository;
 use super::resume::ResumedBody;
-use super::{Error, Requester, Result, retry};
+use super::{Error, Result, retry};
 
 /// Maximum number of chunks buffered between the network and the disk.
 const BUFFERED_CHUNKS: usize = 32;
@@ -26,33 +20,6 @@ const BUFFERED_CHUNKS: usize = 32;
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 /// Maximum total number of failures for one layer, regardless of progress between them.
 const FAILURES_MAX: u32 = 60;
-/// Minimum interval between progress reports.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The layer downloads that are in progress.
-///
-/// Requesters share neither downloads nor slots. Otherwise a deployer's slow registry could stall everyone's pulls.
-pub struct Transfers {
-    running: Mutex<HashMap<Key, Weak<Transfer>>>,
-    /// The number of concurrent downloads of each requester.
-    slots: usize,
-}
-
-type Key = (Requester, Digest);
-
-/// One layer download. It is aborted when the last pull that waits for it is dropped.
-struct Transfer {
-    state: watch::Receiver<TransferState>,
-    task: AbortHandle,
-    /// The slots of the requester.
-    slots: Arc<Semaphore>,
-}
-
-impl Drop for Transfer {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
 
 /// The state of a layer download.
 #[derive(Clone, Debug)]
@@ -62,128 +29,6 @@ pub enum TransferState {
     Retrying(String),
     Done,
     Failed(Arc<Mutex<Option<Error>>>),
-}
-
-impl Transfers {
-    pub fn new(slots: usize) -> Transfers {
-        Transfers { running: Mutex::default(), slots }
-    }
-
-    /// Downloads `layer` into `store`, or joins a download of the same layer that is already in progress.
-    pub async fn fetch(
-        &self,
-        requester: &Requester,
-        sources: &LayerSources,
-        store: &Arc<Store>,
-        layer: &Descriptor,
-        reporter: &Reporter,
-    ) -> Result<()> {
-        let key = (requester.clone(), layer.digest);
-        loop {
-            let (transfer, is_owner) = self.join(&key, sources, store, layer);
-            match report_progress(&transfer, is_owner, layer, reporter).await {
-                // A download started by another pull may have failed because of that pull's registry or credentials, so
-                // try again.
-                Err(_) if !is_owner => self.remove(&key, &transfer),
-                result => {
-                    self.remove(&key, &transfer);
-                    return result;
-                }
-            }
-        }
-    }
-
-    fn join(&self, key: &Key, sources: &LayerSources, store: &Arc<Store>, layer: &Descriptor) -> (Arc<Transfer>, bool) {
-        let mut running = self.running.lock();
-        if let Some(transfer) = running.get(key).and_then(Weak::upgrade) {
-            return (transfer, false);
-        }
-
-        running.retain(|_, transfer| transfer.strong_count() > 0);
-        let sibling = running.iter().filter(|(other, _)| other.0 == key.0).find_map(|(_, transfer)| transfer.upgrade());
-        let slots = sibling.map_or_else(|| Arc::new(Semaphore::new(self.slots)), |other| Arc::clone(&other.slots));
-
-        let (sender, state) = watch::channel(TransferState::Waiting);
-        let sources = sources.clone();
-        let store = Arc::clone(store);
-        let slot = Arc::clone(&slots).acquire_owned();
-        let layer = layer.clone();
-        let task = tokio::spawn(async move {
-            // The semaphore is never closed.
-            let _slot = slot.await;
-            let end = match download(&sources, store, &layer, &sender).await {
-                Ok(()) => TransferState::Done,
-                Err(error) => TransferState::Failed(Arc::new(Mutex::new(Some(error)))),
-            };
-            sender.send_replace(end);
-        });
-
-        let transfer = Arc::new(Transfer { state, task: task.abort_handle(), slots });
-        running.insert(key.clone(), Arc::downgrade(&transfer));
-        (transfer, true)
-    }
-
-    /// Unregisters a download, so that the next pull of the layer starts a new one.
-    fn remove(&self, key: &Key, transfer: &Arc<Transfer>) {
-        let mut running = self.running.lock();
-        if running.get(key).is_some_and(|known| Weak::ptr_eq(known, &Arc::downgrade(transfer))) {
-            running.remove(key);
-        }
-    }
-}
-
-/// Reports the progress of a download until it finishes, and returns its result.
-async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor, reporter: &Reporter) -> Result<()> {
-    let mut state_channel = transfer.state.clone();
-    let mut last_report: Option<Instant> = None;
-    loop {
-        let now = state_channel.borrow_and_update().clone();
-        match now {
-            TransferState::Waiting => {}
-            TransferState::Downloading(current) => {
-                if last_report.is_none_or(|last_report| last_report.elapsed() >= PROGRESS_INTERVAL) {
-                    last_report = Some(Instant::now());
-                    reporter.bytes(layer.digest, LayerState::Downloading, current, layer.size);
-                }
-            }
-            TransferState::Retrying(reason) => {
-                let digest = layer.digest;
-                let total = layer.size;
-                let state = LayerState::Retrying;
-                reporter.emit(Event::Layer { digest, state, current: 0, total, detail: Some(reason) }).await;
-            }
-            TransferState::Done => return Ok(()),
-            TransferState::Failed(error) => {
-                // Only the pull that started the download receives its error. The other pulls retry independently.
-                let error = if is_owner { error.lock().take() } else { None };
-                return Err(error.unwrap_or(Error::Internal("downloading a layer for another pull")));
-            }
-        }
-
-        if state_channel.changed().await.is_err() {
-            // The final state may have been sent just before the channel closed.
-            if matches!(*state_channel.borrow(), TransferState::Done | TransferState::Failed(_)) {
-                continue;
-            }
-            return Err(Error::Internal("downloading a layer"));
-        }
-    }
-}
-
-async fn download(
-    sources: &LayerSources,
-    store: Arc<Store>,
-    layer: &Descriptor,
-    state_channel: &watch::Sender<TransferState>,
-) -> Result<()> {
-    // Another download of this layer may have finished since the caller checked the store.
-    let lookup_store = Arc::clone(&store);
-    let wanted = layer.clone();
-    if tokio::task::spawn_blocking(move || lookup_store.has_layer(&wanted)).await.unwrap_or_default() {
-        return Ok(());
-    }
-    let expected = layer.clone();
-    receive(sources, layer, state_channel, move |reader| store.ingest_blob(reader, &expected)).await
 }
 
 /// Downloads a blob into a content store, without sharing the download with concurrent pulls.
@@ -197,11 +42,11 @@ pub async fn download_blob(source: &Arc<Repository>, content: &Arc<ContentStore>
 }
 
 /// Downloads `layer` and passes a reader of its bytes to `consume`, which runs on a blocking thread.
-async fn receive<T: Send + 'static>(
+pub async fn receive<T: Send + 'static>(
     sources: &LayerSources,
     layer: &Descriptor,
     state_channel: &watch::Sender<TransferState>,
-    consume: impl FnOnce(ChunkReader) -> image::Result<T> + Send + 'static,
+    consume: impl FnOnce(ChunkReader) -> image_io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let consumer = tokio::task::spawn_blocking(move || consume(ChunkReader::new(receiver)));
@@ -301,7 +146,7 @@ async fn download_remainder(
 }
 
 /// A blocking reader over a channel of layer chunks. Fails if the channel closes before [`LayerChunk::End`].
-struct ChunkReader {
+pub struct ChunkReader {
     receiver: mpsc::Receiver<LayerChunk>,
     current: Bytes,
     ended: bool,

@@ -1,13 +1,21 @@
 //! Client-side state of a blob upload: tries cross-repository mounts, and finds where to resume after a failure.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
 use oci::manifest::Descriptor;
 use url::Url;
 
 use super::repository::{Repository, Upload};
-use super::{Error, Result};
+use super::{Error, Result, http};
 
 /// Maximum number of times that a rejected upload restarts from the beginning.
 const RESTARTS_MAX: u32 = 2;
+/// Interval between checks of upload progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The assumed rate, in bytes per second, at which a slow registry stores an uploaded blob. Determines how long to wait
+/// for the response after the last byte is sent.
+const MIN_STORE_RATE: u64 = 1 << 20;
 
 /// The state of one blob upload across attempts.
 pub struct BlobUpload<'a> {
@@ -78,5 +86,49 @@ impl<'a> BlobUpload<'a> {
         self.restarts += u32::from(should_restart);
         self.last_url = Some(to).filter(|_| !should_restart);
         should_restart
+    }
+}
+
+/// Returns how long an upload may make no progress after `sent` of `size` bytes. Once all bytes are sent, the timeout
+/// is longer, because the registry stores the blob before it responds.
+fn stall_timeout(base: Duration, sent: u64, size: u64) -> Duration {
+    if sent < size { base } else { base + Duration::from_secs(size / MIN_STORE_RATE) }
+}
+
+/// Reports the progress of an upload of `size` bytes. Completes with an error once nothing has been sent for longer
+/// than the stall timeout.
+pub(super) async fn watch_for_stall(
+    repository: &Repository,
+    (sent, size): (&AtomicU64, u64),
+    on_progress: &impl Fn(u64),
+) -> Error {
+    let mut last = 0;
+    let mut since = tokio::time::Instant::now();
+    loop {
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let now = sent.load(Ordering::Relaxed);
+        let timeout = stall_timeout(repository.http().settings().timeout, now, size);
+        if now != last {
+            (last, since) = (now, tokio::time::Instant::now());
+            on_progress(now);
+        } else if since.elapsed() > timeout {
+            let host = repository.host();
+            let what = "the upload".to_owned();
+            return Error::Interrupted { host, what, reason: http::timeout_message(timeout) };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stall_timeout_grows_once_blob_is_fully_sent() {
+        let base = Duration::from_secs(30);
+        let large = 600 << 20;
+        assert_eq!(stall_timeout(base, large - 1, large), base);
+        assert_eq!(stall_timeout(base, large, large), base + Duration::from_secs(600));
+        assert_eq!(stall_timeout(base, 1000, 1000), base);
     }
 }

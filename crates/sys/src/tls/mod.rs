@@ -8,15 +8,16 @@ mod identity;
 mod tests;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls_native_certs::load_certs_from_paths;
 
 pub use error::describe;
 pub use identity::{ClientIdentity, IdentityError};
@@ -25,7 +26,7 @@ pub use verify::Trust;
 /// Maximum number of bytes read from a certificate or key file.
 const FILE_MAX: u64 = 4 << 20;
 
-/// The CA bundles of Linux distributions. The first one that exists is used.
+/// The CA bundles of Linux distributions and macOS. The first one that exists is used.
 const SYSTEM_FILES: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -50,22 +51,24 @@ pub fn client_config(trust: Trust, identities: Vec<ClientIdentity>) -> Result<Cl
         .with_client_cert_resolver(Arc::new(identity::Identities(identities))))
 }
 
-/// Reads the certificates that the host trusts, and skips unreadable files. On Linux, `SSL_CERT_FILE` replaces only the
-/// system's bundle, and `SSL_CERT_DIR` only its directories.
-#[expect(clippy::disallowed_methods, reason = "this is the wrapper that other code must use")]
+/// Reads the certificates that the host trusts, and skips unreadable files. `SSL_CERT_FILE` replaces only the system's
+/// bundle, and `SSL_CERT_DIR` only its directories. The keychain of macOS is not read.
 pub fn system_certificates() -> Vec<CertificateDer<'static>> {
-    if cfg!(target_os = "macos") {
-        return rustls_native_certs::load_native_certs().certs;
-    }
-
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let bundle = || SYSTEM_FILES.iter().map(PathBuf::from).find(|path| path.exists());
-    let mut file = variable("SSL_CERT_FILE").map(PathBuf::from).or_else(bundle);
+    let file = variable("SSL_CERT_FILE").map(PathBuf::from).or_else(bundle);
     let dirs = variable("SSL_CERT_DIR").unwrap_or_else(|| SYSTEM_DIRS.into());
 
-    // The first directory usually contains the file, and one call for both reads it only once.
-    let load = |dir: PathBuf| load_certs_from_paths(file.take().as_deref(), Some(dir.as_path())).certs;
-    std::env::split_paths(&dirs).flat_map(load).collect()
+    let entries = std::env::split_paths(&dirs).flat_map(std::fs::read_dir).flatten().flatten();
+    let paths = file.into_iter().chain(entries.map(|entry| entry.path()));
+
+    // A directory usually has several links to each file, and the bundle repeats their content.
+    let mut seen = BTreeSet::new();
+    let files = paths.filter(|path| path.metadata().is_ok_and(|it| it.is_file() && seen.insert((it.dev(), it.ino()))));
+    let mut found: Vec<_> = files.flat_map(|path| parse_certificates(&read_pem(&path).unwrap_or_default())).collect();
+    found.sort_unstable_by(|a, b| a[..].cmp(&b[..]));
+    found.dedup();
+    found
 }
 
 /// Returns the certificates in PEM text, and skips everything else.

@@ -11,6 +11,7 @@ use api::files::copy_from_response::Part as FromPart;
 use api::files::{CopyFromRequest, CopyToHeader, PathStat, StatPathRequest};
 use api::missing::Missing;
 use clap::Args;
+use rustix::fs::FileType;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -90,7 +91,7 @@ async fn stat(client: &mut Client, container: &str, path: &str) -> Result<PathSt
 }
 
 fn is_dir(stat: &PathStat) -> bool {
-    stat.mode & libc::S_IFMT == libc::S_IFDIR
+    FileType::from_raw_mode(stat.mode as _) == FileType::Directory
 }
 
 /// Copies `path` from a container to the local path `target`. Returns the number of bytes copied.
@@ -271,8 +272,8 @@ async fn stat_destination(client: &mut Client, container: &str, path: &str) -> R
 
     match found {
         Ok(stat) => {
-            let kind = stat.mode & libc::S_IFMT;
-            if !matches!(kind, libc::S_IFDIR | libc::S_IFREG) {
+            let kind = FileType::from_raw_mode(stat.mode as _);
+            if !matches!(kind, FileType::Directory | FileType::RegularFile) {
                 let reason = "it must be a directory or a regular file".into();
                 return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
             }

@@ -4,12 +4,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use api::chunks::{Chunk, ChunkReader};
-use image::fs_archive::{
-    ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, ResolveMode, Root, extract, pack, pack_each,
-};
+use image_io::tree::{ExtractOptions, ExtractStats, IdMap, OnConflict, Owner, extract, local};
 use tokio::sync::mpsc;
 
-use super::paths;
 use crate::error::{Error, Result};
 
 /// The number of chunks that can be queued in a channel.
@@ -20,27 +17,16 @@ const QUEUE_CAPACITY: usize = 4;
 pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<Chunk> {
     let path = path.to_owned();
     let name = name.to_owned();
-    spawn_packer(move |writer| {
-        // Symlinks in the parent path, which the user specified, are followed. Symlinks below it are not.
-        let (parent, last) = paths::split(&path);
-        let inside = if path.ends_with('/') { format!("{last}/") } else { last };
-        let inside = if inside == "/" { ".".into() } else { inside };
-        pack(&Root::open(Path::new(&parent))?, inside.as_bytes(), name.as_bytes(), &IdMap::default(), writer)?;
-        Ok(())
-    })
+    spawn_packer(move |writer| local::pack(Path::new(&path), name.as_bytes(), writer).map(drop))
 }
 
 /// Archives each `(local path, name in the archive)` pair on a separate thread, and returns the archive's chunks.
 /// Directories are added without their contents.
 pub fn pack_files(files: Vec<(PathBuf, Vec<u8>)>) -> mpsc::Receiver<Chunk> {
-    spawn_packer(move |writer| {
-        let entries = files.iter().map(|(path, name)| (path.as_os_str().as_encoded_bytes(), name.as_slice()));
-        pack_each(&Root::open(Path::new("/"))?, entries, &IdMap::default(), writer)?;
-        Ok(())
-    })
+    spawn_packer(move |writer| local::pack_each(&files, writer).map(drop))
 }
 
-fn spawn_packer(work: impl FnOnce(&mut dyn Write) -> image::Result<()> + Send + 'static) -> mpsc::Receiver<Chunk> {
+fn spawn_packer(work: impl FnOnce(&mut dyn Write) -> image_io::Result<()> + Send + 'static) -> mpsc::Receiver<Chunk> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut writer = api::chunks::writer(sender.clone(), Ok);
@@ -67,12 +53,11 @@ pub async fn extract_local(
         owner: if keep_owners { Owner::Preserve(IdMap::default()) } else { Owner::Caller },
         on_conflict: OnConflict::Fail,
         keep_directories: false,
-        resolve_mode: ResolveMode::NoSymlinks,
         rename: Some((requested.into_bytes(), name.into_bytes())),
     };
 
     let reader = ChunkReader::new(chunks);
-    let work = move || extract(reader, &Root::open(Path::new(&directory))?, b"", options);
+    let work = move || extract(reader, &local::Directory::open(Path::new(&directory))?, b"", options);
     let done = tokio::task::spawn_blocking(work).await;
     let done = done.map_err(|error| Error::Files(format!("the copy was interrupted: {error}")))?;
     done.map_err(|error| Error::Files(error.to_string()))

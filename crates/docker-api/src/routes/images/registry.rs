@@ -53,7 +53,7 @@ pub async fn inspect(
 }
 
 pub async fn login(engine: Engine, Json(auth): Json<AuthConfig>) -> Result<Json<AuthResponse>> {
-    let registry = registry_auth::registry_host(auth.server_address())
+    let registry = oci::reference::registry_host(auth.server_address())
         .ok_or_else(|| ApiError::bad_request("invalid serveraddress: expected HOST[:PORT] or the URL of a registry"))?;
     let identity_token = client::images::login(&engine, registry, auth.credentials()).await?.unwrap_or_default();
     Ok(Json(AuthResponse { identity_token, status: "Login Succeeded".into() }))
