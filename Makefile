@@ -22,7 +22,7 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
 	test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
@@ -58,7 +58,7 @@ check: web-check ## Run the format check, lints, unit tests and the simulator (n
 	@tools/scripts/need $(BUILD_PACKAGES) python3
 	@$(CLIPPY) tools/scripts/test check $(ARGS)
 
-check-cross: ## Type-check the client crates for macOS and the binary for ARM Linux (needs rustup)
+check-cross: ## Type-check the client for macOS and the whole binary for ARM Linux (needs rustup)
 	@tools/scripts/need $(BUILD_PACKAGES)
 	@tools/scripts/check-cross
 
@@ -69,6 +69,13 @@ test: web-check ## Run `check` and the end-to-end tests (needs root): make test 
 test-release: build ## Run the end-to-end tests on the release binary (needs root): make test-release [ARGS=filter]
 	@tools/scripts/need $(TEST_PACKAGES)
 	@ORCA_TEST_BINARY="$(CURDIR)/$(ORCA)" $(CLIPPY) tools/scripts/test test -E 'binary(e2e) - test(/^quarantine::/)' $(ARGS)
+
+# The tests then put the full binary back in its place, for the daemon.
+test-client: web ## Drive a daemon with the client-only build, as used on macOS (needs root)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	$(CLIPPY) cargo build --locked -p orca --no-default-features
+	install -D $(QUICK_ORCA) target/client/orca
+	@ORCA_TEST_CLIENT="$(CURDIR)/target/client/orca" $(CLIPPY) tools/scripts/test client $(ARGS)
 
 test-external: ## Run the tests with virtual machines and third-party clients (needs root)
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
@@ -114,7 +121,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 

@@ -12,6 +12,7 @@ mod build_remote;
 mod canary;
 mod cdi;
 mod cgroup_v2;
+mod client_only;
 mod cluster;
 mod cluster_addresses;
 mod cluster_conditions;
