@@ -2,6 +2,7 @@
 
 mod connection;
 mod lists;
+mod noise;
 pub mod retry;
 mod transport;
 
@@ -108,35 +109,40 @@ fn parse_tcp(location: &str) -> Option<(String, u16)> {
 /// mistaken for an option.
 fn ssh_args(location: &str) -> Option<Vec<String>> {
     let (authority, path) = location.find('/').map_or((location, ""), |at| location.split_at(at));
+    let mut args = ssh_destination(authority).filter(|_| path.len() <= 1 || is_safe(path))?;
+    args.push("orca".to_owned());
+    if path.len() > 1 {
+        args.push(format!("--host=unix://{path}"));
+    }
+
+    args.extend(["system".to_owned(), "dial-stdio".to_owned()]);
+    Some(args)
+}
+
+/// Returns whether `text` means nothing special to `ssh` or to a shell.
+fn is_safe(text: &str) -> bool {
+    !text.is_empty()
+        && !text.starts_with('-')
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:%/".contains(&b))
+}
+
+/// Converts `[USER@]HOST[:PORT]` to the arguments of `ssh` that precede the command. Returns `None` if it is invalid.
+pub fn ssh_destination(authority: &str) -> Option<Vec<String>> {
     let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
     let (host, port) = match host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => (host, Some(port.parse::<u16>().ok()?)),
         None => (host, None),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_safe = |text: &str| {
-        !text.is_empty()
-            && !text.starts_with('-')
-            && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-:%/".contains(&b))
-    };
 
-    if !is_safe(host)
-        || host.contains('/')
-        || user.is_some_and(|user| !is_safe(user))
-        || (path.len() > 1 && !is_safe(path))
-    {
+    if !is_safe(host) || authority.contains('/') || user.is_some_and(|user| !is_safe(user)) {
         return None;
     }
 
     let mut args = vec!["-o".to_owned(), "ConnectTimeout=30".to_owned(), "-T".to_owned()];
     args.extend(user.into_iter().flat_map(|user| ["-l".to_owned(), user.to_owned()]));
     args.extend(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
-    args.extend(["--".to_owned(), host.to_owned(), "orca".to_owned()]);
-    if path.len() > 1 {
-        args.push(format!("--host=unix://{path}"));
-    }
-
-    args.extend(["system".to_owned(), "dial-stdio".to_owned()]);
+    args.extend(["--".to_owned(), host.to_owned()]);
     Some(args)
 }
 
@@ -168,7 +174,7 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
                 return Err(std::io::Error::other("failed to open the stdin and stdout of ssh"));
             };
             // The Tokio runtime reaps the child after the connection closes.
-            Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(stdout, stdin)))
+            Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(noise::WithoutNoise::new(stdout), stdin)))
         }
     });
 
