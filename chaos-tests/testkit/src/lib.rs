@@ -15,6 +15,7 @@ mod wait;
 pub use cluster::{Cluster, Host, Switch};
 pub use command::{netns_command, stdout_of};
 pub use guest::Guest;
+pub use guest::servers::Servers;
 pub use host_dir::HostDir;
 pub use mutator::rounds;
 pub use random::Random;

@@ -1,5 +1,7 @@
 //! A host that boots systemd from its own ext4 disk, in namespaces of the running kernel.
 
+pub(crate) mod servers;
+
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
