@@ -91,6 +91,7 @@ fn run_helper() -> Option<ExitCode> {
         Some("files") => daemon::files_main(args),
         Some("changeover") => daemon::upgrade::trampoline::main(args),
         Some("formats") => commands::daemon::print_formats(),
+        Some("probe") => commands::daemon::probe::main(),
         Some("demo") => demo::main(args),
         _ => return None,
     })

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "daemon")]
 pub mod autostart;
+pub mod failover;
 pub mod locate;
 pub mod services;
 
@@ -38,6 +39,8 @@ pub struct DaemonTarget {
     pub dry_run: bool,
     /// Whether requests concern the node's Compose projects instead of the swarm.
     pub for_projects: bool,
+    /// The managers to try if the daemon is unavailable.
+    pub cluster: Option<failover::KnownCluster>,
 }
 
 /// The maximum size of a certificate or key file, in bytes.
@@ -100,8 +103,8 @@ impl DerefMut for Client {
 impl Client {
     /// Connects to a running daemon.
     pub async fn connect(host: &DaemonTarget) -> Result<Self> {
-        let connection = Connection::new(channel(host).await?, host.dry_run);
-        let client = Self { connection, address: host.address.clone(), target_node: None };
+        let (address, channel) = failover::connect(host).await?;
+        let client = Self { connection: Connection::new(channel, host.dry_run), address, target_node: None };
         Ok(if host.for_projects { client.for_projects() } else { client })
     }
 
@@ -140,6 +143,11 @@ impl Client {
     pub async fn platform(&self) -> Result<Platform> {
         let node = self.node.clone().get_node(GetNodeRequest {}).await?.into_inner();
         Ok(Platform::new("linux", &node.description.unwrap_or_default().architecture).normalize())
+    }
+
+    /// Returns the address of the daemon that the client is connected to.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// Returns the node that requests are forwarded to, if any.

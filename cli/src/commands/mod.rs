@@ -406,9 +406,12 @@ pub fn main() -> ExitCode {
         match command {
             Command::Context(subcommand) => context::run(&choice, subcommand).await,
             command => {
-                let host = crate::context::resolve(&choice)?;
+                let mut host = crate::context::resolve(&choice)?;
+                if !works_on_any_manager(&command) {
+                    host.cluster = None;
+                }
                 tracing::debug!(address = host.address, context = host.context, "selected daemon");
-                run(&host, command).await
+                run(&choice, &host, command).await
             }
         }
     });
@@ -432,6 +435,26 @@ fn run_daemon(args: daemon::DaemonArgs, choice: &ConnectionOptions, log: &LogArg
     daemon::run(args)
 }
 
+/// Returns whether a command concerns the cluster. Others, such as `volume rm`, must never move to another node.
+fn works_on_any_manager(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Stack(_)
+            | Command::Service(_)
+            | Command::Node(_)
+            | Command::Secret(_)
+            | Command::Config(_)
+            | Command::Route(_)
+            | Command::Firewall(_)
+            | Command::User(_)
+            | Command::Plan(_)
+            | Command::Apply(_)
+            | Command::Why(_)
+            | Command::PortForward(_)
+            | Command::Dashboard(_)
+    )
+}
+
 fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -445,7 +468,7 @@ fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
     }
 }
 
-async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Up(args) => compose::up(host, &args.project, args.up).await,
         Command::Down(args) => compose::down(host, &args.project, args.down.apply()).await,
@@ -496,7 +519,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
         Command::Route(subcommand) => route::run(host, subcommand).await,
         Command::User(subcommand) => user::run(host, subcommand).await,
-        Command::Node(subcommand) => node::run(host, subcommand).await,
+        Command::Node(subcommand) => node::run(choice, host, subcommand).await,
         Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,
         Command::Config(subcommand) => secret::run_config(host, subcommand).await,
         Command::Plan(args) => plan::plan(host, *args).await,

@@ -144,6 +144,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             identity,
             dry_run: false,
             for_projects: false,
+            cluster: None,
         });
     }
 
@@ -161,6 +162,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             identity: None,
             dry_run: false,
             for_projects: false,
+            cluster: None,
         });
     }
 
@@ -173,6 +175,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
         identity,
         dry_run: false,
         for_projects: false,
+        cluster: context.cluster,
     })
 }
 

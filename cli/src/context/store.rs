@@ -8,6 +8,7 @@ use sys::fs::{AtomicFile, Durability};
 
 use super::DEFAULT;
 use crate::client::DEFAULT_HOST;
+use crate::client::failover::KnownCluster;
 use crate::error::{Error, Result};
 
 /// The maximum number of bytes read from a context file, configuration file or context archive.
@@ -28,6 +29,9 @@ pub struct Context {
     /// The TLS material for a `tcp://` address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
+    /// The cluster, if `orca node add` has recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<KnownCluster>,
 }
 
 /// PEM-encoded certificates and private key. The file that stores them is readable only by its owner.
@@ -57,7 +61,7 @@ impl From<Tls> for api::tls::Identity {
 impl Context {
     /// Creates a context without a description or TLS material.
     pub fn new(name: &str, host: &str) -> Self {
-        Self { format: 1, name: name.into(), description: String::new(), host: host.into(), tls: None }
+        Self { format: 1, name: name.into(), description: String::new(), host: host.into(), tls: None, cluster: None }
     }
 }
 

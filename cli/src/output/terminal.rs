@@ -26,6 +26,9 @@ static ORIGINAL_MODE: OnceLock<Termios> = OnceLock::new();
 
 static IS_MODE_CHANGED: AtomicBool = AtomicBool::new(false);
 
+/// The most bytes that are read for a password or key.
+const SECRET_MAX: u64 = 4096;
+
 /// Returns whether standard input is a terminal.
 pub fn stdin_is_terminal() -> bool {
     std::io::stdin().is_terminal()
@@ -79,6 +82,24 @@ pub fn confirm(question: &str) -> Result<bool> {
 pub fn confirm_on_stderr(question: &str) -> Result<bool> {
     SafeText::new(question).push(" [y/N] ").eprint();
     read_confirmation()
+}
+
+/// Reads a line from standard input, without its line ending. On a terminal, prompts for it and hides it.
+pub fn read_secret(question: &str) -> Result<String> {
+    let hidden = stdin_is_terminal().then(InputMode::hidden).transpose()?;
+    if hidden.is_some() {
+        SafeText::new(question).eprint();
+    }
+
+    let mut line = String::new();
+    let mut input = std::io::Read::take(std::io::stdin().lock(), SECRET_MAX);
+    let read = std::io::BufRead::read_line(&mut input, &mut line);
+    if hidden.is_some() {
+        eprintln!();
+    }
+
+    read.map_err(|source| Error::Terminal { action: "read from standard input", source })?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 fn confirmation_failed(source: std::io::Error) -> Error {

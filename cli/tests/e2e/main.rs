@@ -87,6 +87,7 @@ mod safe_mode;
 mod schedules;
 mod secrets;
 mod security;
+mod servers;
 mod service_ports;
 mod services;
 mod shutdown;

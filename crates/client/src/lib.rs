@@ -26,6 +26,7 @@ pub mod private_images;
 pub mod projects;
 pub mod routes;
 pub mod secrets;
+pub mod servers;
 pub mod services;
 pub mod swarm;
 pub mod swarm_events;

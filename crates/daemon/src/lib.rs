@@ -52,7 +52,7 @@ pub use agent::runtimes::warnings as runtime_warnings;
 pub use agent::{Logging, UsernsConfig, check_cgroup_parent};
 pub use config::Config;
 pub use error::{Error, Result};
-pub use node::AddressSpec;
+pub use node::{AddressSpec, default_route_source};
 pub use reexec::NETD_LOG;
 pub use reload::{ConfigSource, Reloaded};
 pub use serve::run;

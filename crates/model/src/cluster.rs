@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::proxy::ProxyPorts;
 use crate::{SecretData, UnlockKey};
 
+/// The default TCP port on which nodes connect to each other, as in Docker Swarm.
+pub const CLUSTER_PORT: u16 = 2377;
+
 /// The role of a node in its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -28,6 +28,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("context/archive.rs", "an archive"),
     ("commands/image/save.rs", "an archive"),
     ("client/mod.rs", "the API stream of `dial-stdio`"),
+    ("commands/daemon/probe.rs", "JSON for `node add`"),
     ("demo", "the output of the demo container"),
 ];
 

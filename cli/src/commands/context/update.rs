@@ -28,6 +28,11 @@ pub fn update(store: &Store, args: UpdateArgs) -> Result<()> {
     }
     if let Some(endpoint) = parse_endpoint(&args.docker)? {
         (context.host, context.tls) = endpoint;
+        // Any address but that of a known manager may belong to another cluster.
+        context.cluster = context.cluster.take().filter(|cluster| cluster.managers.contains(&context.host));
+        if let Some(cluster) = &mut context.cluster {
+            cluster.managers.retain(|manager| *manager != context.host);
+        }
     }
     store.update(&context)?;
     print_success(&args.name, "Successfully updated context")

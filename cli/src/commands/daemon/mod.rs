@@ -5,6 +5,7 @@ mod host_setup;
 mod install;
 mod metrics;
 mod networks;
+pub mod probe;
 mod registries;
 mod tcp;
 mod upgrade;

@@ -1,5 +1,6 @@
-//! `orca node ls|inspect|ps|promote|demote|drain|update|rm`.
+//! `orca node add|ls|inspect|ps|promote|demote|drain|update|rm`.
 
+mod add;
 mod demote;
 mod drain;
 pub mod inspect;
@@ -15,11 +16,14 @@ use clap::Subcommand;
 use model::Node;
 
 use crate::client::{Client, DaemonTarget};
+use crate::context::ConnectionOptions;
 use crate::error::{Error, Result, combine_errors};
 
 /// Subcommands of `orca node`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Install Orca on servers over SSH, and create a cluster or add them to the current one
+    Add(add::Args),
     /// Demote one or more nodes from manager in the swarm
     Demote(role::RoleArgs),
     /// Move all tasks off a node, and wait until they run elsewhere
@@ -41,8 +45,9 @@ pub enum Command {
 }
 
 /// Runs an `orca node` subcommand.
-pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
+        Command::Add(args) => add::add(choice, args).await,
         Command::Demote(args) => demote::demote(host, args).await,
         Command::Drain(args) => drain::drain(host, args).await,
         Command::Inspect(args) => inspect::inspect(host, args).await,

@@ -10,9 +10,6 @@ use crate::error::{Error, Result};
 use crate::opts::address_flags::AddressFlags;
 use crate::output::format;
 
-/// The default port of a Swarm manager.
-const PORT: u16 = 2377;
-
 /// Arguments of `orca swarm join`.
 #[derive(Debug, clap::Args)]
 pub struct JoinArgs {
@@ -41,7 +38,7 @@ async fn resolve(managers: &[String]) -> Result<Vec<String>> {
             continue;
         }
         let (name, port) = text.rsplit_once(':').unwrap_or((text, ""));
-        let port = if port.is_empty() { Some(PORT) } else { port.parse().ok() };
+        let port = if port.is_empty() { Some(model::CLUSTER_PORT) } else { port.parse().ok() };
         let invalid = |reason: String| Error::Flag { flag: "the manager's address", value: text.clone(), reason };
         let port = port.ok_or_else(|| invalid("expected HOST[:PORT]".into()))?;
         let addresses = registry::lookup(name).await.map_err(|error| invalid(error.to_string()))?;

@@ -7,7 +7,6 @@ use std::path::Path;
 use model::UnlockKey;
 
 use crate::error::{Error, Result};
-use crate::output::safe::SafeText;
 use crate::output::terminal;
 
 /// Maximum number of bytes to read for a key.
@@ -18,7 +17,7 @@ const MAX_LENGTH: u64 = 4096;
 pub fn read(file: Option<&Path>, flag: &'static str, question: &str) -> Result<UnlockKey> {
     let text = match file {
         Some(path) if path.as_os_str() != "-" => from_file(path)?,
-        None if terminal::stdin_is_terminal() => prompt(question)?,
+        None if terminal::stdin_is_terminal() => terminal::read_secret(question)?,
         _ => read_line(&mut std::io::stdin().lock())?,
     };
     let shown = file.map_or_else(|| "(hidden)".to_owned(), |path| path.display().to_string());
@@ -38,13 +37,4 @@ fn read_line(input: &mut impl BufRead) -> Result<String> {
     let read = input.take(MAX_LENGTH).read_line(&mut text);
     read.map_err(|source| Error::Terminal { action: "read the key from standard input", source })?;
     Ok(text)
-}
-
-fn prompt(question: &str) -> Result<String> {
-    SafeText::new(question).eprint();
-    let hidden = terminal::InputMode::hidden()?;
-    let key = read_line(&mut std::io::stdin().lock());
-    drop(hidden);
-    eprintln!();
-    key
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 /// The default cluster port, as in Docker Swarm.
-pub const PORT: u16 = 2377;
+pub const PORT: u16 = model::CLUSTER_PORT;
 
 /// Node addresses as the user specified them: each is an IP address, a network interface name, or empty if not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -57,7 +57,7 @@ use crate::error::{Error, Result, failed};
 use crate::router::Router;
 use state_file::{MembershipState, StateFiles};
 
-pub use address::{AddressSpec, PORT as CLUSTER_PORT};
+pub use address::{AddressSpec, PORT as CLUSTER_PORT, default_route_source};
 pub use service::SwarmApi;
 
 /// The name of the membership file format, and the version that this release writes. This release also reads earlier
