@@ -23,7 +23,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-tenants leaks partition faults power-cuts chaos man deny
+	test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -185,6 +185,11 @@ bench-scale: build ## Benchmark three managers with stub agents (needs root): ma
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(BUILD_BENCHES) --bin stub_agents --bin overload
 	@tools/benches/run scale $(ORCA) $(ARGS)
+
+bench-servers: build ## Benchmark `node add` and `stack deploy --build` on three blank guests (needs root)
+	@tools/scripts/need $(TEST_PACKAGES) e2fsprogs openssh-client
+	cargo build --locked -q -p testkit --bin servers
+	@tools/benches/run servers $(ORCA) $(ARGS)
 
 bench-tenants: build ## Benchmark a leader while a deployer attacks it (needs root): make bench-tenants [ARGS=replicas]
 	@tools/scripts/need $(TEST_PACKAGES) nghttp2-client

@@ -9,9 +9,9 @@ from pathlib import Path
 from . import environment, peers
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
-from .suites import engine, host, images, net, scale, swarm, tenants
+from .suites import engine, host, images, net, scale, servers, swarm, tenants
 
-SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "tenants": tenants}
+SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "servers": servers, "tenants": tenants}
 RESULTS = Path(__file__).resolve().parents[3] / "target/bench/results.jsonl"
 # Timeout for one measurement, in seconds.
 MEASUREMENT_TIMEOUT = 1800
@@ -75,7 +75,7 @@ def main():
         sys.exit(f"bench: {orca} does not exist; run: make build")
     enter_mount_namespace()
     # These suites measure only Orca.
-    if suite not in ("scale", "tenants"):
+    if suite not in ("scale", "servers", "tenants"):
         try:
             peers.install(only_docker=suite == "host")
         except Failed as error:

@@ -4,6 +4,7 @@ import re
 import subprocess
 import time
 
+from . import peers
 from .measure import COMMAND_TIMEOUT, MIB, Failed, timeout
 
 MEMORY_STAT = "cd /sys/fs/cgroup; [ ! -d memory ] || cd memory; cat memory.stat"
@@ -11,6 +12,16 @@ MEMORY_STAT = "cd /sys/fs/cgroup; [ ! -d memory ] || cd memory; cat memory.stat"
 MAPPINGS = "cat /proc/[0-9]*/smaps_rollup 2>/dev/null || true"
 V1_FIELDS = ["total_rss", "total_shmem", "total_mapped_file"]
 V2_FIELDS = ["anon", "shmem", "file_mapped"]
+
+
+def rootfs(name):
+    """Returns the archive of a guest's distribution, which is built on first use."""
+    directory = peers.CACHE / "guest"
+    complete = directory / f"{name}.complete"
+    if not complete.exists():
+        subprocess.run([peers.ROOT / "tools/scripts/rootfs", directory, name], check=True, stdout=subprocess.DEVNULL)
+        complete.touch()
+    return directory / f"{name}.tar"
 
 
 def memory_bytes(stat, mappings):

@@ -74,6 +74,9 @@ COMPARISONS = [
 STANDALONE = [
     Metric("binary_bytes", "bytes", "Binary size", "bytes"),
     Metric("logs_rate", "mb_per_s", "Read container logs", "MB/s", "target"),
+    Metric("two_commands first", "s", "From three blank servers to HTTPS", "s", "target_s"),
+    Metric("two_commands change", "s", "Release a one-line change on three nodes", "s", "target_s"),
+    Metric("two_commands change", "lost", "Requests lost in those releases", "", "target_lost"),
     Metric("plan", "stack_ms", "Plan a stack of 500 services", "ms", "target_ms"),
     Metric("build_warm", "wall_ms", "Build 40 cached steps", "ms", "target_ms"),
     Metric("endpoint_change", "all_ms", "Propagate an endpoint change to 5 nodes", "ms", "target_ms"),

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from .. import peers
-from ..guest import Guest
+from ..guest import Guest, rootfs
 from ..measure import Failed, compare, round_count, rounded, testkit_binary
 from .base import SingleHostSuite
 
@@ -35,19 +35,10 @@ WantedBy=multi-user.target
 SERVER = "run -d --restart always --stop-signal KILL -p {port}:80 busybox httpd -f -h /etc"
 
 
-def server_rootfs():
-    """Returns the archive of the guest's distribution, which is built on first use."""
-    directory = peers.CACHE / "guest"
-    if not (directory / "complete").exists():
-        subprocess.run([peers.ROOT / "tools/scripts/rootfs", directory, "server"], check=True, stdout=subprocess.DEVNULL)
-        (directory / "complete").touch()
-    return directory / "server.tar"
-
-
 class Suite(SingleHostSuite):
     @functools.cached_property
     def guest(self):
-        guest = Guest(self.sandbox, testkit_binary(self.orca_binary, "guest"), server_rootfs())
+        guest = Guest(self.sandbox, testkit_binary(self.orca_binary, "guest"), rootfs("server"))
         guest.upload(self.archive, self.orca_package(), *self.docker_files(), *self.probe_files())
         guest.run(INSTALL)
         return guest
