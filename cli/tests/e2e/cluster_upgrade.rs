@@ -1,5 +1,7 @@
 //! Tests for in-place daemon upgrades, and for clusters whose managers run different versions.
 
+mod rolling;
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

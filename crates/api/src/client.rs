@@ -286,6 +286,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/WatchCluster",
     "orca.daemon.v1.Daemon/GetDaemon",
     "orca.daemon.v1.Daemon/GetState",
+    "orca.daemon.v1.Daemon/GetUpgradeStatus",
     "orca.daemon.v1.Daemon/ListAuditEvents",
     "orca.files.v1.Files/StatPath",
     "orca.files.v1.Files/CopyFrom",

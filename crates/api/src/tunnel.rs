@@ -28,6 +28,7 @@ pub const WINDOW: u32 = 1 << 20;
 
 /// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, builds, image copies and
 /// volume backups. Other containers are created, stopped and removed only through desired state or by local clients.
+/// Managers may also upgrade the daemon (ADR 115).
 const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/AccessLogs",
@@ -59,6 +60,8 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.image.v1.Images/GetRegistries",
     "/orca.image.v1.Builder/Build",
     "/orca.daemon.v1.Daemon/GetState",
+    "/orca.daemon.v1.Daemon/GetUpgradeStatus",
+    "/orca.daemon.v1.Daemon/Upgrade",
     "/orca.daemon.v1.Daemon/ListAuditEvents",
     "/orca.node.v1.Node/MissingImages",
     "/orca.network.v1.Networks/ListNetworks",

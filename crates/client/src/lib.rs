@@ -32,6 +32,7 @@ pub mod swarm;
 pub mod swarm_events;
 pub mod system;
 pub mod tasks;
+pub mod upgrade;
 pub mod upload;
 pub mod users;
 pub mod volume_moves;

@@ -93,7 +93,7 @@ pub async fn restore<S: Archive>(
 
 /// Sends the daemon a new binary, which it tries out before it switches. Returns the binary's release.
 pub async fn upgrade<S: Archive>(client: &Connection, binary: S) -> Upload<String, S::Error> {
-    let message = |chunk: Option<Vec<u8>>| UpgradeRequest { chunk: chunk.unwrap_or_default() };
+    let message = |chunk: Option<Vec<u8>>| UpgradeRequest { chunk: chunk.unwrap_or_default(), rolling_digest: None };
     let (parts, errors) = messages(Vec::new(), binary, |chunk| chunk, message);
     // This RPC has no header.
     let reply = client.daemon.clone().upgrade(parts.skip(1)).await.map(|reply| reply.into_inner().release);

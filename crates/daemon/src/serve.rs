@@ -25,7 +25,7 @@ use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
 use crate::reload::{self, ConfigSource};
 use crate::socket::{Access, listen};
-use crate::upgrade::{self, DaemonApi};
+use crate::upgrade::{self, DaemonApi, Handover, Staged, Trial};
 use crate::{demo_image, sd_notify, start_reserve};
 
 /// What the process does once it has stopped serving.
@@ -33,7 +33,9 @@ enum Ending {
     /// It exits with this code.
     Exit(u8),
     /// It switches to the binary at `next`, which replaces its own at `program`.
-    Upgrade { next: PathBuf, program: PathBuf },
+    Upgrade { next: PathBuf, program: PathBuf, handover: Handover },
+    /// It fails its trial, because it did not rejoin the cluster for this reason.
+    NotRejoined(String),
 }
 
 /// Runs the daemon until a signal, `system stop` or `system reset` ends it, and returns its exit code. After an upgrade
@@ -54,9 +56,11 @@ pub fn run(config: Config, source: Arc<dyn ConfigSource>) -> Result<u8> {
     let data_dir = config.data_dir.clone();
     damage::check(&data_dir)?;
 
-    match runtime.block_on(serve(config, source)).map_err(|error| damage::explain(&data_dir, error))? {
+    let handover = Handover::receive();
+    match runtime.block_on(serve(config, source, handover)).map_err(|error| damage::explain(&data_dir, error))? {
         Ending::Exit(code) => Ok(code),
-        Ending::Upgrade { next, program } => Err(upgrade::trampoline::exec(&next, &program)),
+        Ending::Upgrade { next, program, handover } => Err(upgrade::trampoline::exec(&next, &program, &handover)),
+        Ending::NotRejoined(reason) => Err(failed("rejoin its cluster")(reason)),
     }
 }
 
@@ -67,7 +71,7 @@ fn worker_threads() -> usize {
 }
 
 /// Serves until shutdown. After an upgrade request, returns the binary to switch to.
-async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> {
+async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover) -> Result<Ending> {
     let Config {
         data_dir,
         run_dir,
@@ -89,6 +93,9 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         auto_prune,
         safe_mode,
     } = config;
+    let Handover { unlock_key, trial } = handover;
+    let feature_level = trial.map_or(feature_level, |trial| trial.feature_level.min(feature_level));
+
     // From here on, signals trigger a graceful shutdown, even during startup.
     let mut signals = ShutdownSignals::new()?;
     let hangups = signal(SignalKind::hangup()).map_err(Error::Signals)?;
@@ -142,6 +149,12 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     })
     .await?;
     tokio::spawn(cluster.protect_ports(listening));
+    if let Some(key) = unlock_key
+        && let Err(error) = cluster.unlock(&key).await
+    {
+        tracing::warn!(reason = error.message(), "failed to unlock the manager after the upgrade");
+    }
+
     reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune && !safe_mode);
     let tcp = match &remote {
@@ -177,7 +190,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     tokio::spawn(node.pipe_broker().serve(pipe_listener));
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let audit = Recorder::new(&data_dir);
-    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, audit.clone(), remote, source);
+    let daemon_api =
+        DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, trial.is_some(), audit.clone(), remote, source);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
     let builder = BuilderService::new(images.clone()).into_server();
@@ -199,7 +213,6 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
         servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));
     }
     tracing::info!(run_dir = %run_dir.display(), "ready");
-    sd_notify::ready();
     let mut ending = Ending::Exit(0);
     tokio::select! {
         () = signals.wait() => tracing::info!("shutting down; containers keep running"),
@@ -214,7 +227,11 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
             daemon_api.node_stop().run(agent.node(), &cluster).await;
             ending = Ending::Exit(sd_notify::final_exit_code());
         }
-        Some(next) = upgrade_rx.recv() => ending = Ending::Upgrade { next, program },
+        Some(Staged { path, is_rolling }) = upgrade_rx.recv() => {
+            let trial = Some(Trial { feature_level, must_rejoin: is_rolling });
+            ending = Ending::Upgrade { next: path, program, handover: Handover { unlock_key: None, trial } };
+        }
+        Err(reason) = announce_ready(&cluster, trial) => ending = Ending::NotRejoined(reason),
         error = servers.failure() => return Err(error),
     }
     // Stop the agent first, which closes its session with the manager. The session's open streams would otherwise block
@@ -224,7 +241,20 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>) -> Result<Ending> 
     }
     cluster.shutdown().await;
     servers.shutdown().await;
+
+    if let Ending::Upgrade { handover, .. } = &mut ending {
+        handover.unlock_key = cluster.last_unlock_key().await;
+    }
     Ok(ending)
+}
+
+/// Notifies the service manager or the trampoline that the daemon is ready.
+async fn announce_ready(cluster: &ClusterNode, trial: Option<Trial>) -> std::result::Result<(), String> {
+    if trial.is_some_and(|trial| trial.must_rejoin) {
+        cluster.wait_until_rejoined().await?;
+    }
+    sd_notify::ready();
+    Ok(())
 }
 
 /// Returns the path that this binary was started from. The file at that path may have been replaced since.

@@ -1,4 +1,4 @@
-//! `orca swarm ca|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
+//! `orca swarm ca|init|join|join-token|leave|update|upgrade|unlock|unlock-key|backup|restore|verify`.
 
 mod acme;
 mod backup;
@@ -13,6 +13,7 @@ mod restore;
 mod unlock;
 mod unlock_key;
 mod update;
+mod upgrade;
 mod verify;
 
 use clap::Subcommand;
@@ -35,6 +36,8 @@ pub enum Command {
     Leave(leave::LeaveArgs),
     /// Update the swarm
     Update(update::Args),
+    /// Upgrade Orca on all nodes, one at a time
+    Upgrade(upgrade::Args),
     /// Unlock the manager on this node
     Unlock,
     /// Manage the unlock key
@@ -56,6 +59,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::JoinToken(args) => join_token::token(host, args).await,
         Command::Leave(args) => leave::leave(host, args).await,
         Command::Update(args) => update::update(host, args).await,
+        Command::Upgrade(args) => upgrade::upgrade(host, args).await,
         Command::Unlock => unlock::unlock(host).await,
         Command::UnlockKey(args) => unlock_key::unlock_key(host, args).await,
         Command::Backup(args) => backup::backup(host, args).await,

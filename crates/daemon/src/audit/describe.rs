@@ -181,7 +181,9 @@ fn daemon(path: &str) -> Option<Action> {
         "Swarm/Unlock" => "unlock",
         "Swarm/Restore" => "restore",
         "Daemon/Stop" => "stop",
-        "Daemon/Upgrade" => "upgrade",
+        "Daemon/Upgrade" => {
+            return Some(("upgrade", reader!(api::daemon::UpgradeRequest, |it| detail = it.rolling_digest?)));
+        }
         "Node/Reset" => "reset",
         _ => return None,
     };

@@ -12,6 +12,7 @@
 //! - `projects`: the manager of the node's Compose projects
 //! - `recover`: recovery from a backup or from one manager's state
 //! - `removal`: stops a node that was removed from its cluster
+//! - `rolling`: the health checks of a rolling upgrade
 //! - `service`: the gRPC service that the CLI calls
 //! - `reconcile`: applies the state that the managers request
 
@@ -27,6 +28,7 @@ mod reconcile;
 mod recover;
 mod removal;
 mod role;
+mod rolling;
 mod service;
 mod state_file;
 

@@ -288,7 +288,7 @@ impl ClusterNode {
     }
 
     /// Handles `swarm unlock`: decrypts the node key and starts the manager.
-    pub(super) async fn unlock(&self, key: &str) -> Result<(), Status> {
+    pub async fn unlock(&self, key: &str) -> Result<(), Status> {
         let key: UnlockKey = key
             .parse()
             .map_err(|error: model::UnlockKeyError| Status::invalid_argument(format!("invalid unlock key: {error}")))?;

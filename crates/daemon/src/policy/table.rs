@@ -204,6 +204,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     // The daemon process.
     ("/orca.daemon.v1.Daemon/GetDaemon", VIEWER),
     ("/orca.daemon.v1.Daemon/GetState", VIEWER),
+    ("/orca.daemon.v1.Daemon/GetUpgradeStatus", ADMIN),
     ("/orca.daemon.v1.Daemon/ListAuditEvents", ADMIN),
     ("/orca.daemon.v1.Daemon/Stop", ADMIN.audited()),
     ("/orca.daemon.v1.Daemon/Upgrade", ADMIN.audited()),

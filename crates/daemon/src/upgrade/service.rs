@@ -1,22 +1,24 @@
 //! The `orca.daemon.v1.Daemon` gRPC service.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::daemon::daemon_server::{Daemon, DaemonServer};
 use api::daemon::{
-    Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, ListAuditEventsRequest,
-    StopRequest, StopResponse, UpgradeRequest, UpgradeResponse,
+    Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, GetUpgradeStatusRequest,
+    ListAuditEventsRequest, StopRequest, StopResponse, UpgradeRequest, UpgradeResponse, UpgradeStatus,
 };
 use api::types::AuditEvent;
 use futures::stream::BoxStream;
 use manager::state::codec;
 use model::Timestamp;
 use model::access::Principal;
-use tokio::sync::{Mutex, mpsc};
+use oci::Digest;
+use tokio::sync::{OnceCell, Semaphore, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{compat, trampoline};
@@ -28,6 +30,16 @@ use crate::tcp::TcpConfig;
 
 /// The maximum size of an uploaded binary in bytes.
 const MAX_BINARY_BYTES: u64 = 1 << 30;
+
+/// The time for the response to leave through a reverse tunnel, which closes when the daemon shuts down.
+const RESPONSE_DELAY: Duration = Duration::from_millis(250);
+
+/// A binary that has passed the checks and awaits its trial.
+pub struct Staged {
+    pub path: PathBuf,
+    /// Whether it is part of a rolling upgrade.
+    pub is_rolling: bool,
+}
 
 /// The implementation of the `Daemon` gRPC service. Clones share their state.
 #[derive(Clone)]
@@ -42,9 +54,12 @@ struct Inner {
     tcp: Option<TcpConfig>,
     stop: NodeStop,
     config: Arc<dyn ConfigSource>,
-    /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. An upload holds the
-    /// mutex, so only one upgrade runs at a time.
-    upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
+    /// Sends the staged binary to the main loop, which then shuts the daemon down.
+    upgrade_tx: mpsc::Sender<Staged>,
+    /// Has one permit, except from the start of an upload until the end of the trial.
+    idle: Semaphore,
+    /// The digest of the running binary.
+    digest: OnceCell<Digest>,
 }
 
 impl DaemonApi {
@@ -52,7 +67,8 @@ impl DaemonApi {
     pub(crate) fn new(
         program: PathBuf,
         cluster: Arc<ClusterNode>,
-        upgrade_tx: mpsc::Sender<PathBuf>,
+        upgrade_tx: mpsc::Sender<Staged>,
+        is_trial: bool,
         audit: Recorder,
         tcp: Option<TcpConfig>,
         config: Arc<dyn ConfigSource>,
@@ -61,13 +77,25 @@ impl DaemonApi {
         if !rollback_reason.is_empty() {
             tracing::error!(
                 reason = rollback_reason,
-                "the upgrade was rolled back because the new binary failed to start"
+                "the upgrade was rolled back because the new binary failed its trial"
             );
         }
         let started_at = agent::clock::wall();
-        let upgrade_tx = Mutex::new(upgrade_tx);
+        let idle = Semaphore::new(usize::from(!is_trial));
         let stop = NodeStop::default();
-        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, stop, config, upgrade_tx }))
+        Self(Arc::new(Inner {
+            program,
+            cluster,
+            started_at,
+            rollback_reason,
+            audit,
+            tcp,
+            stop,
+            config,
+            upgrade_tx,
+            idle,
+            digest: OnceCell::new(),
+        }))
     }
 
     /// Returns the stop that clients request through this service.
@@ -78,6 +106,43 @@ impl DaemonApi {
     /// Creates the tonic server for this service.
     pub fn server(&self) -> DaemonServer<Self> {
         DaemonServer::new(self.clone())
+    }
+
+    /// Checks that the binary can be replaced, and that a daemon could start afterwards.
+    async fn check_host(&self) -> Result<(), Status> {
+        let directory = self.0.program.parent().unwrap_or(Path::new("/"));
+        rustix::fs::access(directory, rustix::fs::Access::WRITE_OK).map_err(|error| {
+            Status::failed_precondition(format!("cannot replace {}: {error}", self.0.program.display()))
+        })?;
+
+        // With an invalid configuration, neither the new binary nor the rollback could start.
+        let config = Arc::clone(&self.0.config);
+        let valid = tokio::task::spawn_blocking(move || config.check()).await;
+        valid.map_err(|error| error.to_string()).flatten().map_err(|reason| {
+            Status::failed_precondition(format!("cannot upgrade until the configuration is valid: {reason}"))
+        })
+    }
+
+    /// Receives a binary at `path` and checks that the daemon may switch to it. Also returns its release.
+    async fn stage(&self, path: &Path, chunks: Streaming<UpgradeRequest>) -> Result<(Staged, String), Status> {
+        let rolling_digest = receive(path, chunks).await?;
+        if let Some(expected) = &rolling_digest
+            && *expected != digest_of(path.into()).await?.to_string()
+        {
+            return Err(Status::data_loss("the upload is incomplete or damaged; nothing has changed"));
+        }
+
+        self.check_host().await?;
+        let level = self.0.cluster.manager().await.map_or(0, |manager| manager.feature_level());
+        let release = compat::check(path, level).await.map_err(|reason| {
+            Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
+        })?;
+
+        let is_rolling = rolling_digest.is_some();
+        if is_rolling {
+            self.0.cluster.check_other_managers().await?;
+        }
+        Ok((Staged { path: path.into(), is_rolling }, release))
     }
 }
 
@@ -130,45 +195,44 @@ impl Daemon for DaemonApi {
         Ok(Response::new(StopResponse { failures: self.0.stop.request().await }))
     }
 
+    async fn get_upgrade_status(&self, _: Request<GetUpgradeStatusRequest>) -> Result<Response<UpgradeStatus>, Status> {
+        let digest = self.0.digest.get_or_try_init(|| digest_of("/proc/self/exe".into())).await?;
+        let checked = self.check_host().await.and(self.0.cluster.check_health().await);
+        Ok(Response::new(UpgradeStatus {
+            release: env!("CARGO_PKG_VERSION").into(),
+            digest: digest.to_string(),
+            architecture: std::env::consts::ARCH.into(),
+            started_at: self.0.started_at.0,
+            rollback_reason: self.0.rollback_reason.clone(),
+            in_progress: self.0.idle.available_permits() == 0,
+            problem: checked.as_ref().err().map(api::client::status_message).unwrap_or_default(),
+        }))
+    }
+
     async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeResponse>, Status> {
-        let upgrade_tx = self.0.upgrade_tx.try_lock();
-        let upgrade_tx = upgrade_tx.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
+        let permit = self.0.idle.try_acquire();
+        let permit = permit.map_err(|_| Status::failed_precondition("another upgrade is in progress"))?;
         let next = trampoline::staging_path(&self.0.program);
-        let written = receive(&next, request.into_inner()).await;
+        let (staged, release) = self.stage(&next, request.into_inner()).await.inspect_err(|_| {
+            // Report the original error. If the removal fails, the next upgrade overwrites the file.
+            let _ = fs::remove_file(&next);
+        })?;
 
-        // With an invalid configuration, neither the new binary nor the rollback could start.
-        let config = Arc::clone(&self.0.config);
-        let valid = tokio::task::spawn_blocking(move || config.check()).await;
-        let valid = valid.map_err(|error| error.to_string()).flatten().map_err(|reason| {
-            Status::failed_precondition(format!("cannot upgrade until the configuration is valid: {reason}"))
+        tracing::info!(release, "switching to the new binary; containers keep running");
+        permit.forget();
+        let upgrade_tx = self.0.upgrade_tx.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(RESPONSE_DELAY).await;
+            // An error means that the daemon is already shutting down.
+            let _ = upgrade_tx.send(staged).await;
         });
-
-        let level = self.0.cluster.manager().await.map_or(0, |manager| manager.feature_level());
-        let checked = match written.and(valid) {
-            Ok(()) => compat::check(&next, level).await.map_err(|reason| {
-                Status::failed_precondition(format!("cannot upgrade to this binary; nothing has changed: {reason}"))
-            }),
-            Err(status) => Err(status),
-        };
-
-        match checked {
-            Ok(release) => {
-                tracing::info!(release, "switching to the new binary; containers keep running");
-                // An error means that the daemon is already shutting down.
-                let _ = upgrade_tx.send(next).await;
-                Ok(Response::new(UpgradeResponse { release }))
-            }
-            Err(status) => {
-                // Report the original error. If the removal fails, the next upgrade overwrites the file.
-                let _ = fs::remove_file(&next);
-                Err(status)
-            }
-        }
+        Ok(Response::new(UpgradeResponse { release }))
     }
 }
 
-/// Writes the uploaded binary next to the running one, so that it can later be renamed into place atomically.
-async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(), Status> {
+/// Writes the uploaded binary next to the running one, so that it can later be renamed into place atomically. Returns
+/// the digest that a rolling upgrade announces.
+async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<Option<String>, Status> {
     let failed = |error: io::Error| {
         Status::failed_precondition(format!("cannot write {}: {error}; nothing has changed", path.display()))
     };
@@ -179,7 +243,9 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
 
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o755).open(path).map_err(failed)?;
     let mut length = 0;
-    while let Some(UpgradeRequest { chunk }) = chunks.message().await? {
+    let mut digest = None;
+    while let Some(UpgradeRequest { chunk, rolling_digest }) = chunks.message().await? {
+        digest = digest.or(rolling_digest);
         length += chunk.len() as u64;
         if length > MAX_BINARY_BYTES {
             return Err(Status::invalid_argument("the binary exceeds the maximum size of 1 GiB"));
@@ -191,5 +257,21 @@ async fn receive(path: &Path, mut chunks: Streaming<UpgradeRequest>) -> Result<(
     }
 
     let synced = tokio::task::spawn_blocking(move || file.sync_all()).await;
-    synced.map_err(|error| Status::internal(error.to_string()))?.map_err(failed)
+    synced.map_err(|error| Status::internal(error.to_string()))?.map_err(failed)?;
+    Ok(digest)
+}
+
+async fn digest_of(path: PathBuf) -> Result<Digest, Status> {
+    let hash = move || -> io::Result<Digest> {
+        let mut file = io::BufReader::new(fs::File::open(path)?);
+        let mut hasher = oci::Hasher::new();
+        while let length @ 1.. = file.fill_buf()?.len() {
+            hasher.update(file.buffer());
+            file.consume(length);
+        }
+        Ok(hasher.finish())
+    };
+
+    let digest = tokio::task::spawn_blocking(hash).await.map_err(io::Error::other).flatten();
+    digest.map_err(|error| Status::internal(format!("cannot read the binary: {error}")))
 }

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 
+use super::handover::Handover;
 use crate::error::Error;
 
 /// The environment variable that passes the reason for a rollback to the previous binary.
@@ -39,12 +40,13 @@ pub(super) fn staging_path(program: &Path) -> PathBuf {
 }
 
 /// Re-executes this process as the trampoline ([`main`]). Returns only if the exec fails.
-pub(crate) fn exec(next: &Path, program: &Path) -> Error {
+pub(crate) fn exec(next: &Path, program: &Path, handover: &Handover) -> Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
     agent::open_files::restore();
-    let source = command.arg0(name).arg("changeover").args([next, program]).args(args).exec();
+    command.arg0(name).arg("changeover").args([next, program]).args(args);
+    let source = handover.attach(&mut command).err().unwrap_or_else(|| command.exec());
     Error::Failed { action: "switch to the new binary", source: source.into() }
 }
 
@@ -55,7 +57,8 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
         return ExitCode::from(125);
     };
     let args: Vec<OsString> = args.collect();
-    let installed = trial_run(&next, &args).and_then(|()| install(&next, &program));
+    let mut handover = Handover::receive();
+    let installed = trial_run(&next, &args, &handover).and_then(|()| install(&next, &program));
     let mut command = match installed {
         Ok(()) => {
             let mut command = Command::new(&program);
@@ -69,6 +72,11 @@ pub fn main(mut args: impl Iterator<Item = OsString>) -> ExitCode {
             command
         }
     };
+
+    handover.trial = None;
+    if let Err(error) = handover.attach(&mut command) {
+        log_line(&format!("orca: cannot pass on the unlock key: {error}"));
+    }
 
     let error = command.arg0(std::env::args_os().next().unwrap_or_default()).args(args).exec();
     log_line(&format!("orca: cannot restart the daemon: {error}"));
@@ -87,7 +95,7 @@ fn install(next: &Path, program: &Path) -> Result<(), String> {
 }
 
 /// Runs `program` as this node's daemon until it is ready, then stops it.
-fn trial_run(program: &Path, args: &[OsString]) -> Result<(), String> {
+fn trial_run(program: &Path, args: &[OsString], handover: &Handover) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot test the new binary: {error}");
     let name = format!("orca-changeover-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).map_err(failed)?;
@@ -100,6 +108,7 @@ fn trial_run(program: &Path, args: &[OsString]) -> Result<(), String> {
         .env(NOTIFY_SOCKET_VAR, format!("@{name}"))
         .env_remove(ROLLBACK_REASON_VAR)
         .stderr(Stdio::piped());
+    handover.attach(&mut command).map_err(failed)?;
 
     // SAFETY: prctl(2) is async-signal-safe and does not touch the parent's state.
     unsafe {
@@ -169,11 +178,13 @@ mod tests {
 
     #[test]
     fn failed_trial_run_reports_reason() {
-        let attempt = |script: &str| trial_run(Path::new("/bin/sh"), &["-c".into(), script.into()]).unwrap_err();
+        let handover = Handover::default();
+        let attempt =
+            |script: &str| trial_run(Path::new("/bin/sh"), &["-c".into(), script.into()], &handover).unwrap_err();
         assert_eq!(attempt("echo one >&2; echo orca: no disk >&2; exit 3"), "no disk");
         assert!(attempt("exit 3").contains("exit status: 3"));
         assert!(attempt("kill -SEGV $$").contains("signal: 11"));
-        assert!(super::trial_run(Path::new("/nowhere"), &[]).unwrap_err().contains("cannot execute"));
+        assert!(super::trial_run(Path::new("/nowhere"), &[], &handover).unwrap_err().contains("cannot execute"));
     }
 
     #[test]
