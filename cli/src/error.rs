@@ -266,6 +266,12 @@ impl From<client::Error> for Error {
     }
 }
 
+impl From<compose_spec::Error> for Error {
+    fn from(error: compose_spec::Error) -> Self {
+        Self::Compose(error.to_string())
+    }
+}
+
 impl From<compose::Error> for Error {
     fn from(error: compose::Error) -> Self {
         match error {

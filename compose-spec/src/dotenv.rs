@@ -15,6 +15,61 @@ use crate::node::Span;
 /// Variables in the order of their first appearance.
 pub type Variables = IndexMap<String, String>;
 
+/// The content of an env file.
+pub enum EnvFile {
+    /// Text that was not encrypted.
+    Plain(Vec<u8>),
+    /// Text that errors and warnings must not quote.
+    Decrypted(Vec<u8>),
+    /// The entries of a decrypted mapping, which need no parsing.
+    Literal(Variables),
+}
+
+impl EnvFile {
+    /// Like [`parse`].
+    pub fn parse(
+        &self,
+        file: &str,
+        lookup: &Lookup,
+        into: &mut Variables,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Plain(bytes) => parse(bytes, file, lookup, into, warnings)?,
+            Self::Literal(variables) => into.extend(variables.clone()),
+            Self::Decrypted(bytes) => {
+                // The name of an unset variable is often the rest of a password.
+                let mut unset = Vec::new();
+                parse(bytes, file, lookup, into, &mut unset).map_err(without_text)?;
+                if !unset.is_empty() {
+                    let message = format!(
+                        "{file}: a value refers to a variable that is not set. \
+                         To write a literal $, double it, or put the value into single quotes."
+                    );
+                    warnings.push(Warning::new(Span::default(), message));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`parse_raw`].
+    pub fn parse_raw(&self, file: &str, lookup: &Lookup) -> Result<Variables, Error> {
+        match self {
+            Self::Plain(bytes) => parse_raw(bytes, file, lookup),
+            Self::Decrypted(bytes) => parse_raw(bytes, file, lookup).map_err(without_text),
+            Self::Literal(variables) => Ok(variables.clone()),
+        }
+    }
+}
+
+fn without_text(mut error: Error) -> Error {
+    if let Error::EnvFile { reason, .. } = &mut error {
+        *reason = "the decrypted line is invalid; check its name, quotes and $ signs with `sops edit`".into();
+    }
+    error
+}
+
 /// Parses an env file and adds its variables to `into`. Interpolation tries `lookup` first, then the variables parsed
 /// so far. An unset variable produces a warning, because it is often a literal `$` in a password.
 ///

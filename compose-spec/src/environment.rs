@@ -82,12 +82,12 @@ fn env_file(
         return if required { Err(missing(file, path, "env file")) } else { Ok(()) };
     };
 
+    let content = files.decrypt_env(&join(options.directory, path), bytes)?;
     match file.get("format").and_then(Node::as_str) {
         None | Some("") if options.is_stack => {
-            let literal = dotenv::parse_raw(&bytes, path, lookup)?;
+            let literal = content.parse_raw(path, lookup)?;
             let mut interpreted = Variables::new();
-            if dotenv::parse(&bytes, path, lookup, &mut interpreted, &mut Vec::new()).is_err() || interpreted != literal
-            {
+            if content.parse(path, lookup, &mut interpreted, &mut Vec::new()).is_err() || interpreted != literal {
                 let message = format!(
                     "{path} is read literally, as in Docker Swarm, but `up` would interpret its quotes, comments or variables; set `format: raw` if that is intended"
                 );
@@ -96,9 +96,9 @@ fn env_file(
             into.extend(literal);
             Ok(())
         }
-        None | Some("") => dotenv::parse(&bytes, path, lookup, into, warnings),
+        None | Some("") => content.parse(path, lookup, into, warnings),
         Some("raw") => {
-            into.extend(dotenv::parse_raw(&bytes, path, lookup)?);
+            into.extend(content.parse_raw(path, lookup)?);
             Ok(())
         }
         Some(other) => {

@@ -89,6 +89,9 @@ pub enum Error {
     /// A file cannot be read.
     #[error("{at}{what} {file}: {reason}")]
     Read { at: Position, what: &'static str, file: String, reason: String },
+    /// An encrypted file cannot be decrypted.
+    #[error("cannot decrypt {file}: {reason}")]
+    Decrypt { file: String, reason: String },
     /// An env file has an invalid line.
     #[error("failed to read {file}: line {line}: {reason}")]
     EnvFile { file: String, line: usize, reason: String },
@@ -133,6 +136,7 @@ impl Error {
             | Error::IncludeCycle { at, .. }
             | Error::Read { at, .. } => Some(at),
             Error::EnvFile { .. }
+            | Error::Decrypt { .. }
             | Error::ProjectName { .. }
             | Error::NoProjectName
             | Error::NoFile { .. }
@@ -182,7 +186,11 @@ impl Errors {
     }
 
     /// Returns `Ok` if there are no errors.
-    pub(crate) fn into_result(self) -> Result<(), Errors> {
+    pub(crate) fn into_result(mut self) -> Result<(), Errors> {
+        // A missing key fails every use of every encrypted file.
+        let mut is_first = true;
+        self.0.retain(|error| !matches!(error, Error::Decrypt { .. }) || std::mem::take(&mut is_first));
+
         if self.0.is_empty() { Ok(()) } else { Err(self) }
     }
 }

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
+use crate::dotenv::EnvFile;
+use crate::error::Error;
+
 /// The reason why an existing file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileError {
@@ -24,6 +27,16 @@ impl fmt::Display for FileError {
 pub trait Files {
     /// Reads a file. Returns `None` if it does not exist.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError>;
+
+    /// Decrypts the `bytes` of the env file at `path`, if they are encrypted.
+    fn decrypt_env(&self, _path: &Path, bytes: Vec<u8>) -> Result<EnvFile, Error> {
+        Ok(EnvFile::Plain(bytes))
+    }
+
+    /// Returns the plain text of a secret or config. Returns `None` unless the file is readable and encrypted.
+    fn read_decrypted(&self, _path: &Path) -> Result<Option<Vec<u8>>, Error> {
+        Ok(None)
+    }
 
     /// Resolves the symbolic links in `path`. Returns `None` if it contains none.
     fn resolve_symlinks(&self, _path: &Path) -> Option<PathBuf> {
@@ -57,6 +70,14 @@ impl Files for RecordingFiles<'_> {
         Ok(self.files.read(path)?.inspect(|_| {
             self.read.borrow_mut().insert(path.to_owned());
         }))
+    }
+
+    fn decrypt_env(&self, path: &Path, bytes: Vec<u8>) -> Result<EnvFile, Error> {
+        self.files.decrypt_env(path, bytes)
+    }
+
+    fn read_decrypted(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+        self.files.read_decrypted(path)
     }
 
     fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {

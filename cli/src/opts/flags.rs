@@ -114,6 +114,14 @@ fn read_entries(flag: &'static str, paths: &[std::path::PathBuf]) -> Result<Vec<
     let mut items = Vec::new();
     for path in paths {
         let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        // Labels are public, so their files are not decrypted.
+        if flag == "--env-file" && compose::sops::is_encrypted(&bytes) {
+            let variables =
+                compose::sops::decrypt_env(path, bytes)?.parse_raw(&path.display().to_string(), &variable)?;
+            items.extend(variables.into_iter().map(|(name, value)| format!("{name}={value}")));
+            continue;
+        }
+
         let entries = model::text::literal_entries(&bytes).map_err(|error| Error::Flag {
             flag,
             value: path.display().to_string(),

@@ -92,6 +92,7 @@ mod service_ports;
 mod services;
 mod shutdown;
 mod slow_database;
+mod sops;
 mod stack_build;
 mod stats_events;
 mod storage;

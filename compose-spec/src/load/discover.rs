@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::LoadOptions;
-use crate::dotenv::{self, Variables};
+use crate::dotenv::Variables;
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
 use crate::files::{Files, clean, path_string};
@@ -118,7 +118,8 @@ fn read_env_files(
         };
         let bytes =
             files.read(&path).map_err(|error| problem(error.reason))?.ok_or_else(|| problem("not found".into()))?;
-        dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
+        let content = files.decrypt_env(&path, bytes)?;
+        content.parse(&path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     }
 
     env.add_defaults(variables);
@@ -148,7 +149,8 @@ fn default_env_file(
     };
 
     let mut variables = Variables::new();
-    dotenv::parse(&bytes, &path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
+    let content = files.decrypt_env(&path, bytes)?;
+    content.parse(&path_string(&path), &|name| env.get(name).cloned(), &mut variables, warnings)?;
     env.add_defaults(variables);
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::path::{Path as FilePath, PathBuf};
 
 use super::{DocumentScope, Loader};
-use crate::dotenv::{self, Variables};
+use crate::dotenv::Variables;
 use crate::env::Env;
 use crate::error::{Error, Errors};
 use crate::files::{join, path_string};
@@ -121,7 +121,8 @@ fn environment(loader: &mut Loader, entry: &Node, directory: &FilePath, scope: &
             Err(error) => return Err(env_file_error(entry, &file, &error.reason)),
         };
         let lookup = |name: &str| scope.env.get(name).cloned();
-        dotenv::parse(&bytes, &path_string(&file), &lookup, &mut variables, &mut loader.warnings)?;
+        let content = loader.files.decrypt_env(&file, bytes)?;
+        content.parse(&path_string(&file), &lookup, &mut variables, &mut loader.warnings)?;
     }
 
     let mut env = scope.env.clone();

@@ -1,7 +1,8 @@
 //! Translates secrets and configs.
 //!
 //! Under `up`, one that comes from a file is a read-only bind mount, as in Docker Compose. All others are stored with
-//! the managers, and the agent writes them to files.
+//! the managers, and the agent writes them to files. An encrypted file is always stored, and as a secret, because the
+//! agent writes configs to its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,6 +19,9 @@ use crate::files::Files;
 use crate::node::{Map, Node};
 use crate::project::Project;
 
+/// The key that turns off the decryption of a secret or config.
+const SOPS: &str = "x-orca-sops";
+
 /// Adds the secrets and configs that the managers must store to the stack. External ones must already exist there.
 pub fn declare(
     project: &Project,
@@ -28,17 +32,33 @@ pub fn declare(
 ) {
     let reader = |section, max_size| ObjectReader { project, options, files, section, max_size };
     let owner = Some(project.name.clone());
-    for StoredObject { name, labels, data, template } in
+    for StoredObject { name, labels, data, template, .. } in
         reader("secrets", SecretSpec::MAX_SIZE).read_all(&project.secrets, diagnostics)
     {
         stack.secrets.push(SecretSpec { name, labels, stack: owner.clone(), data: SecretData::new(data), template });
     }
 
-    for StoredObject { name, labels, data, template } in
+    for StoredObject { name, labels, data, template, is_decrypted } in
         reader("configs", ConfigSpec::MAX_SIZE).read_all(&project.configs, diagnostics)
     {
-        stack.configs.push(ConfigSpec { name, labels, stack: owner.clone(), data, template });
+        if is_decrypted {
+            let name = decrypted_config_name(&name);
+            stack.secrets.push(SecretSpec {
+                name,
+                labels,
+                stack: owner.clone(),
+                data: SecretData::new(data),
+                template,
+            });
+        } else {
+            stack.configs.push(ConfigSpec { name, labels, stack: owner.clone(), data, template });
+        }
     }
+}
+
+/// Returns the name of the secret that holds a decrypted config.
+fn decrypted_config_name(config: &str) -> String {
+    format!("{config}.sops")
 }
 
 /// Adds the secrets of routes that [`declare`] has not stored. The proxy gets them from the managers, also under `up`.
@@ -59,7 +79,9 @@ pub fn declare_route_secrets(
     let used = project.services.values().flat_map(crate::routes::secrets).map(|(key, _)| key);
     let used: BTreeSet<&str> = used.chain(labelled.iter().map(String::as_str)).collect();
     for (key, node) in project.secrets.iter().filter(|(key, _)| used.contains(key.as_str())) {
-        let Some(StoredObject { name, labels, data, template }) = reader.read(key, node, diagnostics) else { continue };
+        let Some(StoredObject { name, labels, data, template, .. }) = reader.read(key, node, diagnostics) else {
+            continue;
+        };
         if stack.secrets.iter().all(|secret| secret.name != name) {
             let owner = Some(project.name.clone());
             stack.secrets.push(SecretSpec { name, labels, stack: owner, data: SecretData::new(data), template });
@@ -73,6 +95,7 @@ struct StoredObject {
     labels: BTreeMap<String, String>,
     data: Vec<u8>,
     template: bool,
+    is_decrypted: bool,
 }
 
 /// Reads the top-level `secrets` or `configs`.
@@ -115,7 +138,9 @@ impl ObjectReader<'_> {
             return None;
         }
 
-        if template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
+        let plain = decrypt(&fields, self.files).map_err(|error| diagnostics.push(error)).ok()?;
+        let is_decrypted = plain.is_some();
+        if !is_decrypted && template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
             fields.ignore(&["labels"], "up bind-mounts the file and stores no object", diagnostics);
             return None;
         }
@@ -123,11 +148,17 @@ impl ObjectReader<'_> {
         let name = fields.text("name").unwrap_or_else(|| key.to_owned());
         let mut labels = fields.strings("labels");
         labels.insert("com.docker.compose.project".into(), self.project.name.clone());
-        let data = content(self.project, &path, &fields, self.files, diagnostics)?;
+        let data = plain.or_else(|| content(self.project, &path, &fields, self.files, diagnostics))?;
         fields.finish(diagnostics);
 
-        if data.len() > self.max_size {
-            diagnostics.push(Error::invalid(node.key_span, path, format!("larger than {} bytes", self.max_size)));
+        if is_decrypted && data.is_empty() {
+            diagnostics.push(Error::invalid(node.key_span, path, "the decrypted file is empty"));
+            return None;
+        }
+
+        let max_size = if is_decrypted { SecretSpec::MAX_SIZE } else { self.max_size };
+        if data.len() > max_size {
+            diagnostics.push(Error::invalid(node.key_span, path, format!("larger than {max_size} bytes")));
             return None;
         }
 
@@ -137,6 +168,7 @@ impl ObjectReader<'_> {
             labels,
             data,
             template: template.is_some(),
+            is_decrypted,
         })
     }
 
@@ -147,6 +179,18 @@ impl ObjectReader<'_> {
         let can_copy = || self.files.read(Path::new(file)).ok().flatten().is_some_and(fits);
         !(self.options.is_stack || self.options.is_daemon_remote && can_copy())
     }
+}
+
+/// Returns the plain text of an object's `file`, if that is encrypted and the object does not opt out.
+fn decrypt(fields: &Fields, files: &dyn Files) -> Result<Option<Vec<u8>>, Error> {
+    if let Some(node) = fields.take(SOPS) {
+        match node.scalar_text().as_deref() {
+            Some("true") => {}
+            Some("false") => return Ok(None),
+            _ => return Err(Error::invalid(node.span, fields.path(SOPS), "expected true or false")),
+        }
+    }
+    fields.text("file").map_or(Ok(None), |file| files.read_decrypted(Path::new(&file)))
 }
 
 fn content(
@@ -197,7 +241,10 @@ pub fn build_secret(
     match fields.text("environment") {
         _ if fields.flag("external") => None,
         Some(variable) => Some(variable_value(project, &path, &variable).unwrap_or_default().into_bytes()),
-        None => content(project, &path, &fields, files, diagnostics),
+        None => {
+            let plain = decrypt(&fields, files).map_err(|error| diagnostics.push(error)).ok()?;
+            plain.or_else(|| content(project, &path, &fields, files, diagnostics))
+        }
     }
 }
 
@@ -212,15 +259,19 @@ pub fn mount(
     for (section, objects, directory) in
         [("secrets", &project.secrets, "/run/secrets/"), ("configs", &project.configs, "/")]
     {
-        let is_secret = section == "secrets";
         for (index, node) in fields.list(section).iter().enumerate() {
             let item = Fields::new(node, format!("{}[{index}]", fields.path(section)));
             let source = item.text("source").unwrap_or_default();
             let Some(object) = objects.get(&source) else { continue };
             let object = Fields::new(object, format!("{section}.{source}"));
             let name = object.text("name").unwrap_or_else(|| source.clone());
+            let has_secret = |name: &str| stack.secrets.iter().any(|secret| secret.name == name);
+            let decrypted = Some(decrypted_config_name(&name)).filter(|name| section == "configs" && has_secret(name));
+            let is_secret = section == "secrets" || decrypted.is_some();
+            let name = decrypted.unwrap_or(name);
+
             let is_stored = match is_secret {
-                true => stack.secrets.iter().any(|secret| secret.name == name),
+                true => has_secret(&name),
                 false => stack.configs.iter().any(|config| config.name == name),
             };
             let file = target(&item, directory);

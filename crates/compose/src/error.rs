@@ -31,7 +31,7 @@ pub enum Error {
     #[error("cannot share {what} with service {owner}: container missing")]
     MissingOwner { what: &'static str, owner: String },
     /// The Compose files are invalid. The message lists each error with its location.
-    #[error(transparent)]
+    #[error("{}", crate::sops::redact(.0.to_string()))]
     InvalidFiles(#[from] compose_spec::Errors),
     /// The project or its settings do not allow the operation.
     #[error("{0}")]

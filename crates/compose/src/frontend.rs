@@ -21,6 +21,9 @@ pub trait Frontend: Reporter + std::fmt::Debug {
 
     /// Fails if the user does not let the remote file `from` load a path that contains `variables`.
     fn confirm_reference(&self, from: &Path, variables: &BTreeSet<String>) -> Result<()>;
+
+    /// Fails if the user does not let a project with remote files decrypt `file` with their keys.
+    fn confirm_decryption(&self, file: &Path) -> Result<()>;
 }
 
 /// What a project with remote files gets access to. All text is untrusted.

@@ -4,6 +4,7 @@
 //! with a [`Reporter`], which receives progress and warnings.
 //!
 //! - [`project`], [`remote`], [`settings`]: load a project from local or remote files, on behalf of a [`Frontend`]
+//! - [`sops`]: decrypt env files and secrets
 //! - [`provider`]: run the programs that provide services
 //! - [`pull`], [`build`]: decide which images to pull and build
 //! - [`up`]: run providers and the containers that they depend on
@@ -67,6 +68,7 @@ mod selection;
 mod session;
 pub mod settings;
 mod shared;
+pub mod sops;
 pub mod stack;
 pub mod stack_build;
 mod stale_images;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use compose_spec::dotenv::EnvFile;
 use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, UninterpolatedModel};
 use model::Stack;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::frontend::Frontend;
 use crate::plan::DryRunStep;
 use crate::provider::{self, SelectedProviders};
-use crate::{consent, models, remote};
+use crate::{consent, models, remote, sops};
 
 /// The maximum size of a Compose file, secret or config, in bytes.
 pub const FILE_MAX: u64 = 16 << 20;
@@ -20,6 +21,18 @@ pub const FILE_MAX: u64 = 16 << 20;
 /// Gives the Compose loader access to the local filesystem.
 #[derive(Debug)]
 pub struct LocalFiles(pub &'static dyn Frontend);
+
+impl LocalFiles {
+    /// Asks before `sops` runs for a project with remote files. Anyone can copy the user's encrypted file into such a
+    /// project, and a file's metadata can name a key server that would receive the user's token.
+    #[expect(clippy::result_large_err, reason = "the loader's `Files` trait returns this error")]
+    fn confirm_decryption(&self, path: &Path, bytes: &[u8]) -> Result<(), compose_spec::Error> {
+        if sops::is_encrypted(bytes) && (!remote::fetched().is_empty() || remote::is_cached(path)) {
+            self.0.confirm_decryption(path).map_err(|error| sops::failure(path, error.to_string()))?;
+        }
+        Ok(())
+    }
+}
 
 impl Files for LocalFiles {
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, FileError> {
@@ -42,6 +55,24 @@ impl Files for LocalFiles {
             return Err(error(format!("the file is larger than {} MiB", FILE_MAX >> 20)));
         }
         Ok(Some(bytes))
+    }
+
+    fn decrypt_env(&self, path: &Path, bytes: Vec<u8>) -> Result<EnvFile, compose_spec::Error> {
+        self.confirm_decryption(path, &bytes)?;
+        sops::decrypt_env(path, bytes)
+    }
+
+    fn read_decrypted(&self, path: &Path) -> Result<Option<Vec<u8>>, compose_spec::Error> {
+        // Reading a pipe or a device would consume its data.
+        if !restore_bytes(path).as_deref().unwrap_or(path).is_file() {
+            return Ok(None);
+        }
+        let Some(bytes) = self.read(path).ok().flatten().filter(|bytes| sops::is_encrypted(bytes)) else {
+            return Ok(None);
+        };
+
+        self.confirm_decryption(path, &bytes)?;
+        sops::decrypt(path, bytes).map(Some)
     }
 
     fn resolve_symlinks(&self, path: &Path) -> Option<PathBuf> {
@@ -302,7 +333,7 @@ fn warn_once(frontend: &dyn Frontend, warnings: impl Iterator<Item = impl ToStri
     let mut reported = REPORTED.lock();
     for warning in warnings.map(|warning| warning.to_string()) {
         if reported.insert(warning.clone()) {
-            frontend.warn(&warning);
+            frontend.warn(&sops::redact(warning));
         }
     }
 }

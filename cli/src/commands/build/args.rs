@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use api::image::{BuildDone, BuildStart};
 use build_client::{BuildSources, DOCKERFILE, Dockerfile, Fetcher, keeps_git_dir};
 use clap::Args;
+use compose::project::FILE_MAX;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 use oci::Reference;
 
@@ -400,9 +401,9 @@ fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
         (source, None) => {
             let path = PathBuf::from(source.unwrap_or_else(|| id.clone()));
             let mut data = Vec::new();
-            let read = std::fs::File::open(&path).and_then(|file| file.take(SECRET_LIMIT + 1).read_to_end(&mut data));
-            read.map_err(|source| Error::File { action: "read the secret", path, source })?;
-            data
+            let read = std::fs::File::open(&path).and_then(|file| file.take(FILE_MAX).read_to_end(&mut data));
+            read.map_err(|source| Error::File { action: "read the secret", path: path.clone(), source })?;
+            compose::sops::decrypt(&path, data)?
         }
     };
     if data.len() as u64 > SECRET_LIMIT {

@@ -146,6 +146,9 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
     match &args.output {
         _ if args.quiet => Ok(()),
         None => write(&text),
+        Some(_) if compose::sops::has_decrypted_variables() && !args.lock_image_digests && !args.no_interpolate => {
+            Err(Error::Usage("--output would write decrypted variables to disk; redirect the output instead".into()))
+        }
         Some(path) => {
             std::fs::write(path, text).map_err(|source| Error::File { action: "write", path: path.clone(), source })
         }

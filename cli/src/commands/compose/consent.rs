@@ -84,6 +84,12 @@ impl Frontend for StderrReporter {
         let summary = format!("The remote Compose file {from} loads a path that contains these variables: {names}\n");
         prompt_once(&summary).map_err(Error::Declined)
     }
+
+    fn confirm_decryption(&self, file: &Path) -> Result<()> {
+        let file = sanitize(&file.to_string_lossy());
+        let summary = format!("A project with remote Compose files needs your SOPS keys to decrypt {file}\n");
+        prompt_once(&summary).map_err(Error::Declined)
+    }
 }
 
 /// Prints `summary` and asks for confirmation. The answer is remembered, so the user is asked only once about the same

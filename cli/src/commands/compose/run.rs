@@ -219,8 +219,8 @@ fn env_files(paths: &[PathBuf], given: &BTreeMap<String, String>) -> Result<BTre
         let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
         let lookup = |name: &str| given.get(name).cloned();
         let mut variables = compose_spec::dotenv::Variables::new();
-        compose_spec::dotenv::parse(&bytes, &path.display().to_string(), &lookup, &mut variables, &mut Vec::new())
-            .map_err(|error| Error::Compose(error.to_string()))?;
+        let content = compose::sops::decrypt_env(path, bytes)?;
+        content.parse(&path.display().to_string(), &lookup, &mut variables, &mut Vec::new())?;
         env.extend(variables);
     }
     Ok(env)

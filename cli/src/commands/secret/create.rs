@@ -3,13 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use client::secrets::{Kind, create_config, create_secret};
+use compose::project::FILE_MAX;
+use compose::sops;
 use model::{ConfigSpec, SecretData, SecretSpec};
 use tokio::io::AsyncReadExt;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::flags;
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca secret create` and `orca config create`.
 #[derive(Debug, clap::Args)]
@@ -38,7 +40,12 @@ pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
     };
     let data = match (&args.environment, &args.file) {
         (Some(variable), _) => read_env_var(variable)?,
-        (None, Some(file)) => read(file, limit).await?,
+        (None, Some(file)) => {
+            let mut data = decrypt(kind, file, read(file, FILE_MAX as usize).await?)?;
+            // The limit applies to the plain text, which is smaller than an encrypted file.
+            data.truncate(limit + 1);
+            data
+        }
         (None, None) => Vec::new(),
     };
 
@@ -64,6 +71,17 @@ fn read_env_var(variable: &str) -> Result<Vec<u8>> {
         reason: "the environment variable is not set".into(),
     })?;
     Ok(value.into_vec())
+}
+
+fn decrypt(kind: Kind, file: &Path, data: Vec<u8>) -> Result<Vec<u8>> {
+    if matches!(kind, Kind::Secret) {
+        return Ok(sops::decrypt(file, data)?);
+    }
+
+    if sops::is_encrypted(&data) {
+        options::warn("the file stays encrypted, because nodes write configs to disk; use `orca secret create`");
+    }
+    Ok(data)
 }
 
 /// Reads `file`, or standard input for `-`. Stops after `limit + 1` bytes, which is enough for the managers to reject
