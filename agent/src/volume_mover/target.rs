@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use image::fs_archive::exact::{Connection, Pass, Receiver};
+use image::fs_archive::exact::{Connection, MAX_PASSES, Receiver, Writers};
 use model::access::Scope;
 use model::{MoveOutcome, MovePhase, MoveReport, VolumeMove};
 use parking_lot::Mutex;
@@ -23,10 +23,6 @@ use crate::{Error, Result, docker_files};
 
 /// The interval between progress reports. Each is an entry in the Raft log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum number of passes over one volume in one step.
-const MAX_PASSES: u32 = 4;
-/// The number of bytes that may be left to compare while the tasks are stopped, without trying another pass first.
-const SMALL_REMAINDER: u64 = 16 << 20;
 const DISK_FULL: &str = "the disk is full on the target: free some space there, or choose another node";
 
 /// The copies of one move's volumes, by name. They remember between steps which files are verified.
@@ -133,11 +129,12 @@ fn receive(
     for name in step.volumes.keys() {
         let dir = volumes.incoming_dir(step.id, name)?;
         let copy = copies.entry(name.clone()).or_insert_with(|| Receiver::new(dir));
+        let writers = if step.phase == MovePhase::Verifying { Writers::Stopped } else { Writers::Running };
         let mut previous = None;
         for number in 1..=MAX_PASSES {
             connection.send_message(name.as_bytes())?;
             let pass = copy.receive(&mut connection)?;
-            if is_last(step.phase, previous.replace(pass), pass) {
+            if pass.is_last(previous.replace(pass), writers) {
                 break;
             } else if number == MAX_PASSES && step.phase == MovePhase::Verifying {
                 let reason =
@@ -148,15 +145,4 @@ fn receive(
         copy.flush()?;
     }
     if step.phase == MovePhase::Verifying { volumes.mark_verified(step, &labels) } else { Ok(()) }
-}
-
-/// Returns whether `pass` completes the step. While tasks run, passes continue for as long as they shorten the
-/// downtime.
-fn is_last(phase: MovePhase, previous: Option<Pass>, pass: Pass) -> bool {
-    if phase == MovePhase::Verifying {
-        return pass.differing_files == 0;
-    }
-    previous.is_some_and(|previous| {
-        pass.unverified_bytes < SMALL_REMAINDER || pass.unverified_bytes > previous.unverified_bytes / 2
-    })
 }

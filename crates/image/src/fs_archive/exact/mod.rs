@@ -20,6 +20,6 @@ mod wire;
 
 pub use backup::{export, import};
 pub use mirror::copy;
-pub use receive::{Pass, Receiver};
+pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Writers, send};
 pub use wire::Connection;

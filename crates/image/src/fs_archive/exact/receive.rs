@@ -16,6 +16,7 @@ use rustix::fs::{Advice, OFlags};
 use super::chunks::{CHUNK, Content};
 use super::inode::set_metadata;
 use super::mirror::Mirror;
+use super::send::Writers;
 use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
 use crate::archive::Entry;
 use crate::content::DiskBudget;
@@ -26,6 +27,10 @@ use crate::fs_archive::node::Node;
 const STAMPS_MAX: usize = 900_000;
 /// The number of written bytes after which their writeback is started.
 const WRITEBACK_BYTES: u64 = 8 << 20;
+/// Maximum number of passes in a row over one tree.
+pub const MAX_PASSES: u32 = 4;
+/// The number of bytes that may be left to compare while the writers are stopped, without trying another pass first.
+const SMALL_REMAINDER: u64 = 16 << 20;
 
 /// The result of one pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +39,19 @@ pub struct Pass {
     pub differing_files: u64,
     /// The total size of the files that the next pass has to read, even if they do not change.
     pub unverified_bytes: u64,
+}
+
+impl Pass {
+    /// Returns whether no further pass is needed. While writers run, passes continue for as long as they shorten the
+    /// downtime.
+    pub fn is_last(self, previous: Option<Self>, writers: Writers) -> bool {
+        if writers == Writers::Stopped {
+            return self.differing_files == 0;
+        }
+        previous.is_some_and(|previous| {
+            self.unverified_bytes < SMALL_REMAINDER || self.unverified_bytes > previous.unverified_bytes / 2
+        })
+    }
 }
 
 /// A copy of a tree on another machine. It continues from whatever its directory contains.
