@@ -18,6 +18,8 @@ use crate::{Error, Result, random};
 
 pub(super) const DATA: &str = "_data";
 const STAGING_DIR: &str = ".filling";
+/// Docker's label for an anonymous volume. Such a volume stays anonymous when it is migrated under its name.
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The directory name prefix for a volume that is being removed. No valid volume name starts with it.
 pub(super) const REMOVED_PREFIX: &str = ".gone-";
 
@@ -144,7 +146,8 @@ impl Volumes {
     /// Returns [`Error::Name`] for an invalid name. Returns [`Error::Volume`] for unsupported driver options, or if an
     /// external volume does not exist.
     pub fn create(&self, name: Option<String>, spec: VolumeSpec, now: Timestamp) -> Result<VolumeRecord> {
-        let anonymous = name.is_none();
+        let is_labelled = spec.labels.contains_key(ANONYMOUS_LABEL);
+        let anonymous = name.as_deref().is_none_or(|name| is_labelled && is_anonymous_name(name));
         let name = match name {
             Some(name) => name,
             None => anonymous_name()?,
