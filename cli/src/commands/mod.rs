@@ -15,6 +15,8 @@ mod help;
 mod image;
 mod inspect;
 mod manifest;
+#[cfg(feature = "daemon")]
+mod migrate;
 mod network;
 mod node;
 mod plan;
@@ -233,6 +235,10 @@ enum Command {
     /// Manage this node
     #[command(subcommand)]
     System(SystemCommand),
+    /// Move this host from Docker to Orca
+    #[cfg(feature = "daemon")]
+    #[command(subcommand)]
+    Migrate(migrate::Command),
     /// Run the daemon, or install it as a service
     #[cfg(feature = "daemon")]
     Daemon(Box<daemon::DaemonArgs>),
@@ -530,6 +536,8 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         Command::Stack(subcommand) => stack::run(host, subcommand).await,
         Command::Swarm(subcommand) => swarm::run(host, subcommand).await,
         Command::Manifest(subcommand) => manifest::run(host, subcommand).await,
+        #[cfg(feature = "daemon")]
+        Command::Migrate(subcommand) => migrate::run(host, subcommand).await,
         #[cfg(feature = "daemon")]
         Command::Registry(subcommand) => registry::run_registry(subcommand).await,
         Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,

@@ -69,21 +69,27 @@ class Rsync:
         return cost.wall_ms / 1000
 
 
-def longest_gap(node, done):
-    """Requests a file of the volume through `node` until `done` is set and the service responds. Returns the longest
-    time without a response, in seconds.
+def serves_file(node):
+    """Returns whether a file of the volume can be requested through `node`."""
+    connection = http.client.HTTPConnection(node.address, PORT, timeout=PROBE_TIMEOUT)
+    with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(connection):
+        connection.request("GET", "/")
+        return connection.getresponse().read() == b"ok"
+    return False
+
+
+def longest_gap(node, done, responds=serves_file):
+    """Probes a service from `node` until `done` is set and the service responds. Returns the longest time without a
+    response, in seconds.
     """
     hosts.enter_thread(node.daemon.pid)
     times = [time.perf_counter()]
     while time.perf_counter() - times[-1] < hosts.READY_TIMEOUT:
         is_last = done.is_set()
-        connection = http.client.HTTPConnection(node.address, PORT, timeout=PROBE_TIMEOUT)
-        with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(connection):
-            connection.request("GET", "/")
-            if connection.getresponse().read() == b"ok":
-                times.append(time.perf_counter())
-                if is_last:
-                    return max(after - before for before, after in itertools.pairwise(times))
+        if responds(node):
+            times.append(time.perf_counter())
+            if is_last:
+                return max(after - before for before, after in itertools.pairwise(times))
         time.sleep(PROBE_INTERVAL)
     raise Failed(f"the service did not respond for {hosts.READY_TIMEOUT} s")
 

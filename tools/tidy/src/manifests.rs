@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("manager", &["model", "api", "oci", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
+    ("migrate", &["model", "docker-types", "image", "sys"]),
     ("agent", &["model", "api", "cgroup", "net", "registry", "image", "oci", "template", "sys"]),
     (
         "builder",
@@ -81,6 +82,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "dashboard",
             "build-client",
             "image-io",
+            "migrate",
             "net",
             "proxy",
             "registry",

@@ -25,7 +25,8 @@ use crate::logging::{self, journal};
 use crate::opts::address_flags::AddressFlags;
 use crate::opts::{flags, service_flags};
 
-pub use config::read_config;
+pub use config::import::SettingsImport;
+pub use config::{DOCKER_PATH, read_config};
 
 /// The journald socket (`systemd-journald.socket`).
 const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct UpgradeArgs {
     /// The new binary to run [default: the binary that runs this command]
     #[arg(value_name = "FILE")]
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
 }
 
 /// Sends a new binary to a running daemon and waits for the result of the upgrade.

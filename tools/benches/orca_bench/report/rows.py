@@ -79,6 +79,7 @@ STANDALONE = [
     Metric("two_commands change", "lost", "Requests lost in those releases", "", "target_lost"),
     Metric("plan", "stack_ms", "Plan a stack of 500 services", "ms", "target_ms"),
     Metric("build_warm", "wall_ms", "Build 40 cached steps", "ms", "target_ms"),
+    Metric("migrate", "downtime_s.median", "Migrate a 1 GB database from Docker: downtime", "s", "target_downtime_s"),
     Metric("endpoint_change", "all_ms", "Propagate an endpoint change to 5 nodes", "ms", "target_ms"),
     Metric("proxy_cost memory", "idle_mib", "Proxy: idle PSS", "MiB", "target_idle_mib"),
     Metric("proxy_cost memory", "connections_mib.http", "Proxy: PSS, 10,000 idle connections", "MiB", "target_connections_mib"),

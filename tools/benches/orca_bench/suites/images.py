@@ -1,6 +1,6 @@
-"""Measures builds, pulls and image distribution between nodes."""
+"""Measures builds, pulls, image distribution between nodes and the migration from Docker."""
 
-from .. import build, distribution, pull
+from .. import build, distribution, migration, pull
 from ..measure import testkit_binary
 from .base import SingleHostSuite
 
@@ -27,6 +27,10 @@ class Suite(SingleHostSuite):
         harness = testkit_binary(self.orca_binary, "cluster")
         return {**distribution.measure(self.sandbox, self.orca_binary, harness), "target_ratio": 2}
 
+    def migrate(self):
+        """The downtime of an idle 1 GB PostgreSQL database during `orca migrate docker`."""
+        return migration.measure(self.sandbox, self.archive, self.orca_binary)
+
 
 MEASUREMENTS = [
     Suite.build_warm,
@@ -34,4 +38,5 @@ MEASUREMENTS = [
     Suite.buildkit,
     Suite.pull,
     Suite.spread,
+    Suite.migrate,
 ]

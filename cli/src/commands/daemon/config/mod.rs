@@ -1,6 +1,7 @@
 //! The daemon's configuration file. Its keys become flags, so that both are parsed and validated by the same code.
 
 mod document;
+pub mod import;
 mod keys;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,8 @@ pub const DEFAULT_PATH: &str = "/etc/orca/daemon.json";
 /// Names the mount point of the disk with the data directory of the host's daemon.
 const DISK_RECORD: &str = "/etc/orca/data-root.disk";
 
-const DOCKER_PATH: &str = "/etc/docker/daemon.json";
+/// The configuration file of Docker's daemon.
+pub const DOCKER_PATH: &str = "/etc/docker/daemon.json";
 
 /// Unparsed values of the daemon's flags, by long name.
 pub type Flags = BTreeMap<String, Vec<OsString>>;

@@ -1,0 +1,165 @@
+//! `orca migrate docker`: shows a plan, and moves this host from Docker to Orca or back.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+
+use api::client::Endpoint;
+use clap::{Args, Subcommand};
+use compose::StepStatus;
+use migrate::{Migration, Phase, Plan, Reporter};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::daemon::{DOCKER_PATH, SettingsImport};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::progress::Progress;
+use crate::output::table::Table;
+use crate::output::{format, options, terminal};
+
+const MOVED: &str = "This host has moved to Orca. To switch back, run `orca migrate docker --undo`.\n";
+
+/// The subcommands of `orca migrate`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Take over Docker's images, volumes, networks, containers, Compose projects and settings
+    Docker(DockerArgs),
+}
+
+/// Arguments of `orca migrate docker`.
+#[derive(Debug, Args)]
+pub struct DockerArgs {
+    /// Show the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Switch back to Docker, without the data that was written to volumes since
+    #[arg(long)]
+    undo: bool,
+    /// Path of Docker's socket
+    #[arg(long, value_name = "SOCKET", default_value = "/var/run/docker.sock")]
+    from: PathBuf,
+    /// Configuration file of Docker's daemon
+    #[arg(long, value_name = "FILE", default_value = DOCKER_PATH)]
+    settings: PathBuf,
+    /// Do not copy the settings of Docker's daemon
+    #[arg(long)]
+    no_settings: bool,
+    /// Directory for the stack files of a swarm
+    #[arg(long, value_name = "DIR", default_value = "stacks")]
+    stacks: PathBuf,
+}
+
+impl From<migrate::Error> for Error {
+    fn from(error: migrate::Error) -> Self {
+        Self::Local { action: "migrate", reason: error.to_string() }
+    }
+}
+
+/// Runs `orca migrate`.
+pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<()> {
+    let mut migration = open(host, &args).await?;
+    if args.undo {
+        return undo(&mut migration, &args).await;
+    }
+
+    match migration.phase() {
+        Phase::Copying => forward(host, &mut migration, &args).await,
+        Phase::Stopped => {
+            format::write("An earlier run was interrupted. Docker's containers are brought back first.\n")?;
+            undo(&mut migration, &args).await?;
+            if args.dry_run { Ok(()) } else { forward(host, &mut migration, &args).await }
+        }
+        Phase::Starting => {
+            format::write("An earlier run was interrupted after it had copied everything.\n")?;
+            if !is_approved(&Plan::default(), &args, "Start the remaining containers in Orca?")? {
+                return Ok(());
+            }
+            migration.resume(&Steps::open()).await?;
+            format::write(MOVED)
+        }
+        Phase::Done => format::write(MOVED),
+    }
+}
+
+async fn open(host: &DaemonTarget, args: &DockerArgs) -> Result<Migration> {
+    let socket = match Endpoint::parse(&host.address)? {
+        Endpoint::Unix(socket) if rustix::process::geteuid().is_root() => socket,
+        _ => return Err(Error::Precondition("a migration reads Docker's files: run it as root on the host".into())),
+    };
+
+    Client::connect_or_start(&DaemonTarget { dry_run: args.dry_run, ..host.clone() }).await?;
+    Ok(Migration::open(args.from.clone(), socket).await?)
+}
+
+async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerArgs) -> Result<()> {
+    eprintln!("Measuring Docker's data...");
+    let mut plan = migration.plan().await?;
+    let settings = if args.no_settings { None } else { SettingsImport::plan(host, &args.settings, &mut plan).await? };
+    if !is_approved(&plan, args, "Move this host to Orca? Containers stop only for the final pass.")? {
+        return Ok(());
+    }
+
+    if let Some(settings) = settings {
+        settings.apply(host).await?;
+    }
+    let prepared = migration.prepare(&plan, &args.stacks, &Steps::open()).await?;
+
+    // From here on, Ctrl-C or a lost SSH session would leave the containers stopped. The handlers stay installed.
+    eprintln!("Switching. This step ignores Ctrl-C.");
+    for kind in [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::terminate()] {
+        drop(signal(kind));
+    }
+    migration.switch(prepared, &Steps::open()).await?;
+    format::write(MOVED)
+}
+
+async fn undo(migration: &mut Migration, args: &DockerArgs) -> Result<()> {
+    if !is_approved(&migration.plan_undo().await?, args, "Switch back to Docker?")? {
+        return Ok(());
+    }
+
+    migration.undo(&Steps::open()).await?;
+    format::write("The containers are in Docker. Orca keeps its copies of the images, volumes and settings.\n")
+}
+
+/// Prints a plan, and returns whether to carry it out. Fails if it has blockers or the user declines.
+fn is_approved(plan: &Plan, args: &DockerArgs, question: &str) -> Result<bool> {
+    if !plan.rows.is_empty() {
+        let mut table = Table::new(&["KIND", "NAME", "ACTION"]);
+        plan.rows.iter().for_each(|row| table.row(row.clone()));
+        format::write(&table.render())?;
+    }
+    plan.notes.iter().for_each(|note| options::warn(note));
+
+    if !plan.blockers.is_empty() {
+        return Err(Error::Precondition(format!("resolve this first:\n  {}", plan.blockers.join("\n  "))));
+    }
+    if args.dry_run || args.yes || terminal::confirm(question)? {
+        return Ok(!args.dry_run);
+    }
+    Err(Error::Declined("the plan was not confirmed; to run without a prompt, add --yes".into()))
+}
+
+struct Steps(RefCell<Progress>);
+
+impl Steps {
+    fn open() -> Self {
+        Self(RefCell::new(Progress::new()))
+    }
+}
+
+impl Reporter for Steps {
+    fn working(&self, object: &str, status: &str) {
+        self.0.borrow_mut().set(object, status, StepStatus::Working);
+    }
+
+    fn done(&self, object: &str, status: &str) {
+        self.0.borrow_mut().set(object, status, StepStatus::Done);
+    }
+
+    fn warn(&self, message: &str) {
+        options::warn(message);
+    }
+}

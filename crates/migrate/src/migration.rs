@@ -1,0 +1,323 @@
+//! The phases of a migration.
+
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use image::fs_archive::exact::Writers;
+use sys::fs::Durability;
+
+use crate::document::{Disks, has_own_files, is_migrated, name, text};
+use crate::engine::Engine;
+use crate::error::{Error, Result, if_found};
+use crate::journal::{Journal, Phase};
+use crate::plan::{Facts, Handover, Member, Plan};
+use crate::tree::{self, TreeCopy};
+use crate::{Reporter, prepare, stacks, survey, switch};
+
+/// How long after their start the containers are checked.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The migration of this host. Only one process can have it open.
+pub struct Migration {
+    docker: Engine,
+    orca: Engine,
+    /// Orca's data directory.
+    root: PathBuf,
+    journal: Journal,
+    _lock: File,
+}
+
+/// A migration that lacks only the final pass.
+pub struct Prepared {
+    copies: Vec<TreeCopy>,
+    members: Vec<Member>,
+    handovers: Vec<Handover>,
+}
+
+impl Migration {
+    /// Connects to the sockets of both daemons, and reads how far an earlier attempt got.
+    ///
+    /// # Errors
+    /// Fails if a daemon cannot be reached, or if another migration is running.
+    pub async fn open(docker: PathBuf, orca: PathBuf) -> Result<Self> {
+        let docker = Engine { name: "Docker", socket: docker };
+        let orca = Engine { name: "Orca", socket: orca };
+        let root = PathBuf::from(text(&orca.get("/info").await?["DockerRootDir"]));
+        if Path::new(text(&docker.get("/info").await?["DockerRootDir"])) == root {
+            let socket = docker.socket.display();
+            return Err(Error::Precondition(format!("{socket} leads to Orca; name Docker's socket with --from")));
+        }
+
+        let path = root.join("migration.lock");
+        let lock = File::create(&path).map_err(|error| Error::file("create", &path, error))?;
+        lock.try_lock().map_err(|_| Error::Precondition("another migration is running; wait for it to end".into()))?;
+        Ok(Self { docker, orca, journal: Journal::read(&root)?, root, _lock: lock })
+    }
+
+    /// Returns the current phase.
+    pub fn phase(&self) -> Phase {
+        self.journal.phase
+    }
+
+    /// Works out what would move. Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if a daemon cannot be queried.
+    pub async fn plan(&self) -> Result<Plan> {
+        let docker = survey::inventory(&self.docker).await?;
+        let orca = survey::inventory(&self.orca).await?;
+        let disks = survey::disks(&docker, &orca)?;
+        let mut plan = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
+
+        if docker.info["Swarm"]["ControlAvailable"] == true {
+            stacks::add(&mut plan, &survey::swarm(&self.docker).await?);
+        } else if docker.info["Swarm"]["LocalNodeState"] == "active" {
+            plan.notes.push("To get the swarm's stack files, run this command on one of its managers.".into());
+        }
+        Ok(plan)
+    }
+
+    /// Writes the swarm's files to the directory `stacks`, and copies everything else to Orca. Docker is only read.
+    ///
+    /// # Errors
+    /// Fails if the plan has blockers or becomes outdated, or if something cannot be copied.
+    pub async fn prepare(&mut self, plan: &Plan, stacks: &Path, reporter: &dyn Reporter) -> Result<Prepared> {
+        self.check_current(plan).await?;
+        write_files(plan, stacks, reporter)?;
+        switch::clear(&self.orca, &Journal::default(), reporter).await?;
+        self.copy_images(plan, reporter).await?;
+
+        let mut prepared = Prepared { copies: Vec::new(), members: Vec::new(), handovers: plan.handovers.clone() };
+        for volume in &plan.volumes {
+            prepared.copies.extend(prepare::volume(&self.orca, volume, reporter).await?);
+        }
+        for network in &plan.networks {
+            if if_found(self.orca.get(&format!("/networks/{}", name(network))).await)?
+                .is_none_or(|it| name(&it) != name(network))
+            {
+                self.orca.post("/networks/create", network).await?;
+            }
+        }
+        self.create_containers(plan, &mut prepared, reporter).await?;
+
+        // The first copies may be hours old by now.
+        prepared.copies.iter_mut().try_for_each(|copy| prepare::update(copy, Writers::Running, reporter))?;
+        self.check_current(plan).await?;
+        Ok(prepared)
+    }
+
+    async fn check_current(&self, plan: &Plan) -> Result<()> {
+        let docker = survey::inventory(&self.docker).await?;
+        let orca = survey::inventory(&self.orca).await?;
+        let disks = Disks { free: u64::MAX, ..Disks::default() };
+        let now = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
+
+        if self.phase() == Phase::Copying && now.blockers.is_empty() && now.is_equivalent(plan) {
+            return Ok(());
+        }
+        Err(Error::Precondition(
+            "containers or volumes have changed since the plan was made; nothing was stopped, so repeat the command"
+                .into(),
+        ))
+    }
+
+    async fn copy_images(&mut self, plan: &Plan, reporter: &dyn Reporter) -> Result<()> {
+        for image in &plan.images {
+            let is_needed = plan.containers.iter().any(|it| it.image == image.id);
+            match prepare::image(&self.docker, &self.orca, image, reporter).await {
+                Ok(id) => drop(self.journal.images.insert(image.id.clone(), id)),
+                Err(error @ Error::Request { .. }) if !is_needed => {
+                    reporter.warn(&format!("image {} stays in Docker: {error}", image.title));
+                }
+                Err(error) => return Err(error),
+            }
+            self.journal.save(&self.root, Phase::Copying)?;
+        }
+        Ok(())
+    }
+
+    async fn create_containers(&self, plan: &Plan, prepared: &mut Prepared, reporter: &dyn Reporter) -> Result<()> {
+        for container in &plan.containers {
+            let image = self.journal.images.get(&container.image).unwrap_or(&container.image);
+            match prepare::container(&self.orca, container, image, reporter).await {
+                Ok(copy) => prepared.copies.extend(copy),
+                // Old containers often refer to networks and paths that no longer exist.
+                Err(error @ Error::Request { .. }) if !container.member.is_up() => {
+                    reporter.warn(&format!("stopped container {} was not copied: {error}", container.member.name));
+                }
+                Err(error) => return Err(error),
+            }
+            prepared.members.push(container.member.clone());
+        }
+        Ok(())
+    }
+
+    /// Stops Docker's containers, completes the copies, and starts the containers in Orca.
+    ///
+    /// # Errors
+    /// Switches back if a step fails. A container that fails later is only reported, because the others may have
+    /// accepted writes by then.
+    pub async fn switch(&mut self, prepared: Prepared, reporter: &dyn Reporter) -> Result<()> {
+        self.journal.members = prepared.members;
+        self.journal.handovers = prepared.handovers;
+        self.journal.save(&self.root, Phase::Stopped)?;
+
+        let Err(cause) = self.try_switch(prepared.copies, reporter).await else { return self.finish().await };
+        Err(match self.undo(reporter).await {
+            Ok(()) => Error::Reverted(Box::new(cause)),
+            Err(revert) => Error::NotReverted { cause: Box::new(cause), revert: Box::new(revert) },
+        })
+    }
+
+    async fn try_switch(&mut self, mut copies: Vec<TreeCopy>, reporter: &dyn Reporter) -> Result<()> {
+        let members = &self.journal.members;
+        switch::allow_restarts(&self.docker, members, false).await?;
+        switch::stop(&self.docker, members, reporter).await?;
+
+        copies.iter_mut().try_for_each(|copy| prepare::update(copy, Writers::Stopped, reporter))?;
+        for handover in &self.journal.handovers {
+            switch::hand_over(&self.docker, &self.orca, handover, members).await?;
+        }
+
+        self.journal.switched_at = UNIX_EPOCH.elapsed().unwrap_or_default();
+        self.journal.save(&self.root, Phase::Starting)?;
+        self.start(reporter).await
+    }
+
+    async fn start(&self, reporter: &dyn Reporter) -> Result<()> {
+        switch::check_stopped(&self.docker, &self.journal.members).await?;
+        for level in self.journal.members.chunk_by(|a, b| a.level == b.level) {
+            if let Some(error) = switch::start(&self.orca, level, reporter).await.pop() {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes a migration that was interrupted in [`Phase::Starting`].
+    ///
+    /// # Errors
+    /// Fails if a container does not start. Does not switch back, because the others may have run for a long time.
+    pub async fn resume(&mut self, reporter: &dyn Reporter) -> Result<()> {
+        self.start(reporter).await?;
+        self.finish().await
+    }
+
+    async fn finish(&mut self) -> Result<()> {
+        self.journal.save(&self.root, Phase::Done)?;
+        tokio::time::sleep(SETTLE_TIME).await;
+        switch::check_stopped(&self.docker, &self.journal.members).await?;
+
+        let mut failed = Vec::new();
+        for member in self.journal.members.iter().filter(|it| it.is_up()) {
+            let details = self.orca.inspect(&member.name).await?;
+            if matches!(text(&details["State"]["Status"]), "exited" | "restarting") && details["State"]["ExitCode"] != 0
+            {
+                failed.push(member.name.clone());
+            }
+        }
+        if failed.is_empty() { Ok(()) } else { Err(Error::Exited(failed)) }
+    }
+
+    /// Works out what [`undo`](Self::undo) would do, and which writes Docker would lack. Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if a daemon cannot be queried.
+    pub async fn plan_undo(&self) -> Result<Plan> {
+        let Journal { phase, members, handovers, switched_at, .. } = &self.journal;
+        let has_moved = matches!(phase, Phase::Starting | Phase::Done);
+        let orca = survey::inventory(&self.orca).await?;
+        let mut plan = Plan::default();
+
+        for container in &orca.containers {
+            let title = container.name();
+            if switch::is_successor(container, members) {
+                plan.row(
+                    "Container",
+                    title,
+                    "remove from Orca, with the files that it wrote outside its mounts".into(),
+                );
+            } else if let Some(network) = handovers.iter().map(|it| name(&it.network)).find(|it| container.is_on(it)) {
+                plan.blockers
+                    .push(format!("Docker needs network {network} back: disconnect Orca's container {title}."));
+            }
+        }
+
+        for member in members.iter().filter(|it| it.is_up()) {
+            plan.row("Container", &member.name, "start in Docker".into());
+            if has_moved && self.docker.inspect(&member.name).await?.is_null() {
+                plan.blockers.push(format!("Docker no longer has container {}: create it again.", member.name));
+            }
+        }
+
+        for volume in orca.volumes.iter().filter(|it| has_moved && is_migrated(it) && has_own_files(it)) {
+            if tree::has_changed(Path::new(text(&volume["Mountpoint"])), *switched_at) {
+                plan.notes.push(format!(
+                    "Volume {} was written to since the migration. Docker will NOT have these writes; they stay in Orca's volume.",
+                    name(volume)
+                ));
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Removes the moved containers from Orca, and then starts Docker's with the data that they had.
+    ///
+    /// # Errors
+    /// Fails if a step fails. Nothing starts in Docker while it may run in Orca.
+    pub async fn undo(&mut self, reporter: &dyn Reporter) -> Result<()> {
+        // Skipping the write lets a final pass that has filled the disk be reverted.
+        if matches!(self.phase(), Phase::Starting | Phase::Done) {
+            self.journal.save(&self.root, Phase::Stopped)?;
+        }
+
+        let Journal { members, handovers, switched_at, .. } = &self.journal;
+        match switch::clear(&self.orca, &self.journal, reporter).await {
+            // Orca's containers have never run, so no restart policy starts them.
+            Err(error) if switched_at.is_zero() => reporter.warn(&error.to_string()),
+            result => result?,
+        }
+
+        // Docker may still be working on the stop request of an interrupted attempt, which would end a start.
+        if let Err(error) = switch::stop(&self.docker, members, reporter).await {
+            reporter.warn(&error.to_string());
+        }
+
+        // One failure must not keep the other containers down.
+        let mut errors = Vec::new();
+        for handover in handovers {
+            errors.extend(switch::hand_back(&self.docker, handover).await.err());
+        }
+        errors.extend(switch::allow_restarts(&self.docker, members, true).await.err());
+        let is_restored = errors.is_empty();
+        for level in members.chunk_by(|a, b| a.level == b.level) {
+            errors.extend(switch::start(&self.docker, level, reporter).await);
+        }
+
+        if is_restored && errors.iter().all(|error| matches!(error, Error::Request { status: 404, .. })) {
+            errors.iter().for_each(|error| reporter.warn(&error.to_string()));
+            self.journal = Journal { images: std::mem::take(&mut self.journal.images), ..Journal::default() };
+            return self.journal.save(&self.root, Phase::Copying);
+        }
+        Err(Error::Precondition(errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")))
+    }
+}
+
+/// Writes the stack files for root only, because they have the services' environment. Keeps files that exist.
+fn write_files(plan: &Plan, directory: &Path, reporter: &dyn Reporter) -> Result<()> {
+    for (file, content) in &plan.files {
+        let path = directory.join(file);
+        if std::fs::read(&path).is_ok_and(|old| old != *content) {
+            reporter.warn(&format!("{} exists with other content, and is kept", path.display()));
+            continue;
+        }
+
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        let written = created.and_then(|()| sys::fs::write_atomic(&path, content, 0o600, Durability::Synced));
+        written.map_err(|error| Error::file("write", &path, error))?;
+        reporter.done(&format!("File {}", path.display()), "Written");
+    }
+    Ok(())
+}

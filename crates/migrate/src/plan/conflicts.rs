@@ -1,0 +1,94 @@
+//! Finds what prevents a migration on the host or in Orca. Pure.
+
+use std::collections::BTreeSet;
+
+use docker_types::convert::human::size;
+
+use super::selection::Selection;
+use super::{Facts, Plan, subnets};
+use crate::document::{Container, Inventory, MIGRATED, fields, is_migrated, items, name, text};
+
+pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    if items(&facts.docker.info["SecurityOptions"]).any(|it| matches!(text(it), "name=userns" | "name=rootless")) {
+        found.insert(
+            "Docker remaps users, so its files have other owners than Orca needs: follow \"Move by hand\" in the migration guide.".to_owned(),
+        );
+    }
+    if plan.bytes > facts.disks.free {
+        found.insert(format!(
+            "The copies need at least {}, but {} has {} free: make room, or remove the images that you do not need.",
+            size(plan.bytes),
+            facts.orca.root().display(),
+            size(facts.disks.free)
+        ));
+    }
+
+    for own in facts.orca.containers.iter().filter(|it| !is_leftover(it)) {
+        found.extend(selection.containers.iter().filter_map(|container| clash(container, own)));
+        for volume in selection.volumes.iter().copied().map(name).filter(|volume| own.has_volume(volume)) {
+            found
+                .insert(format!("Orca's container {} uses a volume named {volume}: remove the container.", own.name()));
+        }
+    }
+
+    found.extend(taken_names(facts.orca, selection));
+    found.extend(taken_subnets(facts.orca, plan));
+    found.into_iter().collect()
+}
+
+/// Returns whether an earlier attempt has created the container, and it has never run.
+fn is_leftover(container: &Container) -> bool {
+    container.label(MIGRATED).is_some() && container.0["State"]["Status"] == "created"
+}
+
+fn clash(container: &Container, own: &Container) -> Option<String> {
+    let title = own.name();
+    if let Some(project) = own.project().filter(|_| own.project() == container.project()) {
+        return Some(format!("Orca already has a project {project}: run `orca compose -p {project} down`."));
+    }
+    if title == container.name() || own.label(MIGRATED).is_some() {
+        return Some(format!("Orca already has a container {title}: remove it."));
+    }
+
+    let held = ports(own);
+    let overlap = |a: &str, b: &str| a == b || [a, b].iter().any(|address| matches!(*address, "0.0.0.0" | "::"));
+    let (_, port) =
+        ports(container).into_iter().find(|new| held.iter().any(|old| old.1 == new.1 && overlap(old.0, new.0)))?;
+    Some(format!("Orca's container {title} has port {port}, which {} needs: stop one of them.", container.name()))
+}
+
+/// Returns the host address and the `PORT/PROTOCOL` of each port that is published now.
+fn ports(container: &Container) -> Vec<(&str, String)> {
+    let mut ports = Vec::new();
+    for (port, bindings) in fields(&container.0["NetworkSettings"]["Ports"]) {
+        let protocol = port.rsplit('/').next().unwrap_or_default();
+        ports.extend(items(bindings).map(|it| (text(&it["HostIp"]), format!("{}/{protocol}", text(&it["HostPort"])))));
+    }
+    ports
+}
+
+fn taken_names(orca: &Inventory, selection: &Selection<'_>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (kind, moved, existing) in
+        [("volume", &selection.volumes, &orca.volumes), ("network", &selection.networks, &orca.networks)]
+    {
+        let taken = existing.iter().filter(|own| !is_migrated(own) && moved.iter().any(|it| name(it) == name(own)));
+        found.extend(
+            taken.map(|own| format!("Orca already has a {kind} {}: remove it from Orca or Docker.", name(own))),
+        );
+    }
+    found
+}
+
+fn taken_subnets(orca: &Inventory, plan: &Plan) -> Vec<String> {
+    let mut found = Vec::new();
+    for wanted in plan.handovers.iter().flat_map(|handover| subnets(&handover.network)) {
+        let holders =
+            orca.networks.iter().filter(|it| !is_migrated(it) && subnets(it).iter().any(|own| own.overlaps(&wanted)));
+        found.extend(
+            holders.map(|it| format!("Orca's network {} overlaps {wanted}: give it another subnet.", name(it))),
+        );
+    }
+    found
+}

@@ -1,0 +1,303 @@
+//! Decides what moves, in which order, and what prevents a migration. Pure.
+
+mod conflicts;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use docker_types::convert::human::size;
+use model::IpSubnet;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use self::selection::Selection;
+use crate::document::{Container, Disks, Inventory, fields, has_own_files, is_migrated, items, name, text};
+use crate::request;
+
+/// What a migration will do.
+#[derive(Default)]
+pub struct Plan {
+    /// The kind and the name of each object, and what happens to it.
+    pub rows: Vec<[String; 3]>,
+    /// What will be different afterwards.
+    pub notes: Vec<String>,
+    /// What the user must resolve first.
+    pub blockers: Vec<String>,
+    pub(crate) images: Vec<ImageMove>,
+    pub(crate) volumes: Vec<VolumeMove>,
+    /// The requests that create the networks.
+    pub(crate) networks: Vec<Value>,
+    pub(crate) handovers: Vec<Handover>,
+    /// Sorted by level.
+    pub(crate) containers: Vec<ContainerMove>,
+    /// The contents of the stack files and their configs, by file name.
+    pub(crate) files: BTreeMap<String, Vec<u8>>,
+    /// An estimate of the space that the copies need.
+    bytes: u64,
+}
+
+pub struct ImageMove {
+    pub id: String,
+    pub title: String,
+    pub tags: Vec<String>,
+    /// Orca's ID, if it already has the image.
+    pub copy: Option<String>,
+}
+
+#[derive(PartialEq)]
+pub struct VolumeMove {
+    pub request: Value,
+    /// The directory to copy. `None` if both daemons mount the same files.
+    pub source: Option<PathBuf>,
+    /// Whether a running container can write to the directory.
+    pub is_live: bool,
+}
+
+pub struct ContainerMove {
+    pub member: Member,
+    pub request: Value,
+    /// Docker's ID of the image.
+    pub image: String,
+    pub layer: Option<PathBuf>,
+}
+
+/// What is needed to stop a container in one daemon and start it in the other.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// Docker's ID.
+    pub id: String,
+    pub name: String,
+    pub project: Option<String>,
+    pub state: State,
+    pub restart_policy: Value,
+    /// Lower levels start earlier and stop later.
+    pub level: usize,
+    /// Whether another container starts only once this one is healthy.
+    pub is_awaited: bool,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub enum State {
+    Running,
+    Paused,
+    /// The time shows whether the container has run again since.
+    Stopped {
+        finished_at: String,
+    },
+}
+
+impl Member {
+    pub fn is_up(&self) -> bool {
+        matches!(self.state, State::Running | State::Paused)
+    }
+}
+
+/// A bridge network that keeps its subnets, and can therefore exist in only one daemon at a time.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Handover {
+    /// Docker's description of the network.
+    pub network: Value,
+    /// The settings of the endpoints, by container name.
+    pub endpoints: BTreeMap<String, Value>,
+}
+
+/// The inputs of a plan.
+pub struct Facts<'a> {
+    pub docker: &'a Inventory,
+    pub orca: &'a Inventory,
+    pub disks: &'a Disks,
+    /// Orca's IDs of the images that an earlier attempt has copied, by Docker's ID.
+    pub copied: &'a BTreeMap<String, String>,
+}
+
+impl Plan {
+    pub(crate) fn new(facts: &Facts<'_>) -> Self {
+        let mut plan = Self::default();
+        let selection = Selection::new(facts);
+
+        facts.docker.images.iter().for_each(|image| plan.add_image(facts, image));
+        selection.volumes.iter().for_each(|volume| plan.add_volume(facts, volume));
+        selection.networks.iter().for_each(|network| plan.add_network(facts.docker, network));
+        plan.networks.sort_by_key(|network| network["ConfigOnly"] != true);
+
+        for (level, container) in selection.levels(facts.docker) {
+            plan.add_container(facts, container, level);
+            plan.note_differences(facts, container);
+        }
+        for (kind, name, reason) in &selection.left {
+            plan.row(kind, name, format!("stays in Docker: {reason}"));
+        }
+
+        plan.blockers = conflicts::find(facts, &selection, &plan);
+        plan.blockers.extend(selection.blockers);
+        plan
+    }
+
+    /// Returns whether both plans move the same data, from containers in the same states.
+    pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
+        let theirs = other.containers.iter().map(|it| &it.member);
+        self.volumes == other.volumes && self.containers.iter().map(|it| &it.member).eq(theirs)
+    }
+
+    pub(crate) fn row(&mut self, kind: &str, name: &str, action: String) {
+        self.rows.push([kind.to_owned(), name.to_owned(), action]);
+    }
+
+    fn add_image(&mut self, facts: &Facts<'_>, image: &Value) {
+        let id = text(&image["Id"]);
+        let tags: Vec<&str> = items(&image["RepoTags"]).map(text).filter(|tag| !tag.starts_with('<')).collect();
+        if tags.is_empty() && !facts.docker.containers.iter().any(|it| it.0["Image"] == id) {
+            return;
+        }
+
+        let own_id = facts.copied.get(id).map_or(id, String::as_str);
+        let copy = facts.orca.images.iter().any(|it| it["Id"] == own_id).then(|| own_id.to_owned());
+        let title = tags.first().map_or_else(|| format!("{id:.19}"), |tag| (*tag).to_owned());
+        let bytes = image["Size"].as_u64().unwrap_or(0);
+        if copy.is_none() {
+            // Orca stores a layer both packed and unpacked. Shared layers are left out, so this is a lower bound.
+            self.bytes += 2 * bytes.saturating_sub(image["SharedSize"].as_u64().unwrap_or(0));
+        }
+        self.row(
+            "Image",
+            &title,
+            if copy.is_some() { "already in Orca".into() } else { format!("copy {}", size(bytes)) },
+        );
+
+        let is_unrelated = |other: &str| other != own_id && !facts.copied.values().any(|copy| copy == other);
+        let mut free = Vec::new();
+        for tag in tags {
+            let holder = facts.orca.images.iter().find(|it| items(&it["RepoTags"]).any(|other| text(other) == tag));
+            if holder.is_some_and(|it| is_unrelated(text(&it["Id"]))) {
+                self.notes.push(format!("Orca keeps its own image {tag}. Moved containers use Docker's, by its ID."));
+            } else {
+                free.push(tag.to_owned());
+            }
+        }
+        self.images.push(ImageMove { id: id.to_owned(), title, tags: free, copy });
+    }
+
+    fn add_volume(&mut self, facts: &Facts<'_>, volume: &Value) {
+        let request = request::volume(volume);
+        let title = name(volume);
+        if !has_own_files(volume) {
+            self.row("Volume", title, "mount with the same options; nothing is copied".into());
+            self.volumes.push(VolumeMove { request, source: None, is_live: false });
+            return;
+        }
+
+        let source = Path::new(text(&volume["Mountpoint"]));
+        let bytes = facts.disks.size(source);
+        let earlier = facts.orca.volumes.iter().find(|it| name(it) == title && is_migrated(it));
+        let present = earlier.map_or(0, |it| facts.disks.size(Path::new(text(&it["Mountpoint"]))));
+        self.bytes += bytes.saturating_sub(present);
+
+        let warning = if earlier.is_some() { ", overwriting Orca's earlier copy and any changes to it" } else { "" };
+        self.row("Volume", title, format!("copy {}{warning}", size(bytes)));
+        if volume["Options"]["size"].is_string() {
+            self.notes.push(format!("Volume {title} loses its size limit."));
+        }
+
+        let mounts = facts.docker.containers.iter().filter(|it| it.is_up()).flat_map(Container::mounts);
+        let mut paths = mounts.filter(|mount| mount["RW"] == true).map(|mount| Path::new(text(&mount["Source"])));
+        let is_live = paths.any(|path| path.is_absolute() && (path.starts_with(source) || source.starts_with(path)));
+        self.volumes.push(VolumeMove { request, source: Some(source.into()), is_live });
+    }
+
+    fn add_network(&mut self, docker: &Inventory, network: &Value) {
+        let title = name(network);
+        if network["Driver"] != "bridge" {
+            self.row("Network", title, "create with the same settings".into());
+            self.networks.push(request::network(network));
+            return;
+        }
+
+        let attached = docker.containers.iter().filter(|it| it.is_on(title));
+        let endpoints = attached.map(|it| (it.name().to_owned(), request::endpoint(&it.endpoints()[title]))).collect();
+        let handover = Handover { network: network.clone(), endpoints };
+        self.networks.push(request::relocated_network(network));
+
+        if has_chosen_addresses(docker, &handover) {
+            self.row("Network", title, "take over with its subnet, and remove from Docker".into());
+            self.handovers.push(handover);
+        } else {
+            self.row("Network", title, "create with a new subnet".into());
+        }
+    }
+
+    fn add_container(&mut self, facts: &Facts<'_>, container: &Container, level: usize) {
+        let status = &container.0["State"];
+        let (state, action) = match container.is_up() {
+            true if status["Paused"] == true => (State::Paused, "stop, then start and pause in Orca"),
+            true => (State::Running, "stop, then start in Orca"),
+            false => (State::Stopped { finished_at: text(&status["FinishedAt"]).into() }, "create without starting"),
+        };
+        let project = container.project().map(|project| format!(" (project {project})")).unwrap_or_default();
+        self.row("Container", container.name(), format!("{action}{project}"));
+
+        let awaits = |other: &Container| other.is_up() && other.condition_on(container) == Some("service_healthy");
+        let member = Member {
+            id: container.id().into(),
+            name: container.name().into(),
+            project: container.project().map(str::to_owned),
+            state,
+            restart_policy: container.host()["RestartPolicy"].clone(),
+            level,
+            is_awaited: facts.docker.containers.iter().any(awaits),
+        };
+
+        let layer = facts.disks.layers.get(container.id()).cloned();
+        self.bytes += layer.as_deref().map_or(0, |layer| facts.disks.size(layer));
+        let request = request::container(container, facts.docker, facts.orca);
+        self.containers.push(ContainerMove { member, request, image: text(&container.0["Image"]).into(), layer });
+    }
+
+    fn note_differences(&mut self, facts: &Facts<'_>, container: &Container) {
+        let mut notes: Vec<String> = Vec::new();
+        if !facts.disks.layers.contains_key(container.id()) {
+            notes.push(
+                "LOSES the files that it wrote outside its mounts; copy them with `docker cp` and `orca cp`".into(),
+            );
+        }
+        if fields(&container.0["NetworkSettings"]["Ports"]).any(|(_, bindings)| bindings[0].is_object()) {
+            notes.push("publishes ports, which the host's firewall must now allow".into());
+        }
+
+        for source in container.mounts().filter(|it| it["Type"] == "bind").map(|it| text(&it["Source"])) {
+            let new = request::bind_source(source, facts.docker, facts.orca);
+            if request::is_socket(source, facts.docker) {
+                notes.push("gets Orca's socket in place of Docker's".into());
+            } else if new != source {
+                notes.push(format!("mounts {new} in place of {source}; change your files to match"));
+            } else if Path::new(source).starts_with(facts.docker.root()) {
+                notes.push(format!("mounts {source}, which is in Docker's data directory and is not copied"));
+            }
+        }
+        self.notes.extend(notes.iter().map(|note| format!("Container {} {note}.", container.name())));
+    }
+}
+
+fn subnets(network: &Value) -> Vec<IpSubnet> {
+    items(&network["IPAM"]["Config"]).filter_map(|pool| text(&pool["Subnet"]).parse().ok()).collect()
+}
+
+/// Returns whether the user chose a network's addresses or its bridge. Docker does not report that, so this looks for
+/// anything that Docker would not have chosen.
+fn has_chosen_addresses(docker: &Inventory, handover: &Handover) -> bool {
+    let configured = items(&docker.info["DefaultAddressPools"]);
+    let configured = configured.filter_map(|it| text(&it["Base"]).parse::<IpSubnet>().ok().zip(it["Size"].as_u64()));
+    let defaults = model::ipam::default_pools().into_iter().map(|pool| (pool.base, u64::from(pool.prefix)));
+    let pools: Vec<(IpSubnet, u64)> = configured.chain(defaults).collect();
+    let is_pooled =
+        |it: &IpSubnet| pools.iter().any(|(base, bits)| base.overlaps(it) && *bits == u64::from(it.prefix()));
+
+    let network = &handover.network;
+    network["Options"][request::BRIDGE_NAME].is_string()
+        || handover.endpoints.values().any(|endpoint| fields(&endpoint["IPAMConfig"]).next().is_some())
+        || items(&network["IPAM"]["Config"])
+            .any(|it| text(&it["Gateway"]).is_empty() || !text(&it["IPRange"]).is_empty())
+        || !subnets(network).iter().all(is_pooled)
+}

@@ -1,0 +1,131 @@
+use model::compose_label::{CONFIG_HASH, DEPENDS_ON, PROJECT, SERVICE};
+use serde_json::json;
+
+use super::*;
+
+fn container(name: &str, host: Value) -> Container {
+    Container(json!({
+        "Id": format!("id-{name}"),
+        "Name": format!("/{name}"),
+        "State": { "Running": true },
+        "Config": {
+            "Image": "app",
+            "Env": ["PASSWORD=hunter2"],
+            "Labels": { PROJECT: "shop", SERVICE: name, CONFIG_HASH: "1" },
+        },
+        "HostConfig": host,
+        "Mounts": [{ "Type": "volume", "Name": "data", "Driver": "local", "Destination": "/data", "RW": true }],
+    }))
+}
+
+fn host(root: &str, containers: Vec<Container>) -> Inventory {
+    Inventory { info: json!({ "DockerRootDir": root }), containers, ..Inventory::default() }
+}
+
+fn docker(containers: Vec<Container>) -> Inventory {
+    let volume = json!({ "Name": "data", "Driver": "local", "Mountpoint": "/docker/volumes/data/_data" });
+    Inventory { volumes: vec![volume], ..host("/docker", containers) }
+}
+
+fn plan_with(docker: &Inventory, orca: &Inventory, free: u64) -> Plan {
+    let disks = Disks { free, sizes: [("/docker/volumes/data/_data".into(), 100)].into(), ..Disks::default() };
+    Plan::new(&Facts { docker, orca, disks: &disks, copied: &BTreeMap::new() })
+}
+
+fn plan(docker: &Inventory) -> Plan {
+    plan_with(docker, &host("/orca", Vec::new()), 100)
+}
+
+fn assert_blocked(plan: &Plan, reason: &str) {
+    assert!(plan.blockers.iter().any(|it| it.contains(reason)), "{:?}", plan.blockers);
+}
+
+#[test]
+fn dependencies_start_first_and_are_referred_to_by_name() {
+    let mut web = container("web", json!({}));
+    web.0["Config"]["Labels"][DEPENDS_ON] = json!("db:service_healthy:false");
+    let side = container("side", json!({ "NetworkMode": "container:id-web" }));
+    let plan = plan(&docker(vec![side, web, container("db", json!({}))]));
+
+    let order: Vec<_> = plan.containers.iter().map(|it| (it.member.name.as_str(), it.member.is_awaited)).collect();
+    assert_eq!(order, [("db", true), ("web", false), ("side", false)]);
+    assert_eq!(plan.containers[2].request["HostConfig"]["NetworkMode"], "container:web");
+}
+
+#[test]
+fn mounts_lead_to_the_copies() {
+    let plan = plan(&docker(vec![container("db", json!({ "Binds": ["/docker/volumes:/all:ro", "/srv:/srv"] }))]));
+
+    let host = &plan.containers[0].request["HostConfig"];
+    assert_eq!(host["Binds"], json!(["/orca/volumes:/all:ro", "/srv:/srv"]));
+    assert_eq!(host["Mounts"], json!([{ "Type": "volume", "Source": "data", "Target": "/data", "ReadOnly": false }]));
+}
+
+#[test]
+fn volume_is_not_split_between_the_daemons() {
+    for settings in [json!({ "AutoRemove": true }), json!({ "LogConfig": { "Type": "splunk" } })] {
+        let mut docker = docker(vec![container("job", settings)]);
+        assert!(plan(&docker).containers.is_empty());
+        assert!(plan(&docker).volumes.is_empty());
+        assert!(plan(&docker).blockers.is_empty());
+
+        docker.containers.push(container("db", json!({})));
+        assert_blocked(&plan(&docker), "stop job");
+    }
+}
+
+#[test]
+fn volume_with_a_device_is_not_copied() {
+    let mut docker = docker(Vec::new());
+    docker.volumes[0]["Options"] = json!({ "type": "nfs", "device": ":/export" });
+
+    assert_eq!(plan(&docker).volumes[0].source, None);
+    assert_eq!(plan(&docker).volumes[0].request["DriverOpts"]["device"], ":/export");
+}
+
+#[test]
+fn only_a_volume_from_an_earlier_attempt_is_overwritten() {
+    let docker = docker(Vec::new());
+    let mut orca = Inventory { volumes: vec![json!({ "Name": "data" })], ..host("/orca", Vec::new()) };
+    assert_blocked(&plan_with(&docker, &orca, 100), "already has a volume data");
+
+    orca.volumes = vec![request::volume(&docker.volumes[0])];
+    assert!(plan_with(&docker, &orca, 100).blockers.is_empty());
+
+    orca.containers.push(container("user", json!({})));
+    assert_blocked(&plan_with(&docker, &orca, 100), "uses a volume named data");
+}
+
+#[test]
+fn full_disk_and_remapped_users_block() {
+    let mut docker = docker(Vec::new());
+    assert_blocked(&plan_with(&docker, &host("/orca", Vec::new()), 99), "make room");
+
+    docker.info["SecurityOptions"] = json!(["name=userns"]);
+    assert_blocked(&plan(&docker), "remaps users");
+}
+
+#[test]
+fn only_chosen_subnets_are_taken_from_docker() {
+    for (subnet, handovers) in [("172.20.0.0/16", 0), ("172.20.0.0/24", 1)] {
+        let ipam = json!({ "Config": [{ "Subnet": subnet, "Gateway": "172.20.0.1" }] });
+        let network = json!({ "Name": "back", "Driver": "bridge", "Scope": "local", "IPAM": ipam });
+        assert_eq!(plan(&Inventory { networks: vec![network], ..docker(Vec::new()) }).handovers.len(), handovers);
+    }
+}
+
+#[test]
+fn plan_is_outdated_when_a_container_stops() {
+    let mut docker = docker(vec![container("db", json!({}))]);
+    let before = plan(&docker);
+    assert!(before.is_equivalent(&plan(&docker)));
+
+    docker.containers[0].0["State"]["Running"] = json!(false);
+    assert!(!before.is_equivalent(&plan(&docker)));
+}
+
+#[test]
+fn recorded_part_of_a_container_has_no_environment() {
+    let plan = plan(&docker(vec![container("db", json!({}))]));
+    assert!(!serde_json::to_string(&plan.containers[0].member).unwrap().contains("hunter2"));
+}

@@ -1,0 +1,188 @@
+//! Stops and starts the containers of either daemon, and moves subnets between them. Every step can be repeated.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use futures::future::join_all;
+use model::compose_label::PROJECT;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::document::{Container, MIGRATED, is_migrated, name, text};
+use crate::engine::Engine;
+use crate::error::{Error, Result, if_found};
+use crate::journal::Journal;
+use crate::plan::{Handover, Member, State};
+use crate::{Reporter, request, survey};
+
+/// How long dependents wait for a container to become healthy. They are started in any case.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Turns the restart policies of Docker's containers off, or restores them. With `always`, even a stopped container
+/// starts whenever dockerd does.
+pub async fn allow_restarts(docker: &Engine, members: &[Member], is_allowed: bool) -> Result<()> {
+    for member in members.iter().filter(|it| !matches!(text(&it.restart_policy["Name"]), "" | "no")) {
+        let policy = if is_allowed { member.restart_policy.clone() } else { json!({ "Name": "no" }) };
+        if_found(docker.post(&format!("/containers/{}/update", member.id), &json!({ "RestartPolicy": policy })).await)?;
+    }
+    Ok(())
+}
+
+/// Stops the containers that were up, dependents first.
+pub async fn stop(engine: &Engine, members: &[Member], reporter: &dyn Reporter) -> Result<()> {
+    for level in members.chunk_by(|a, b| a.level == b.level).rev() {
+        let stops = level.iter().filter(|it| it.is_up()).map(|it| stop_one(engine, &it.name, reporter));
+        join_all(stops).await.into_iter().collect::<Result<()>>()?;
+    }
+    Ok(())
+}
+
+async fn stop_one(engine: &Engine, container: &str, reporter: &dyn Reporter) -> Result<()> {
+    let title = format!("Container {container}");
+    reporter.working(&title, &format!("Stopping in {}", engine.name));
+    if_found(engine.act(container, "stop").await)?;
+    reporter.done(&title, &format!("Stopped in {}", engine.name));
+    Ok(())
+}
+
+/// Starts those containers of one level that were up, and returns the errors.
+pub async fn start(engine: &Engine, level: &[Member], reporter: &dyn Reporter) -> Vec<Error> {
+    let starts = level.iter().filter(|it| it.is_up()).map(|it| start_one(engine, it, reporter));
+    join_all(starts).await.into_iter().filter_map(Result::err).collect()
+}
+
+async fn start_one(engine: &Engine, member: &Member, reporter: &dyn Reporter) -> Result<()> {
+    let container = &member.name;
+    if engine.inspect(container).await?["State"]["Paused"] == true {
+        return Ok(());
+    }
+
+    let title = format!("Container {container}");
+    reporter.working(&title, &format!("Starting in {}", engine.name));
+    engine.act(container, "start").await?;
+
+    if member.state == State::Paused {
+        engine.act(container, "pause").await?;
+    } else if member.is_awaited && !becomes_healthy(engine, container).await? {
+        reporter.warn(&format!("container {container} is not healthy; its dependents are started anyway"));
+    }
+    reporter.done(&title, &format!("Started in {}", engine.name));
+    Ok(())
+}
+
+async fn becomes_healthy(engine: &Engine, container: &str) -> Result<bool> {
+    let deadline = Instant::now() + HEALTH_TIMEOUT;
+    loop {
+        let details = engine.inspect(container).await?;
+        let state = &details["State"];
+        if state["Status"] == "exited" {
+            let code = &state["ExitCode"];
+            return Err(Error::Precondition(format!(
+                "container {container} exited with code {code} in {}",
+                engine.name
+            )));
+        }
+        if state["Health"]["Status"] != "starting" || Instant::now() > deadline {
+            return Ok(state["Health"]["Status"] == "healthy");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Fails if one of the containers runs in Docker.
+pub async fn check_stopped(docker: &Engine, members: &[Member]) -> Result<()> {
+    for Member { name, .. } in members {
+        if Container(docker.inspect(name).await?).is_up() {
+            return Err(Error::Precondition(format!(
+                "container {name} was started again in Docker; disable the systemd unit, cron job or tool that did that"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Removes a network from Docker, and replaces Orca's stand-in with one that has the same addresses.
+pub async fn hand_over(docker: &Engine, orca: &Engine, handover: &Handover, members: &[Member]) -> Result<()> {
+    let mut moved = handover.clone();
+    moved.endpoints.retain(|container, _| members.iter().any(|it| it.name == *container));
+    let path = format!("/networks/{}", name(&moved.network));
+
+    docker.delete(&path).await?;
+    disconnect(orca, &moved).await?;
+    orca.delete(&path).await?;
+    orca.post("/networks/create", &request::network(&moved.network)).await?;
+    connect(orca, &moved).await
+}
+
+/// Recreates a network in Docker. Its containers still refer to the old ID, so they are connected again.
+pub async fn hand_back(docker: &Engine, handover: &Handover) -> Result<()> {
+    let existing = if_found(docker.get(&format!("/networks/{}", name(&handover.network))).await)?;
+    match existing {
+        Some(network) if network["Id"] == handover.network["Id"] => return Ok(()),
+        Some(_) => {}
+        None => drop(docker.post("/networks/create", &handover.network).await?),
+    }
+
+    disconnect(docker, handover).await?;
+    connect(docker, handover).await
+}
+
+async fn disconnect(engine: &Engine, handover: &Handover) -> Result<()> {
+    let network = name(&handover.network);
+    for container in handover.endpoints.keys() {
+        if Container(engine.inspect(container).await?).is_on(network) {
+            let body = json!({ "Container": container, "Force": true });
+            engine.post(&format!("/networks/{network}/disconnect"), &body).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn connect(engine: &Engine, handover: &Handover) -> Result<()> {
+    for (container, settings) in &handover.endpoints {
+        if !engine.inspect(container).await?.is_null() {
+            let body = json!({ "Container": container, "EndpointConfig": settings });
+            engine.post(&format!("/networks/{}/connect", name(&handover.network)), &body).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether Orca's container is one that has moved, or has replaced one.
+pub fn is_successor(container: &Container, members: &[Member]) -> bool {
+    container.label(MIGRATED).is_some()
+        || members.iter().any(|it| it.name == container.name())
+        || has_project(members, container.project())
+}
+
+fn has_project(members: &[Member], project: Option<&str>) -> bool {
+    project.is_some() && members.iter().any(|it| it.project.as_deref() == project)
+}
+
+/// Removes the moved containers and their networks from Orca. Volumes and images stay.
+pub async fn clear(orca: &Engine, journal: &Journal, reporter: &dyn Reporter) -> Result<()> {
+    let members = &journal.members;
+    let mut inventory = survey::inventory(orca).await?;
+    let (mut removed, kept): (Vec<_>, Vec<_>) = inventory.containers.iter().partition(|it| is_successor(it, members));
+
+    removed
+        .sort_by_key(|own| Reverse(members.iter().find(|it| it.name == own.name()).map_or(usize::MAX, |it| it.level)));
+    for container in removed {
+        if container.is_up() {
+            stop_one(orca, container.name(), reporter).await?;
+        }
+        orca.delete(&format!("/containers/{}?force=1", container.id())).await?;
+    }
+
+    let is_ours = |network: &Value| is_migrated(network) || has_project(members, network["Labels"][PROJECT].as_str());
+    inventory.networks.sort_by_key(|network| network["ConfigOnly"] == true);
+    for network in &inventory.networks {
+        let title = name(network);
+        let is_dockers = journal.handovers.iter().any(|it| name(&it.network) == title);
+        if is_dockers || (is_ours(network) && !kept.iter().any(|it| it.is_on(title))) {
+            orca.delete(&format!("/networks/{title}")).await?;
+        }
+    }
+    Ok(())
+}
