@@ -143,6 +143,10 @@ impl Agent {
             tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
         }
         let mut host = executor::host(&runtimes);
+        if let Some(warning) = executor::host::memory_warning(&host) {
+            tracing::warn!("{warning}");
+        }
+
         host.default_ulimits = default_ulimits;
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {

@@ -97,6 +97,13 @@ fn kernel_version(release: &str) -> (u32, u32) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
+/// Returns a warning if the kernel cannot limit memory, which is the default on Raspberry Pi OS.
+pub fn memory_warning(host: &HostInfo) -> Option<&'static str> {
+    let warning =
+        "this kernel has no memory cgroup controller, so memory limits have no effect; see `orca system check`";
+    (!host.controllers.contains("memory")).then_some(warning)
+}
+
 /// Builds the node description that is reported to managers.
 pub fn describe(host: &HostInfo) -> NodeDescription {
     let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
