@@ -15,7 +15,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
             DiffItem::Add(_, new) => {
                 warnings.extend(overlap(&new.spec));
                 warnings.extend(unreachable_ports(after, &new.spec));
-                warnings.extend(no_granted_node(after, new));
+                warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings.extend(foreign_writer(after, &new.spec));
             }
             DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
@@ -26,7 +26,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                 }
                 warnings.extend(scale_down(before, old, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
-                warnings.extend(no_granted_node(after, new));
+                warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings
                     .extend(foreign_writer(after, &new.spec).filter(|_| foreign_writer(before, &old.spec).is_none()));
             }
@@ -51,6 +51,15 @@ fn unreachable_ports(state: &State, spec: &ServiceSpec) -> Option<String> {
              own address; to publish them, also attach the service to an overlay network",
             spec.name
         )
+    })
+}
+
+/// Warns if the image is for no node's platform. A global service would have no task to show that.
+fn no_supported_node(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let platforms = spec.placement.platforms.join(", ");
+    let has_node = platforms.is_empty() || state.nodes.values().any(|node| spec.placement.supports_platform(node));
+    (!has_node).then(|| {
+        format!("no node can run service {}: its image is only for {platforms}; build it for your nodes", spec.name)
     })
 }
 

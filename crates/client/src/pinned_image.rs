@@ -45,8 +45,8 @@ pub async fn pin<E: From<Status>>(
 
     let mut calls = Vec::new();
     for ((image, (deployed_image, deployed_platforms)), indices) in groups.clone() {
-        let tagged = image.parse::<Reference>().ok().filter(|name| name.digest().is_none());
-        let credentials = tagged.as_ref().map(&credentials).transpose()?.flatten();
+        let name = image.parse::<Reference>().ok();
+        let credentials = name.as_ref().map(&credentials).transpose()?.flatten();
         let request = PinRequest {
             image,
             credentials,

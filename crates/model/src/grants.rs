@@ -281,9 +281,11 @@ impl Service {
         self.granted_nodes.iter().find(|constraint| !constraint.is_met(node))
     }
 
-    /// Returns whether `node` meets both the constraints of the newest spec and the stack's node grant.
+    /// Returns whether `node` meets both the constraints of the newest spec and the stack's node grant, and can run
+    /// the image. The serving image counts too, so that an update to the wrong platform takes no node away.
     pub fn may_run_on(&self, node: &Node) -> bool {
-        self.spec.placement.unmet(node).is_none() && self.unmet_grant(node).is_none()
+        let has_image = [&self.spec, self.serving_spec()].iter().any(|spec| spec.placement.supports_platform(node));
+        has_image && self.spec.placement.unmet(node).is_none() && self.unmet_grant(node).is_none()
     }
 
     /// Describes the stack's node grant, if it restricts the service.

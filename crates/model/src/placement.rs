@@ -41,9 +41,10 @@ impl Placement {
     pub fn supports_platform(&self, node: &Node) -> bool {
         let os = node.description.os.as_str();
         let own = normalize_arch(&node.description.architecture);
-        let matches_node = |platform: &String| {
-            platform.split('/').next() == Some(os) && platform.split('/').nth(1).map(normalize_arch) == Some(own)
-        };
+        // Every x86_64 CPU runs 32-bit programs, but many ARM servers do not.
+        let runs = |architecture: &str| normalize_arch(architecture) == own || (architecture, own) == ("386", "x86_64");
+        let matches_node =
+            |platform: &String| platform.split('/').next() == Some(os) && platform.split('/').nth(1).is_some_and(runs);
         self.platforms.is_empty() || own.is_empty() || self.platforms.iter().any(matches_node)
     }
 }

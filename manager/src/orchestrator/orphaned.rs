@@ -205,6 +205,7 @@ fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
             && !other.has_failed_disk()
             && placement.availability(other) == Availability::Active
             && placement.unmet(other).is_none()
+            && placement.supports_platform(other)
             && service.unmet_grant(other).is_none()
     };
     !state.has_left(node)

@@ -288,8 +288,8 @@ fn generic_resources_and_host_ports_limit_placement() {
     assert_eq!(reason(&world), "no suitable node (2 nodes: host port 80/tcp is already in use)");
 }
 
-#[test]
-fn node_platform_must_match_image() {
+/// Returns a cluster whose node 1 is x86_64, and whose node 2 is aarch64.
+fn mixed_cluster() -> TestCluster {
     let mut world = TestCluster::new(0);
     for (id, architecture) in [(1, "x86_64"), (2, "aarch64")] {
         let os = "linux".into();
@@ -297,7 +297,32 @@ fn node_platform_must_match_image() {
         let description = NodeDescription { os, architecture, ..crate::test_fixture::description() };
         world.apply([Command::RegisterNode { node: node(id), description }]);
     }
+    world
+}
 
+#[test]
+fn global_service_has_tasks_only_where_its_image_runs() {
+    for (platform, expected) in [("linux/amd64", 1), ("linux/386", 1), ("linux/arm64", 2)] {
+        let mut world = mixed_cluster();
+        let mut spec = ServiceSpec { mode: model::ServiceMode::Global, ..rolling("web", |_| {}) };
+        spec.placement.platforms = vec![platform.into()];
+        world.up(stack([spec])).unwrap();
+        world.converge();
+
+        let nodes: Vec<_> = world.tasks("web").iter().map(|task| task.node).collect();
+        assert_eq!(nodes, [Some(node(expected))], "{platform}");
+
+        world.update("web", |spec| {
+            spec.container.image = "other".into();
+            spec.placement.platforms = vec!["linux/s390x".into()];
+        });
+        assert!(world.service("web").may_run_on(world.state.nodes.get(&node(expected)).unwrap()), "{platform}");
+    }
+}
+
+#[test]
+fn node_platform_must_match_image() {
+    let mut world = mixed_cluster();
     let of = |key: &str, platform: &str| {
         let mut spec = service(key);
         spec.placement.platforms = vec![platform.into()];

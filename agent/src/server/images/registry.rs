@@ -8,7 +8,8 @@ use oci::manifest::Platform;
 use oci::reference::DEFAULT_DOMAIN;
 use oci::{Digest, Reference};
 use registry::{
-    Credentials, Event, LayerState, PullRequest, PushOptions, PushRequest, Reporter, Resolved, TransferResult,
+    Credentials, Event, LayerState, PullRequest, PushOptions, PushRequest, RemoteRef, Reporter, Resolved,
+    TransferResult,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -184,6 +185,11 @@ pub async fn pin(service: &ImagesService, request: wire::PinRequest) -> Result<w
     let written = wire::PinResponse { image, platforms: Vec::new(), warning: None };
     let Ok(name) = written.image.parse::<Reference>() else { return Ok(written) };
 
+    // A digest always has the same platforms.
+    if name.digest().is_some() && written.image == deployed_image && !deployed_platforms.is_empty() {
+        return Ok(wire::PinResponse { platforms: deployed_platforms, ..written });
+    }
+
     let current = deployed_digest(&deployed_image, &name);
     let unchanged = match current {
         Some(_) => wire::PinResponse { image: deployed_image, platforms: deployed_platforms, warning: None },
@@ -195,6 +201,7 @@ pub async fn pin(service: &ImagesService, request: wire::PinRequest) -> Result<w
 
     match digest_and_platforms(service, name.clone(), current, &accounts).await {
         Ok((_, platforms)) if name.digest().is_some() => Ok(wire::PinResponse { platforms, ..unchanged }),
+        Ok((digest, platforms)) if platforms.is_empty() && current == Some(digest) => Ok(unchanged),
         Ok((digest, platforms)) => {
             let image = format!("{}@{digest}", name.with_default_tag().familiar());
             Ok(wire::PinResponse { image, platforms, warning: None })
@@ -219,10 +226,15 @@ async fn digest_and_platforms(
     current: Option<Digest>,
     accounts: &[Credentials],
 ) -> Result<(Digest, Vec<String>), Status> {
-    let found = match name.digest() {
+    let mut found = match name.digest() {
         Some(digest) => Resolved::from(*digest),
         None => resolve_for_cluster(service, name.clone().with_default_tag(), accounts).await?,
     };
+    if found.platforms.is_empty() {
+        let pinned = name.at_digest(found.digest);
+        let platforms = tokio::time::timeout(RESOLVE_TIMEOUT, find_platforms(service, &pinned, accounts)).await;
+        found.platforms = platforms.ok().flatten().unwrap_or_default();
+    }
 
     let store = service.node().images.clone();
     let remote = match current.filter(|current| *current != found.digest) {
@@ -323,6 +335,26 @@ async fn resolve_for_cluster(
         "image {image} was not found on any manager or in its registry: {reason}\n\
          If it was built on a worker, copy it to a manager: orca image copy node:NODE/{image} docker-daemon:{image}"
     )))
+}
+
+/// Asks the managers, and then the registry, for the platforms of an image that is named by its digest.
+async fn find_platforms(service: &ImagesService, name: &Reference, accounts: &[Credentials]) -> Option<Vec<Platform>> {
+    service.access().check_read(name).ok()?;
+
+    let node = service.node();
+    let stored = node.image_sources.describe_cluster_image(&node.images, name).await;
+    if stored.is_some() || is_cluster_image(name) {
+        return stored.map(|(_, platforms)| platforms);
+    }
+
+    let logins: Vec<Option<Credentials>> = accounts.iter().cloned().map(Some).chain([None]).collect();
+    for credentials in logins {
+        match service.registries().describe(&RemoteRef { reference: name.clone(), credentials }).await {
+            Err(error) if error.is_denial() => {}
+            done => return done.ok().map(|(_, platforms)| platforms),
+        }
+    }
+    None
 }
 
 /// Chooses between this manager's tag and that of the others. The local one wins within the same second.

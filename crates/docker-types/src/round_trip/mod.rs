@@ -20,6 +20,7 @@ use model::{Network, UpdateConfig};
 use serde_json::{Value, json};
 
 use self::order::Orders;
+pub use self::verbatim::omits_platforms;
 use crate::convert;
 use crate::parse::ValueError;
 use crate::parse::service::service_spec;
@@ -124,6 +125,13 @@ pub fn keep_pin(spec: &mut model::ServiceSpec, current: &model::ServiceSpec, wri
     let tag = std::mem::replace(&mut spec.container.image, current.container.image.clone());
     if current.needs_recreate(spec) {
         spec.container.image = tag;
+    }
+}
+
+/// Keeps the platforms of an unchanged image if the client could not read them, and names none.
+pub fn keep_platforms(spec: &mut model::ServiceSpec, current: &model::ServiceSpec) {
+    if spec.container.image == current.container.image && omits_platforms(current) && omits_platforms(spec) {
+        spec.placement.platforms.clone_from(&current.placement.platforms);
     }
 }
 

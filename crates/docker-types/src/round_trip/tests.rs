@@ -221,6 +221,22 @@ fn pin_is_hidden_and_kept_unless_a_deployer_chose_it_for_an_admin() {
 }
 
 #[test]
+fn platforms_of_the_image_are_hidden_and_kept() {
+    assert!(!omits_platforms(&submit(docker_spec(), None).unwrap()));
+
+    let mut written = docker_spec();
+    written["TaskTemplate"]["Placement"]["Platforms"] = json!([]);
+    let mut stored = submit(written, None).unwrap();
+    let shown = read(&stored);
+    stored.placement.platforms = vec!["linux/arm64".into()];
+    assert_eq!(read(&stored), shown);
+
+    let mut updated = submit(shown, Some(&stored)).unwrap();
+    keep_platforms(&mut updated, &stored);
+    assert_eq!(updated.placement.platforms, ["linux/arm64"]);
+}
+
+#[test]
 fn invalid_specs_are_rejected() {
     for (pointer, value, expected) in [
         ("/Mode", json!({"Global": {}, "Replicated": {}}), "only one service mode"),

@@ -1,5 +1,6 @@
 //! Returns a service's spec as the client wrote it (ADR 99).
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::Network;
@@ -23,6 +24,9 @@ const MAX_BYTES: usize = 64 << 10;
 struct Verbatim {
     /// The image before Orca pinned it.
     image: String,
+    /// Whether the client named no platforms, so that the stored ones come from the image.
+    #[serde(default)]
+    omits_platforms: bool,
     /// Turns Orca's rendering of the spec into the client's document.
     edit: Option<Edit>,
 }
@@ -44,14 +48,21 @@ pub fn record(given: &ServiceSpec, sent: &Value, stored: &model::ServiceSpec, ne
     let written = normalize::document(&completed, sent);
 
     let image = &given.task_template.container_spec.image;
-    let encode = |edit| json!(Verbatim { image: image.clone(), edit }).to_string();
+    let omits_platforms = given.task_template.placement.platforms.is_empty();
+    let encode = |edit| json!(Verbatim { image: image.clone(), omits_platforms, edit }).to_string();
     let record = encode(Edit::between(&json!(rendered), &written));
     if record.len() > MAX_BYTES { encode(None) } else { record }
 }
 
 /// Returns the client's document, or `None` if there is none or if writing it back would change the service.
 pub fn restore(stored: &model::ServiceSpec, networks: &[Network], reader: Role) -> Option<Value> {
-    let Verbatim { image, edit } = Verbatim::of(stored)?;
+    let Verbatim { image, omits_platforms, edit } = Verbatim::of(stored)?;
+    let mut declared = Cow::Borrowed(stored);
+    if omits_platforms && !stored.placement.platforms.is_empty() {
+        declared.to_mut().placement.platforms.clear();
+    }
+
+    let stored: &model::ServiceSpec = &declared;
     let rendered = convert::service_spec(stored, networks);
     let mut edited = json!(rendered);
     if let Some(edit) = edit {
@@ -72,6 +83,11 @@ pub fn restore(stored: &model::ServiceSpec, networks: &[Network], reader: Role) 
         spec.labels.remove(CONFINED_LABEL);
     }
     Some(normalize::document(&spec, &edited))
+}
+
+/// Returns whether the client that wrote `spec` named no platforms. It then reads none back.
+pub fn omits_platforms(spec: &model::ServiceSpec) -> bool {
+    Verbatim::of(spec).is_some_and(|recorded| recorded.omits_platforms)
 }
 
 /// Returns whether `reader` reads `image` in place of the pinned image of `stored`.

@@ -7,6 +7,7 @@ use api::image::{Credentials, PinMode, PullRequest};
 use axum::http::HeaderMap;
 use client::pinned_image::pin;
 use client::private_images::{RegistryCredentials, private_images, registry_credentials};
+use docker_types::round_trip::omits_platforms;
 use model::ServiceSpec;
 use model::access::Role;
 
@@ -47,11 +48,14 @@ async fn prepare(
 
     // A client that only scales a service writes its image back, which must not replace the tasks.
     if is_private || is_new {
-        // The platforms are left alone, because clients expect to read back the placement that they sent.
         let mut pinned = [spec.clone()];
         let mut warnings =
             pin::<ApiError>(engine, &mut pinned, deployed, PinMode::BestEffort, |_| Ok(credentials.clone())).await?;
         spec.container.image.clone_from(&pinned[0].container.image);
+        if omits_platforms(spec) {
+            spec.placement.platforms.clone_from(&pinned[0].placement.platforms);
+        }
+
         if let Some(warning) = warnings.pop() {
             return Err(ApiError::bad_request(warning));
         }

@@ -197,6 +197,7 @@ async fn accept(
     round_trip::record(&mut spec, &given, sent, &networks);
     if let Some(current) = current {
         round_trip::keep_pin(&mut spec, current, engine.caller().role);
+        round_trip::keep_platforms(&mut spec, current);
     }
 
     if let Some(route) = spec.routes.first().filter(|_| current.is_none_or(|it| it.routes.is_empty()))
