@@ -10,7 +10,7 @@ QUICK_ORCA := $(TARGET)/debug/orca
 BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
-	haproxy knot runc skopeo tcpdump util-linux bzip2 xz-utils zstd
+	haproxy knot runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
@@ -18,12 +18,14 @@ PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio py
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
+PLATFORMS := linux-x86_64 linux-aarch64 darwin-aarch64 darwin-x86_64
+PROFILE := release
 
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+	test-arm test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -41,8 +43,9 @@ build: web ## Build the optimized release binary
 install: build ## Install the release binary, man pages and completions: make install [PREFIX=/usr/local]
 	tools/packaging/stage $(ORCA) $(DESTDIR)$(PREFIX)
 
-dist: build ## Write a tarball, a Debian package and their checksums into target/dist
-	tools/packaging/dist $(ORCA) target/dist
+dist: web ## Write a release into target/dist: make dist [PLATFORMS="linux-aarch64 darwin-aarch64"] [PROFILE=dev]
+	@tools/scripts/need $(BUILD_PACKAGES) python3
+	$(if $(filter dev,$(PROFILE)),$(CLIPPY)) tools/packaging/release $(PROFILE) $(PLATFORMS)
 
 quick: web ## Build an unoptimized binary, for the demo and the tests
 	@tools/scripts/need $(BUILD_PACKAGES)
@@ -55,7 +58,7 @@ demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
 check: web-check ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
-	@tools/scripts/need $(BUILD_PACKAGES) python3
+	@tools/scripts/need $(BUILD_PACKAGES) curl perl python3 wget
 	@$(CLIPPY) tools/scripts/test check $(ARGS)
 
 check-cross: ## Type-check the client for macOS and the whole binary for ARM Linux (needs rustup)
@@ -84,6 +87,10 @@ test-external: ## Run the tests with virtual machines and third-party clients (n
 test-cgroup-v2: build ## Run the container scenarios in a VM with systemd and cgroup v2 (needs root): make test-cgroup-v2 [ARGS=pattern]
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/cgroup-v2/run $(ORCA) $(ARGS)
+
+test-arm: quick ## Join an emulated aarch64 node to an x86_64 cluster (needs root and rustup)
+	@tools/scripts/need $(TEST_PACKAGES) binutils cpio debian-archive-keyring kmod qemu-system-arm
+	arm=$$(tools/packaging/build linux-aarch64 dev) && chaos-tests/compat/arm/run $(QUICK_ORCA) "$$arm"
 
 # Building like `make test` reuses its artifacts, which include the `orca` and `cluster` binaries.
 test-dashboard: web ## Test the dashboard in Chromium on a cluster of three nodes (needs root): make test-dashboard [ARGS=logs]
@@ -121,7 +128,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 
