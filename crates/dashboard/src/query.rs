@@ -39,6 +39,7 @@ pub enum Query {
     ServiceSpec { name: String, reveal: bool },
     Task { id: String },
     Routes { service: Option<String>, stack: Option<String> },
+    AuthProblems,
     // Containers.
     Containers { node: Option<String> },
     Container { node: String, id: String },
@@ -93,6 +94,7 @@ impl Query {
             Self::Routes { service, stack } => {
                 feed::derived(app, move |snapshot| routes::list(snapshot, service.as_deref(), stack.as_deref()))
             }
+            Self::AuthProblems => feed::polled(app, INVENTORY, routes::auth_problems),
             // Containers.
             Self::Containers { node } => {
                 feed::polled(app, containers::INTERVAL, move |app| containers::list(app, node.clone()))

@@ -36,6 +36,7 @@ struct Views {
     service_spec: services::Spec,
     task: tasks::TaskDetail,
     routes: routes::Routes,
+    auth_problems: Vec<String>,
     containers: containers::ContainerList,
     container: containers::ContainerDetail,
     log_sources: log_sources::LogSources,

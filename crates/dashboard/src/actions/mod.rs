@@ -55,6 +55,12 @@ pub enum Action {
     Run {
         service: String,
     },
+    StartMaintenance {
+        service: String,
+    },
+    EndMaintenance {
+        service: String,
+    },
     RollbackStack {
         stack: String,
         release: u64,
@@ -90,7 +96,9 @@ impl Action {
             | Self::Rollback { service }
             | Self::Promote { service }
             | Self::Abort { service }
-            | Self::Run { service } => app.client_for_service(service),
+            | Self::Run { service }
+            | Self::StartMaintenance { service }
+            | Self::EndMaintenance { service } => app.client_for_service(service),
             _ => app.client(),
         }
     }
@@ -157,6 +165,8 @@ async fn propose(app: &App, action: &Action) -> Result<Proposal> {
         Action::Promote { service } => service::promote(&service::fetch(app, service).await?),
         Action::Abort { service } => service::abort(&service::fetch(app, service).await?),
         Action::Run { service } => Ok(service::run(&service::fetch(app, service).await?)),
+        Action::StartMaintenance { service } => Ok(service::start_maintenance(&service::fetch(app, service).await?)),
+        Action::EndMaintenance { service } => Ok(service::end_maintenance(&service::fetch(app, service).await?)),
         Action::RollbackStack { stack, release } => stack::rollback(app, stack, *release).await,
         Action::Drain { node } => node::drain(app, *node).await,
         Action::Activate { node } => node::activate(app, *node).await,

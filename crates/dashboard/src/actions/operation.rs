@@ -9,9 +9,10 @@ use api::control::{
     UpdateServiceRequest,
 };
 use client::projects::ProjectState;
-use client::{services, swarm, volume_moves};
+use client::{routes, services, swarm, volume_moves};
 use compose::lifecycle::{Lifecycle, restart_request};
 use compose::{ServiceGraph, Session};
+use model::{Maintenance, ServiceId};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -29,6 +30,8 @@ pub enum Operation {
     MoveVolume(MoveVolumeRequest),
     /// Cancels the move with this ID.
     CancelMove(String),
+    /// Starts a service's maintenance, or ends it with `None`.
+    SetMaintenance(ServiceId, Option<Maintenance>),
     /// Restarts existing containers in dependency order.
     RestartContainers {
         project: String,
@@ -51,7 +54,7 @@ impl Operation {
             Self::RollbackStack(request) => Change::RollbackStack(request.clone()),
             Self::UpdateNode(request) => Change::UpdateNode(request.clone()),
             Self::MoveVolume(request) => Change::MoveVolume(request.clone()),
-            Self::CancelMove(_) => return Ok(PlanResponse::default()),
+            Self::CancelMove(_) | Self::SetMaintenance(..) => return Ok(PlanResponse::default()),
             Self::RestartContainers { state, graph, .. } => Change::ControlTasks(restart_request(state, graph)),
         };
         Ok(client.control.plan(PlanRequest { change: Some(change), save: false }).await?.into_inner())
@@ -66,6 +69,7 @@ impl Operation {
             Self::UpdateNode(request) => swarm::update_node(&mut client, request).await,
             Self::MoveVolume(request) => volume_moves::start(&mut client, request).await.map(drop),
             Self::CancelMove(id) => volume_moves::cancel(&mut client, id).await,
+            Self::SetMaintenance(id, maintenance) => routes::set_maintenance(&client, &[id], maintenance).await,
             Self::RestartContainers { project, state, graph } => return restart(client, project, state, graph).await,
         };
         Ok(response?)

@@ -5,7 +5,7 @@ use api::control::{ListServicesRequest, RunJobRequest};
 use client::projects::ProjectState;
 use client::services::{promote_request, rollback_request, update_request};
 use compose::ServiceGraph;
-use model::{OverlapPolicy, RunState, Service, ServiceSpec};
+use model::{Maintenance, OverlapPolicy, RunState, Service, ServiceSpec};
 use serde::Serialize;
 
 use super::operation::Operation;
@@ -45,6 +45,8 @@ pub fn applicable(service: &Service) -> Vec<&'static str> {
         ("scale", !spec.mode.is_global()),
         ("restart", !spec.mode.is_job() && has_tasks && !has_canary),
         ("rollback", service.can_roll_back() && !has_canary),
+        ("startMaintenance", service.is_routed() && service.maintenance.is_none()),
+        ("endMaintenance", service.maintenance.is_some()),
     ];
 
     let is_managed = service.removing || spec.step_of.is_some() || spec.is_derived();
@@ -179,6 +181,25 @@ fn stable_spec(service: &Service) -> Result<&ServiceSpec> {
     let missing =
         || format!("service {} has no canary; it may just have been promoted or rolled back", service.spec.name);
     service.stable().map(|stable| &stable.spec).ok_or_else(|| ApiError::conflict(missing()))
+}
+
+pub fn start_maintenance(service: &Service) -> Proposal {
+    set_maintenance(service, Some(Maintenance::default()))
+        .note("All routes of the service answer every client with 503 and the maintenance page, until you end it.")
+        .note("The tasks keep running, and published ports stay open.")
+}
+
+pub fn end_maintenance(service: &Service) -> Proposal {
+    set_maintenance(service, None).note("The routes of the service send requests to its tasks again.")
+}
+
+fn set_maintenance(service: &Service, maintenance: Option<Maintenance>) -> Proposal {
+    let switch = if maintenance.is_some() { "on" } else { "off" };
+    let operation = Operation::SetMaintenance(service.id, maintenance);
+    let proposal = propose(service, operation, &["route", "maintenance", switch, &service.spec.name]);
+
+    // A confirmation must not replace the addresses that someone has allowed since the preview.
+    Proposal { revision: revision((&proposal.revision, &service.maintenance)), ..proposal }
 }
 
 pub fn run(service: &Service) -> Proposal {

@@ -37,6 +37,18 @@ fn actions_depend_on_the_mode_and_the_canary() {
 }
 
 #[test]
+fn maintenance_switches_the_offer_and_outdates_a_preview() {
+    let mut service = web(ServiceMode::Global);
+    service.spec.routes.push(model::RouteSpec::named("a.test"));
+    assert_eq!(applicable(&service), ["restart", "startMaintenance"]);
+    let previewed = service::start_maintenance(&service).revision;
+
+    service.maintenance = Some(model::Maintenance::default());
+    assert_eq!(applicable(&service), ["restart", "endMaintenance"]);
+    assert_ne!(service::start_maintenance(&service).revision, previewed);
+}
+
+#[test]
 fn abort_does_not_roll_back_a_promoted_canary() {
     assert!(service::abort(&with_canary(CanaryPhase::Waiting)).is_ok());
     assert!(service::abort(&with_canary(CanaryPhase::Promoted)).is_err());

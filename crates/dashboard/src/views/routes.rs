@@ -1,10 +1,11 @@
-//! HTTP routes with their backends and certificates. Pure.
+//! HTTP routes with their backends and certificates.
 
-use client::routes::RouteStatus;
-use model::{CertificateStatus, Service, Timestamp};
+use client::routes::{RouteStatus, RouteTable};
+use model::{CertificateStatus, EdgeSettings, IpSubnet, Service, Timestamp};
 use serde::Serialize;
 
 use super::rows::millis;
+use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::Result;
 
@@ -15,6 +16,8 @@ pub struct Routes {
     routes: Vec<Route>,
     /// Failed certificates and proxies, as sentences.
     problems: Vec<String>,
+    /// The settings for a load balancer that are in use, as names and values.
+    balancer: Vec<(String, String)>,
 }
 
 #[derive(Debug, Serialize)]
@@ -49,8 +52,54 @@ pub fn list(snapshot: &Snapshot, service: Option<&str>, stack: Option<&str>) -> 
         service.is_none_or(|name| it.spec.name == name) && (stack.is_none() || it.spec.owning_stack() == stack)
     };
     let table = snapshot.route_table(snapshot.require()?.services().filter(is_selected));
-    let problems = table.problems().iter().map(|problem| format!("The {problem}")).collect();
-    Ok(Routes { routes: table.routes.into_iter().map(|status| route(status, snapshot.now)).collect(), problems })
+    let problems = sentences(&table);
+    let routes = table.routes.into_iter().map(|status| route(status, snapshot.now)).collect();
+    let balancer = snapshot.cluster.as_ref().map(|cluster| balancer(&cluster.spec.edge)).unwrap_or_default();
+
+    Ok(Routes { routes, problems, balancer })
+}
+
+/// Returns a sentence for each route that cannot use its `forward_auth` service.
+///
+/// Only the managers know this, because that service may be in a stack that the user cannot read.
+pub async fn auth_problems(app: App) -> Result<Vec<String>> {
+    let snapshot = app.cluster.snapshot();
+    let mut missing = RouteTable::default();
+
+    for (client, is_project) in [(app.client(), false), (app.client().for_projects(), true)] {
+        let names = services_with_auth(&snapshot, is_project);
+        if names.is_empty() {
+            continue;
+        }
+
+        // The other problems of these routes are already in the result of `list`.
+        for RouteStatus { url, missing_auth_service, .. } in RouteTable::fetch(&client, names).await?.routes {
+            missing.routes.push(RouteStatus { url, missing_auth_service, ..RouteStatus::default() });
+        }
+    }
+    Ok(sentences(&missing))
+}
+
+fn services_with_auth(snapshot: &Snapshot, is_project: bool) -> Vec<String> {
+    let services = snapshot.services().filter(|it| it.spec.belongs_to_node() == is_project);
+    services.filter(|it| !it.auth_service_names().is_empty()).map(|it| it.spec.name.clone()).collect()
+}
+
+fn sentences(table: &RouteTable) -> Vec<String> {
+    table.problems().iter().map(|problem| format!("The {problem}")).collect()
+}
+
+fn balancer(edge: &EdgeSettings) -> Vec<(String, String)> {
+    let join = |ranges: &[IpSubnet]| Vec::from_iter(ranges.iter().map(ToString::to_string)).join(", ");
+    let delay = if edge.stop_delay.is_zero() { String::new() } else { format!("{:?}", edge.stop_delay) };
+    let settings = [
+        ("Trusted proxies", join(&edge.trusted_proxies)),
+        ("PROXY protocol from", join(&edge.protocol_sources)),
+        ("Default host", edge.default_host.clone()),
+        ("Stop delay", delay),
+    ];
+
+    settings.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn route(status: RouteStatus, now: Timestamp) -> Route {
@@ -87,6 +136,13 @@ fn certificate(status: CertificateStatus, now: Timestamp) -> Certificate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn balancer_lists_only_the_settings_in_use() {
+        let trusted_proxies = EdgeSettings::parse_ranges("10.0.0.0/8,192.0.2.0/24").unwrap();
+        let shown = balancer(&EdgeSettings { trusted_proxies, ..EdgeSettings::default() });
+        assert_eq!(shown, [("Trusted proxies".to_owned(), "10.0.0.0/8, 192.0.2.0/24".to_owned())]);
+    }
 
     #[test]
     fn certificate_state_follows_its_expiry_and_last_error() {

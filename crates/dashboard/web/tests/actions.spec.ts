@@ -54,6 +54,25 @@ function send(page: Page, path: "preview" | "confirm", body: object) {
 const nodeId = async (cluster: Cluster, name: string) =>
   (await cluster.orca("node", "inspect", "--format={{.ID}}", name)).trim();
 
+test("maintenance starts and ends, and the routes page shows why a route is closed", async ({
+  page,
+  cluster,
+  unique,
+}) => {
+  const name = unique("closed");
+  await cluster.createService(name, ["--replicas=0", `--route=host=${name}.test,target=80,forward-auth=absent/check`]);
+  await page.goto(`/services/${name}`);
+  await confirm(await open(page, "Start maintenance"), "Start maintenance");
+
+  await page.goto("/routes");
+  await expect(page.getByText(`The service ${name} is in maintenance`)).toBeVisible();
+  await expect(page.getByText("its forward_auth service absent must exist")).toBeVisible();
+
+  await page.goto(`/services/${name}`);
+  await confirm(await open(page, "End maintenance"), "End maintenance");
+  await expect(button(page, "Start maintenance")).toBeVisible();
+});
+
 test("scaling previews pending tasks, and rejects an outdated preview", async ({ page, cluster, unique }) => {
   const name = unique("scale");
   await cluster.createService(name, ["--replicas-max-per-node=2", "--constraint=node.hostname==host1"]);

@@ -3,7 +3,7 @@
 /**
  * A change that the browser requests. Services, stacks and volumes are given by name.
  */
-export type Action = { "action": "scale", service: string, replicas: number, } | { "action": "restart", service: string, } | { "action": "rollback", service: string, } | { "action": "promote", service: string, } | { "action": "abort", service: string, } | { "action": "run", service: string, } | { "action": "rollbackStack", stack: string, release: number, } | { "action": "drain", node: string, } | { "action": "activate", node: string, } | { "action": "moveVolume", volume: string, node: string, target: string, } | { "action": "cancelMove", volume: string, node: string, };
+export type Action = { "action": "scale", service: string, replicas: number, } | { "action": "restart", service: string, } | { "action": "rollback", service: string, } | { "action": "promote", service: string, } | { "action": "abort", service: string, } | { "action": "run", service: string, } | { "action": "startMaintenance", service: string, } | { "action": "endMaintenance", service: string, } | { "action": "rollbackStack", stack: string, release: number, } | { "action": "drain", node: string, } | { "action": "activate", node: string, } | { "action": "moveVolume", volume: string, node: string, target: string, } | { "action": "cancelMove", volume: string, node: string, };
 
 /**
  * An address on a network. The managers do not know the names of node-local networks.
@@ -471,7 +471,7 @@ target: string, title: string, why: Why, };
 /**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -522,7 +522,11 @@ export type Routes = { routes: Array<Route>,
 /**
  * Failed certificates and proxies, as sentences.
  */
-problems: Array<string>, };
+problems: Array<string>,
+/**
+ * The settings for a load balancer that are in use, as names and values.
+ */
+balancer: Array<[string, string]>, };
 
 export type Run = { number: number, state: 'queued' | 'running' | 'succeeded' | 'failed' | 'timed out' | 'cancelled' | 'missed', exitCode: number | null, message: string, manual: boolean, startedAt: number | null, finishedAt: number | null,
 /**
@@ -825,7 +829,7 @@ service: string | null, };
 /**
  * The data that the server sends for each variant of `Query`.
  */
-export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, audit: Array<EventRow>, nodeAudit: NodeAudit, };
+export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, audit: Array<EventRow>, nodeAudit: NodeAudit, };
 
 /**
  * The named volumes of all nodes.

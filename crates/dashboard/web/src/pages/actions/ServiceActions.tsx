@@ -1,4 +1,4 @@
-import { Ban, ChevronsUp, Play, RotateCw, Scaling, Undo2 } from "lucide-preact";
+import { Ban, ChevronsUp, Play, RotateCw, Scaling, Undo2, Wrench } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { mayChange, useSession, useView } from "../../api";
 import type { Offered } from "../../api/generated";
@@ -15,6 +15,13 @@ const WORDING = {
   scale: { icon: Scaling, verb: "Scale", title: "Scale", done: "Scaling" },
   restart: { icon: RotateCw, verb: "Restart", title: "Restart", done: "Restarting" },
   rollback: { icon: Undo2, verb: "Roll back", title: "Roll back", done: "Rolling back" },
+  startMaintenance: {
+    icon: Wrench,
+    verb: "Start maintenance",
+    title: "Start maintenance of",
+    done: "Started maintenance of",
+  },
+  endMaintenance: { icon: Wrench, verb: "End maintenance", title: "End maintenance of", done: "Ended maintenance of" },
 };
 
 function wording(action: ServiceAction, service: string) {

@@ -1,11 +1,12 @@
 import { Globe } from "lucide-preact";
 import { useView } from "../../api";
-import { EmptyState, Page, Table, View } from "../../components";
+import { Card, EmptyState, Facts, Page, Table, View } from "../../components";
 import { TrafficCharts } from "../charts";
 import { ROUTE_COLUMNS, RouteProblems } from "./RouteTable";
 
 export function RoutesPage() {
   const result = useView({ view: "routes" });
+  const authProblems = useView({ view: "authProblems" }).data ?? [];
   const empty = (
     <EmptyState icon={Globe} title="No routes yet">
       Add <code>x-orca-routes</code> to a service to publish it under a host name, with HTTPS.
@@ -14,9 +15,9 @@ export function RoutesPage() {
   return (
     <Page title="Routes" description="The host names and paths that the HTTP proxy serves.">
       <View result={result} what="routes">
-        {({ routes, problems }) => (
+        {({ routes, problems, balancer }) => (
           <>
-            <RouteProblems problems={problems} />
+            <RouteProblems problems={[...authProblems, ...problems]} />
             <Table
               label="Routes"
               rows={routes}
@@ -29,6 +30,11 @@ export function RoutesPage() {
               ]}
               empty={empty}
             />
+            {balancer.length > 0 && (
+              <Card title="Load balancer">
+                <Facts wide items={balancer} />
+              </Card>
+            )}
             {routes.length > 0 && <TrafficCharts source={{ kind: "cluster" }} />}
           </>
         )}
