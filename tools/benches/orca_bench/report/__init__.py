@@ -21,7 +21,10 @@ def with_section(path, text):
 
 def generate(results):
     """Maps each generated file to its contents."""
-    sections = {ROOT / "README.md": tables.summary(results), ROOT / "tools/benches/README.md": tables.details(results)}
+    sections = {
+        ROOT / "docs/benchmarks.md": tables.summary(results),
+        ROOT / "tools/benches/README.md": tables.details(results),
+    }
     files = {path: with_section(path, text) for path, text in sections.items()}
     return files | {STORED: store.dump(results), STORED.with_name("chart.svg"): chart.draw(rows.comparisons(results))}
 

@@ -164,7 +164,7 @@ def details(results):
 
 
 def summary(results):
-    """Returns the results section of the top-level README: the comparisons with a target, and where Orca is not ahead."""
+    """Returns the results section of docs/benchmarks.md: the comparisons with a target, and where Orca is not ahead."""
     runs, compared = Runs(), rows.comparisons(results)
     for row in compared:
         runs.cite(row.run, row.peer)
