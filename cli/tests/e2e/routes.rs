@@ -148,7 +148,7 @@ fn conflicts_are_rejected_with_file_and_line() {
 fn stacks_share_a_host_and_outlive_each_other() {
     let node = Node::start().with_busybox();
     for (stack, root, route) in
-        [("site", "/etc", "a.x.localhost"), ("api", "/", "a.x.localhost/etc"), ("rest", "/etc", "*.x.localhost")]
+        [("site", "/etc", "a.x.localhost"), ("api", "/", "a.x.localhost/etc"), ("rest", "/proc", "*.x.localhost")]
     {
         let text = format!(
             "services:
@@ -161,12 +161,13 @@ fn stacks_share_a_host_and_outlive_each_other() {
         );
         node.ok(&["stack", "deploy", "--detach", "-c", &write(&node, "stack.yml", &text), stack]);
     }
-    for url in ["https://a.x.localhost/hosts", "https://a.x.localhost/etc/hosts", "https://b.x.localhost/hosts"] {
+    for url in ["https://a.x.localhost/hosts", "https://a.x.localhost/etc/hosts", "https://b.x.localhost/version"] {
         wait_for_status(&node, url, "200");
     }
 
     node.ok(&["stack", "rm", "site"]);
     wait_for_status(&node, "https://a.x.localhost/hosts", "404");
+    wait_for_status(&node, "https://a.x.localhost/version", "200");
     wait_for_status(&node, "https://a.x.localhost/etc/hosts", "200");
 }
 

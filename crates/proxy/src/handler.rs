@@ -13,6 +13,7 @@ use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use model::RouteTls;
 
+use crate::balancer::PREVIEW;
 use crate::compress::{Compressed, Preference};
 use crate::exchange::{Content, Exchange, ResponseBody};
 use crate::forward::forward;
@@ -59,7 +60,7 @@ async fn respond(
         return Ok(health(&exchange.client));
     }
 
-    let authority = headers::authority(head)?;
+    let mut authority = headers::authority(head)?;
     let host = headers::host_name(&authority)?;
     exchange.authority = Some(authority.clone());
     if head.method == Method::OPTIONS && head.uri.path() == "*" {
@@ -86,6 +87,12 @@ async fn respond(
     forward_auth::remove_identity(&route, &mut head.headers);
     let mut identity = None;
     if let Some(auth) = &route.spec.options.forward_auth {
+        // The service chooses its rules by the name, so it and the task both see the default host.
+        if !model::host_covers(&route.spec.host, &host) {
+            let name = exchange.client.local.shared.table.read().edge.default_host.clone();
+            authority = HeaderValue::try_from(name).map_err(|_| Rejection::InvalidHost)?;
+        }
+
         // The futures of options are boxed, so that other requests do not allocate room for them.
         match Box::pin(forward_auth::ask(exchange, head, &authority, &route, auth)).await? {
             Verdict::Approved(fields) => identity = Some(fields),
@@ -149,7 +156,11 @@ fn final_response(exchange: &mut Exchange, result: Result<Response<Content>, Rej
     for cookie in exchange.auth_cookies.drain(..) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
+    let is_preview = route.balancer.preview.is_some() && response.headers().contains_key(PREVIEW);
     route.header_rules.apply(response.headers_mut());
+    if is_preview {
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
 
     // A long lifetime that is meant for the route's content would keep the error in caches.
     if exchange.error.is_some()
@@ -228,7 +239,9 @@ fn find_route(
     }
 
     exchange.route = Some(Arc::clone(route));
-    if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(|range| range.contains(client.address)) {
+    // A closed route allows only the unspecified address, which a balancer could report.
+    let allows = |range: &model::IpSubnet| range.contains(client.address) && !client.address.is_unspecified();
+    if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(allows) {
         return Err(Rejection::Forbidden);
     }
 

@@ -130,7 +130,7 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
 /// Removes the request fields that applications trust to come from a proxy, and those that delimit the body.
 pub fn remove_reserved(headers: &mut HeaderMap) {
     const PREFIX: &str = "x-forwarded";
-    const NAMES: [&str; 13] = [
+    const NAMES: [&str; 15] = [
         "client-ip",
         "content-length",
         "expect",
@@ -142,8 +142,10 @@ pub fn remove_reserved(headers: &mut HeaderMap) {
         "true-client-ip",
         "x-client-ip",
         "x-cluster-client-ip",
+        "x-original-uri",
         "x-original-url",
         "x-real-ip",
+        "x-replaced-path",
         "x-rewrite-url",
     ];
 

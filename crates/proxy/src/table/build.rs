@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::body::Bytes;
-use model::RouteSpec;
 use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyConfig, RoutedService};
+use model::{RouteSpec, RouteTls};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -50,6 +50,7 @@ impl Table {
         }
 
         builder.add_relay();
+        builder.add_wildcard_routes();
         for host in builder.table.hosts.values_mut() {
             host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
         }
@@ -65,6 +66,26 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
+    /// Lets a wildcard serve the paths for which an exact host has no route.
+    fn add_wildcard_routes(&mut self) {
+        let hosts = &mut self.table.hosts;
+        for name in Vec::from_iter(hosts.keys().filter(|name| !name.starts_with('*')).cloned()) {
+            let wildcard = name.split_once('.').and_then(|(_, parent)| hosts.get(&format!("*.{parent}")));
+            let Some(wildcard) = wildcard else { continue };
+            let mut routes = wildcard.routes.clone();
+            let certificate = wildcard.certificate.clone();
+            let allows_relay = wildcard.allows_relay;
+
+            let Some(host) = hosts.get_mut(&name) else { continue };
+            routes.retain(|route| host.routes.iter().all(|own| own.prefix.strip(&route.spec.path).is_none()));
+            if !routes.is_empty() && host.certificate.is_none() {
+                host.certificate = certificate;
+                host.allows_relay |= allows_relay && host.routes.iter().all(|own| own.spec.tls == RouteTls::Off);
+            }
+            host.routes.extend(routes);
+        }
+    }
+
     fn add_relay(&mut self) {
         let relay = &self.config.relay;
         self.table.trusted_source = relay.trusted_source;

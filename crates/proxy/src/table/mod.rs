@@ -97,7 +97,7 @@ pub struct Route {
 }
 
 impl Table {
-    /// Looks up a lowercase host name. An exact entry hides the wildcard for all paths.
+    /// Looks up a lowercase host name. An exact entry includes the wildcard's routes for its other paths.
     pub fn host(&self, name: &str) -> Option<&Host> {
         self.hosts.get(name).or_else(|| {
             let (_, parent) = name.split_once('.').filter(|(label, _)| !label.is_empty())?;

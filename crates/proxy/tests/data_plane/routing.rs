@@ -5,20 +5,22 @@ use model::RouteTls;
 use super::fixture::Fixture;
 
 #[tokio::test]
-async fn exact_host_hides_wildcard() {
+async fn wildcard_serves_what_an_exact_host_does_not() {
     let mut site = Fixture::new().await;
     site.add("*.test", "", 2);
     site.add("b.test", "/only", 1);
     site.apply();
     let mut client = site.connect().await;
-    for (host, backend) in [("a.test", 1), ("A.Test.:8080", 1), ("c.test", 2)] {
+    for (host, backend) in [("a.test", 1), ("A.Test.:8080", 1), ("b.test", 2), ("c.test", 2)] {
         assert_eq!(client.get(host, "/").await.backend(), backend, "{host}");
     }
 
-    for host in ["b.test", "test", ".test", "x.c.test", "a.test..", "[::1]:80"] {
+    assert_eq!(client.get("b.test", "/only").await.backend(), 1);
+
+    for host in ["test", ".test", "x.c.test", "a.test..", "[::1]:80"] {
         assert_eq!(client.get(host, "/").await.status, 404, "{host}");
     }
-    assert_eq!(site.proxy.counters().unrouted_requests, 6);
+    assert_eq!(site.proxy.counters().unrouted_requests, 5);
 }
 
 #[tokio::test]
