@@ -15,10 +15,11 @@ impl ServiceRoutes {
         Self {
             name: service.spec.name.clone(),
             stack: service.spec.owning_stack().unwrap_or_default().to_owned(),
-            routes: service.active_routes().cloned().map(Into::into).collect(),
+            routes: service.served_routes().into_iter().map(Into::into).collect(),
             backends: tasks.filter(|(task, _)| task.is_live()).map(backend).collect(),
             maintenance: service.maintenance.clone().map(Into::into),
             missing_auth_services: Vec::new(),
+            closed_routes: service.closed_routes.keys().cloned().collect(),
         }
     }
 }

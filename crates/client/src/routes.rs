@@ -45,6 +45,8 @@ pub struct RouteStatus {
     pub maintenance: Option<Maintenance>,
     /// The service in `forward_auth`, if the route cannot use it.
     pub missing_auth_service: Option<String>,
+    /// The names in [`model::Service::closed_routes`].
+    pub closed_routes: Arc<[String]>,
 }
 
 impl RouteStatus {
@@ -62,7 +64,10 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
         let tls_nodes: Arc<[TlsNode]> = tls_nodes.into();
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
         let mut table = Self { routes: Vec::new(), failures, edge: edge.unwrap_or_default().try_into()? };
-        for ServiceRoutes { name, stack, routes, backends, maintenance, missing_auth_services } in services {
+        for ServiceRoutes { name, stack, routes, backends, maintenance, missing_auth_services, closed_routes } in
+            services
+        {
+            let closed_routes: Arc<[String]> = closed_routes.into();
             let maintenance = maintenance.map(Maintenance::try_from).transpose()?;
             let backends: Arc<[RouteBackend]> = backends.into();
             for spec in routes {
@@ -85,6 +90,7 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
                     certificate,
                     tls_nodes,
                     maintenance: maintenance.clone(),
+                    closed_routes: Arc::clone(&closed_routes),
                     missing_auth_service: auth_service.filter(|name| missing_auth_services.contains(name)),
                 });
             }
@@ -117,7 +123,13 @@ impl RouteTable {
 
     fn closures(&self) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
-        for RouteStatus { url, service, maintenance, missing_auth_service, .. } in &self.routes {
+        for RouteStatus { url, service, maintenance, missing_auth_service, closed_routes, .. } in &self.routes {
+            for name in closed_routes.iter() {
+                found.insert(format!(
+                    "former route {name} stays closed, because service {service} would serve it without its \
+                     protection: declare the route, or open it by replacing that service's tasks"
+                ));
+            }
             if maintenance.is_some() {
                 found.insert(format!(
                     "service {service} is in maintenance: end it with `orca route maintenance off {service}`"
@@ -187,8 +199,10 @@ pub async fn update_zone(
 pub async fn list_zones(client: &mut Connection) -> Result<BTreeMap<String, DnsZone>, Status> {
     let (managers, _) = acme_managers(client).await?;
     let mut zones = BTreeMap::new();
-    for mut manager in managers.into_iter().rev() {
-        zones.append(&mut manager.control.list_dns_zones(ListDnsZonesRequest {}).await?.into_inner().zones);
+    for mut manager in managers {
+        for (name, zone) in manager.control.list_dns_zones(ListDnsZonesRequest {}).await?.into_inner().zones {
+            zones.entry(name).or_insert(zone);
+        }
     }
     Ok(zones)
 }

@@ -81,6 +81,11 @@ pub struct Service {
     pub outgoing: crate::Traffic,
     /// Set while the service's routes show the maintenance page. It is not in the spec, so that deployments keep it.
     pub maintenance: Option<crate::Maintenance>,
+    /// The protected routes that have ended, and whose requests this service would get. Each `HOST[/PATH]` stays closed
+    /// until all tasks have this `spec_version` or a later one.
+    pub closed_routes: BTreeMap<String, u64>,
+    /// The routes that a retiring service had before it lost the last one with a target.
+    pub former_routes: Vec<crate::RouteSpec>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
     /// The VIPs and ports allocated to the service.
@@ -132,6 +137,8 @@ impl Service {
             incoming: crate::Traffic::default(),
             outgoing: crate::Traffic::default(),
             maintenance: None,
+            closed_routes: BTreeMap::new(),
+            former_routes: Vec::new(),
             is_candidate: false,
             started_version: 0,
             revised_at: meta.created_at,

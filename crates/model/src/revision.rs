@@ -143,9 +143,27 @@ impl Service {
         own.chain(self.outgoing.routes.iter().filter(|kept| !declared.iter().any(|route| route.has_same_name(kept))))
     }
 
-    /// Returns the names of the services that authenticate the requests of the active routes.
-    pub fn auth_service_names(&self) -> std::collections::BTreeSet<&String> {
-        self.active_routes().filter_map(|route| Some(&route.options.forward_auth.as_ref()?.service)).collect()
+    /// Returns the active routes with the protection that a candidate adds, because its tasks already get requests.
+    pub fn served_routes(&self) -> Vec<RouteSpec> {
+        let mut routes = Vec::from_iter(self.active_routes().cloned());
+        let protected = self.spec.routes.iter().filter(|route| self.has_candidate() && route.is_protected());
+
+        for new in protected.filter(|route| !self.incoming.routes.contains(route)) {
+            match routes.iter_mut().find(|route| route.has_same_name(new)) {
+                Some(route) => route.add_protection(new),
+                None => routes.push(new.clone()),
+            }
+        }
+        routes
+    }
+
+    /// Returns the names of the services that authenticate the requests of the served routes.
+    pub fn auth_service_names(&self) -> std::collections::BTreeSet<String> {
+        // The managers ask every routed service after each change, so avoid copying its routes.
+        if self.active_routes().chain(&self.spec.routes).all(|route| route.options.forward_auth.is_none()) {
+            return Default::default();
+        }
+        self.served_routes().into_iter().filter_map(|route| Some(route.options.forward_auth?.service)).collect()
     }
 
     /// Returns whether the proxies serve any route of the service.

@@ -323,6 +323,7 @@ impl AffectedNodes {
         let [was, is] = [old, new]
             .map(|service| service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes)));
         if was != is {
+            self.all_nodes |= old.into_iter().chain(new).any(routes::is_proxied);
             for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {
                 self.add_host(&route.host);
             }
@@ -455,7 +456,7 @@ fn of_node<T: Copy>(sorted: &[(NodeId, T)], node: NodeId) -> impl Iterator<Item 
 /// Returns whether nodes may need the service's backends. The default bridge has no service discovery or VIPs.
 fn is_routable(service: &Service) -> bool {
     let has_network = service.attachments().any(|on| on.network != BRIDGE);
-    has_network || !service.endpoint.ports.is_empty() || service.is_routed()
+    has_network || !service.endpoint.ports.is_empty() || routes::is_proxied(service)
 }
 
 fn has_static_address(on: &AttachmentSpec) -> bool {

@@ -1,15 +1,47 @@
 //! The parts of the assignments that configure the HTTP proxy, which runs on every node (ADR 69).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use model::proxy::{AcmeChallenge, HostCredentials};
-use model::{Node, NodeId, RouteSpec, RouteState, Service, Task, TaskState};
+use model::{IpSubnet, Node, NodeId, RouteSpec, RouteState, RouteTls, Service, Task, TaskState};
 
-use crate::state::{State, uses_routing_mesh};
+use crate::state::{State, standby_routes, uses_routing_mesh};
+
+/// The host of standby routes. It is not a valid name, so no service can claim it.
+const STANDBY_HOST: &str = "(standby)";
 
 /// Returns the routes that the proxies serve. A service that is being removed has already released its hosts.
 pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
-    service.active_routes().filter(|_| !service.removing).cloned().collect()
+    let mut routes = if service.removing { Vec::new() } else { service.served_routes() };
+    let closed = Vec::from_iter(service.closed_routes.keys().filter_map(|name| {
+        let named = RouteSpec::named(name);
+        let matching = routes.iter().filter(|route| model::host_covers(&route.host, &named.host));
+        let wider = matching.min_by_key(|route| route.host != named.host)?;
+        Some(for_nobody(RouteSpec { tls: wider.tls.clone(), redirect: wider.redirect.clone(), ..named }, wider))
+    }));
+
+    for route in standby_routes(service) {
+        if routes.iter().all(|other| other.target != route.target) {
+            let path = format!("/{}/{}", service.id, route.target);
+            let named = RouteSpec { host: STANDBY_HOST.into(), path, tls: RouteTls::Off, ..RouteSpec::default() };
+            routes.push(for_nobody(named, route));
+        }
+    }
+    routes.extend(closed);
+    routes
+}
+
+/// Returns `route` with the target of `other`. It allows only the unspecified address, which the proxy never admits.
+fn for_nobody(mut route: RouteSpec, other: &RouteSpec) -> RouteSpec {
+    route.copy_target(other);
+    route.allow.extend(IpSubnet::new(Ipv4Addr::UNSPECIFIED.into(), 32));
+    route
+}
+
+/// Returns whether the proxies need the service's backends.
+pub(super) fn is_proxied(service: &Service) -> bool {
+    service.is_routed() || standby_routes(service).next().is_some()
 }
 
 /// Returns the service's maintenance, and the authentication services that its routes may use.
@@ -17,13 +49,13 @@ pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
     let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
     RouteState {
         maintenance: service.maintenance.clone(),
-        auth_services: service.auth_service_names().into_iter().filter_map(resolve).collect(),
+        auth_services: service.auth_service_names().iter().filter_map(resolve).collect(),
     }
 }
 
 /// Returns whether every node balances traffic to the service, through an ingress port or its proxy.
 pub(super) fn is_balanced_everywhere(service: &Service) -> bool {
-    uses_routing_mesh(service) || service.is_routed()
+    uses_routing_mesh(service) || is_proxied(service)
 }
 
 /// Computes [`model::Backend::is_unready`]. It is false without routes, so that health changes cause no updates.

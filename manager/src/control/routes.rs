@@ -37,7 +37,7 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
     let names = BTreeSet::from_iter(request.services);
     let is_listed = |it: &&Service| !it.removing && (names.is_empty() || names.contains(&it.spec.name));
     let services = || state.routed_services().filter(is_listed);
-    let hosts: BTreeSet<&String> = services().flat_map(Service::active_routes).map(|route| &route.host).collect();
+    let hosts: BTreeSet<String> = services().flat_map(Service::served_routes).map(|route| route.host).collect();
     let certificate = |host: &String| Some((host.clone(), state.certificate_status(host)?.into()));
     ListRoutesResponse {
         services: services().map(|service| describe(state, service)).collect(),
@@ -45,7 +45,7 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
         edge: Some(state.edge().into()),
         failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(ProxyFailure::of).collect(),
         tls_nodes: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(TlsNode::of).collect(),
-        certificates: hosts.into_iter().filter_map(certificate).collect(),
+        certificates: hosts.iter().filter_map(certificate).collect(),
     }
 }
 
@@ -53,5 +53,5 @@ fn describe(state: &State, service: &Service) -> ServiceRoutes {
     let tasks = state.tasks_of(service.id).map(|task| (task, task.node.and_then(|id| state.nodes.get(&id))));
     let names = service.auth_service_names().into_iter();
     let missing = names.filter(|name| state.whole().auth_service(service, name).is_none());
-    ServiceRoutes { missing_auth_services: missing.cloned().collect(), ..ServiceRoutes::new(service, tasks) }
+    ServiceRoutes { missing_auth_services: missing.collect(), ..ServiceRoutes::new(service, tasks) }
 }

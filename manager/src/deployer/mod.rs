@@ -36,6 +36,8 @@ pub use model::access::Scope;
 pub enum Refusal {
     #[error("this change requires the admin role")]
     AdminOnly,
+    #[error("an admin started the maintenance of {object}, so only an admin can change or end it")]
+    AdminMaintenance { object: String },
     #[error("{object} is outside the stacks that you may change ({stacks})")]
     OutOfScope { object: String, stacks: String },
     #[error("{object} would be outside the stacks that you may change; add `--label {label}`")]
@@ -80,7 +82,7 @@ impl Refusal {
             Self::ForeignVolume { name, .. } => {
                 return Some(RejectedSetting { kind: "volume", name, attributes: "", value: "" });
             }
-            Self::AdminOnly | Self::Invalid(_) => return None,
+            Self::AdminOnly | Self::AdminMaintenance { .. } | Self::Invalid(_) => return None,
         };
 
         let (kind, name) = object.split_once(' ')?;
@@ -95,7 +97,8 @@ impl Refusal {
 pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timestamp) -> Result<(), Refusal> {
     commands.iter_mut().try_for_each(|command| admit_command(state, scope, command))?;
     let outcome = next_state(state, &Entry::new(now, commands.to_vec()));
-    let Some((after, events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
+    let Some((after, mut events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
+    events.retain(|event| !changes_only_closed_routes(state, &after, *event));
     let change = Change { scope, before: state, after: &after };
     events.iter().try_for_each(|event| change.check(*event))?;
     if commands.iter().all(is_removal) {
@@ -106,6 +109,15 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
     let stacks = BTreeSet::from_iter(events.iter().filter_map(|event| changed_stack(&after, event)));
     stacks.into_iter().try_for_each(|stack| quota::check(state, &after, stack))?;
     events.into_iter().try_for_each(|event| grants::check(state, &after, event))
+}
+
+/// The managers close and open routes in whichever service would get their requests.
+fn changes_only_closed_routes(before: &State, after: &State, event: Event) -> bool {
+    let Event::Service(id) = event else { return false };
+    before.services.get(&id).zip(after.services.get(&id)).is_some_and(|(old, new)| {
+        old.closed_routes != new.closed_routes
+            && *new == model::Service { closed_routes: new.closed_routes.clone(), ..old.clone() }
+    })
 }
 
 fn is_removal(command: &Command) -> bool {
@@ -140,7 +152,18 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         | Command::PauseSchedule { service, .. }
         | Command::WithdrawService { service, .. }
         | Command::SetRebalance { service, .. } => check_service(service),
-        Command::SetMaintenance { services, .. } => services.iter().try_for_each(check_service),
+        Command::SetMaintenance { services, maintenance } => {
+            services.iter().try_for_each(check_service)?;
+            if let Some(order) = maintenance {
+                order.by_deployer = true;
+            }
+
+            let mut named = services.iter().filter_map(|id| state.services.get(id));
+            match named.find(|it| it.maintenance.as_ref().is_some_and(|order| !order.by_deployer)) {
+                Some(held) => Err(Refusal::AdminMaintenance { object: held.spec.describe() }),
+                None => Ok(()),
+            }
+        }
         Command::SetPullCredentials { services, credentials } => {
             credentials.by_deployer = true;
             services.iter().try_for_each(|name| scope.check(state.service_named(name).map(|it| &it.spec)))

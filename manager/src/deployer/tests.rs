@@ -170,6 +170,22 @@ fn deployer_starts_maintenance_only_in_its_own_stacks() {
 }
 
 #[test]
+fn deployer_ends_only_the_maintenance_of_a_deployer() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, stack([web(|it| it.routes = vec!["shop.test:80".parse().unwrap()])])).unwrap();
+    let id = world.service("web").id;
+    let set = |on: bool| Command::SetMaintenance { services: vec![id], maintenance: on.then(Default::default) };
+
+    run(&mut world, set(true)).unwrap();
+    run(&mut world, set(false)).unwrap();
+
+    world.apply([set(true)]);
+    for on in [true, false] {
+        assert_denied(run(&mut world, set(on)), "an admin started the maintenance");
+    }
+}
+
+#[test]
 fn container_settings_that_reach_the_host_are_denied() {
     fn host(address: HostAddress) -> HostEntry {
         HostEntry { host: "h".into(), address }

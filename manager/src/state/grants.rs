@@ -41,7 +41,7 @@ impl State {
         let Some(stack) = service.spec.owning_stack() else { return false };
         let Some(grant) = self.route_grant(stack, route) else { return false };
 
-        // An exact host hides a wildcard for all paths, so only a grant of that host allows it.
+        // An exact host takes precedence over a wildcard, so only a grant of that host allows it.
         let may_overlap = route.host == held.host || !grant.host.starts_with("*.");
         may_overlap && self.route_grant(stack, held).is_none()
     }

@@ -226,6 +226,9 @@ impl Index {
             }
             self.routed.insert(id);
         }
+        if !service.former_routes.is_empty() {
+            self.routed.insert(id);
+        }
 
         if uses_routing_mesh(service) {
             self.publishing.insert(id);

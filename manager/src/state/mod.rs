@@ -49,6 +49,8 @@ pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
 pub use pull_credentials::PullCredentials;
 pub use restore::Restore;
+pub use routes::VacantRoute;
+pub(crate) use routes::standby_routes;
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
@@ -85,6 +87,8 @@ pub struct State {
     /// The services of projects that were recently removed with their last container, by name. A copy of that container
     /// restores the service (ADR 104).
     pub former_services: OrdMap<String, Arc<Service>>,
+    /// The routes that ended during maintenance, by `HOST[/PATH]`.
+    pub vacant_routes: OrdMap<String, VacantRoute>,
     pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,

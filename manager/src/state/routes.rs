@@ -2,7 +2,7 @@
 
 use model::confinement::is_shared_with;
 use model::proxy::ProxyPorts;
-use model::{EdgeSettings, RouteSpec, Service};
+use model::{EdgeSettings, Maintenance, RouteSpec, Service, Timestamp};
 
 use super::State;
 
@@ -11,6 +11,21 @@ use super::State;
 pub(super) fn all_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
     let serving = service.serving().into_iter().flat_map(|serving| &serving.spec.routes);
     serving.chain(&service.spec.routes).chain(&service.outgoing.routes)
+}
+
+/// Returns the routes whose targets the proxies must reach although another service has the requests: to ask an
+/// authentication service, to finish requests, and because nodes learn of a handover at different times.
+pub(crate) fn standby_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
+    let incoming = service.incoming.routes.iter().filter(|_| !service.removing);
+    incoming.chain(&service.former_routes).filter(|route| route.redirect.is_none())
+}
+
+/// The maintenance of a route that no service has. In a rename, Docker's CLI removes the old service first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VacantRoute {
+    pub stack: Option<String>,
+    pub maintenance: Maintenance,
+    pub expires_at: Timestamp,
 }
 
 impl State {
@@ -45,7 +60,8 @@ impl State {
         // A service without a stack belongs to an admin.
         let is_allowed = stack
             .is_none_or(|stack| found.spec.owning_stack() == Some(stack) || is_shared_with(&found.spec.labels, stack));
-        let is_reachable = !found.removing && found.active_routes().any(|route| route.redirect.is_none());
+        let is_reachable =
+            !found.removing && found.active_routes().chain(standby_routes(found)).any(|route| route.redirect.is_none());
         (is_allowed && is_reachable).then_some(found)
     }
 

@@ -26,7 +26,11 @@ impl Invariant for HostOwnership {
                     before.services.get(id).is_some_and(|it| it.active_routes().any(|it| it.has_same_name(route)))
                 };
                 let is_taken = !is_shared && one.spec.stack.is_some() && had(&other.id, held) && !had(&one.id, route);
-                if is_taken && !base_state.tasks_of(one.id).any(|task| task.status.is_serving()) {
+                // A protected path does not wait, because the wider route would serve it.
+                if is_taken
+                    && !route.is_protected()
+                    && !base_state.tasks_of(one.id).any(|task| task.status.is_serving())
+                {
                     return Err(format!("{} took over {} without a serving task", one.spec.name, route.name()));
                 }
             }

@@ -24,6 +24,7 @@ mod paused_drain;
 pub mod placement;
 pub mod ports;
 mod processes;
+mod protection;
 mod pull_credentials;
 mod quarantine;
 mod readiness;
@@ -89,6 +90,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(scale_down::ScaleDown),
         Box::new(hosts::HostOwnership),
         Box::new(maintenance::MaintenanceLasts),
+        Box::new(protection::ProtectionLasts),
         Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),

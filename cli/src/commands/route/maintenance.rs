@@ -29,7 +29,7 @@ pub enum MaintenanceCommand {
 /// Starts or ends the maintenance, and prints the name of each selected service.
 pub async fn run(daemon: &DaemonTarget, command: MaintenanceCommand) -> Result<()> {
     let (name, maintenance) = match command {
-        MaintenanceCommand::On { allow, name } => (name, Some(Maintenance { allow })),
+        MaintenanceCommand::On { allow, name } => (name, Some(Maintenance { allow, ..Maintenance::default() })),
         MaintenanceCommand::Off { name } => (name, None),
     };
 

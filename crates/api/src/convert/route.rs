@@ -32,7 +32,7 @@ messages! {
 
     ForwardAuth as "forward_auth" { service, path }
 
-    Maintenance as "maintenance" { allow: List<Text> }
+    Maintenance as "maintenance" { allow: List<Text>, by_deployer }
 
     RouteState as "route_state" { maintenance: Optional<Message>, auth_services: Map<Same, Text> }
 }

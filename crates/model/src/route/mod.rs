@@ -135,6 +135,21 @@ impl RouteSpec {
         self.basic_auth.is_some() || !self.allow.is_empty() || self.options.forward_auth.is_some()
     }
 
+    /// Applies the protection of `new`, and removes none. An authentication service stays, because its successor may
+    /// not run yet.
+    pub(crate) fn add_protection(&mut self, new: &Self) {
+        if !new.allow.is_empty() {
+            self.allow.clone_from(&new.allow);
+        }
+        if new.basic_auth.is_some() {
+            self.basic_auth.clone_from(&new.basic_auth);
+        }
+        if self.options.forward_auth.is_none() {
+            self.options.forward_auth.clone_from(&new.options.forward_auth);
+        }
+        self.options.forward_auth_headers.extend(new.options.forward_auth_headers.iter().cloned());
+    }
+
     /// Returns whether both routes connect to tasks in the same way.
     pub fn has_same_target(&self, other: &Self) -> bool {
         self.target == other.target

@@ -30,6 +30,8 @@ impl RouteState {
 pub struct Maintenance {
     /// The source ranges that still reach the tasks.
     pub allow: Vec<IpSubnet>,
+    /// Whether a deployer gave the order. Otherwise, only an admin may change it.
+    pub by_deployer: bool,
 }
 
 impl Maintenance {

@@ -5,7 +5,8 @@ use model::{Maintenance, SecretData};
 use super::fixture::Fixture;
 
 fn apply_maintenance(site: &mut Fixture, allow: &str) {
-    site.config.services[0].route_state.maintenance = Some(Maintenance { allow: vec![allow.parse().unwrap()] });
+    site.config.services[0].route_state.maintenance =
+        Some(Maintenance { allow: vec![allow.parse().unwrap()], by_deployer: false });
     site.apply();
 }
 

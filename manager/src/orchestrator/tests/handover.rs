@@ -34,7 +34,7 @@ fn traffic(world: &TestCluster, key: &str) -> Vec<String> {
     let assigned = assignments(&world.state, node(1));
     let own = assigned.endpoints.values().filter(|it| it.name == format!("shop-{key}"));
     let ports = own.clone().flat_map(|it| &it.ports).map(|port| port.published.unwrap().to_string());
-    own.flat_map(|it| &it.routes).map(RouteSpec::name).chain(ports).collect()
+    own.flat_map(|it| &it.routes).filter(|route| route.host != "(standby)").map(RouteSpec::name).chain(ports).collect()
 }
 
 fn deploy(world: &mut TestCluster, services: impl IntoIterator<Item = ServiceSpec>) {
@@ -284,4 +284,82 @@ fn traffic_moves_although_a_node_changes_while_the_new_service_is_monitored() {
     world.apply([crate::state::Command::RegisterNode { node: node(1), description }]);
     world.finish();
     assert_eq!(traffic(&world, "new"), ["a.test"]);
+}
+
+/// Adds a route for `name` that allows only some clients.
+fn protect(mut spec: ServiceSpec, name: &str) -> ServiceSpec {
+    spec.routes.push(RouteSpec { target: 80, allow: vec!["10.0.0.0/8".parse().unwrap()], ..RouteSpec::named(name) });
+    spec
+}
+
+/// Returns the first range that a node allows for the route with this name.
+fn allowed(world: &TestCluster, name: &str) -> Option<String> {
+    let assigned = assignments(&world.state, node(1));
+    let route = assigned.endpoints.values().flat_map(|it| &it.routes).find(|route| route.name() == name)?;
+    route.allow.first().map(ToString::to_string)
+}
+
+fn withdraw(world: &mut TestCluster, key: &str) {
+    let service = world.service(key).id;
+    let expected_version = world.service(key).meta.version;
+    world.apply([crate::state::Command::WithdrawService { service, expected_version }]);
+    world.finish();
+}
+
+#[test]
+fn protection_of_a_candidate_applies_immediately() {
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up(stack([unplaceable(protect(protect(with("web", &[]), "a.test"), "a.test/admin"))])).unwrap();
+
+    assert!(world.service("web").has_candidate());
+    for name in ["a.test", "a.test/admin"] {
+        assert_eq!(allowed(&world, name).as_deref(), Some("10.0.0.0/8"));
+    }
+}
+
+#[test]
+fn protected_path_stays_closed_until_the_wider_route_has_new_tasks() {
+    for is_removed in [true, false] {
+        let mut world = TestCluster::new(1);
+        let web = with("web", &["a.test"]);
+        let admin = |name| protect(with("admin", &[]), name);
+        deploy(&mut world, [web.clone(), admin("a.test/admin")]);
+
+        if is_removed {
+            withdraw(&mut world, "admin");
+        } else {
+            deploy(&mut world, [unplaceable(web.clone()), admin("b.test")]);
+        }
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+        deploy(&mut world, [ServiceSpec { force_update: 7, ..web }]);
+        assert_eq!(traffic(&world, "web"), ["a.test"]);
+    }
+}
+
+#[test]
+fn maintenance_follows_a_path_that_is_split_off_or_had_no_service() {
+    for is_removed in [true, false] {
+        let mut world = running(1, with("web", &["a.test"]));
+        let services = vec![world.service("web").id];
+        world.apply([crate::state::Command::SetMaintenance { services, maintenance: Some(Default::default()) }]);
+        if is_removed {
+            withdraw(&mut world, "web");
+        }
+
+        deploy(&mut world, [with("web", &["a.test"]), with("api", &["a.test/api"])]);
+        assert!(world.service("web").maintenance.is_some());
+        assert!(world.service("api").maintenance.is_some());
+        assert!(world.state.vacant_routes.is_empty());
+    }
+}
+
+#[test]
+fn renamed_auth_service_stays_reachable_until_the_release_succeeds() {
+    let mut world = running(1, with("sso", &["a.test"]));
+    deploy(&mut world, [with("next", &["a.test"]), unplaceable(with("web", &[]))]);
+    assert_eq!(traffic(&world, "sso"), [""; 0]);
+
+    let id = world.state.auth_service(world.service("web"), "sso").unwrap().id;
+    assert_eq!(assignments(&world.state, node(1)).endpoints[&id].route_targets(), [80].into());
 }

@@ -274,7 +274,9 @@ fn routes_and_ports_are_given_up_only_when_the_release_has_succeeded() {
         let mut world = world.clone();
         end_migration(&mut world, code);
         world.finish();
-        assert_eq!(["web", "site"].map(|key| endpoint(&world, key).routes.len()), routes);
+        // A standby route allows no client.
+        let open = |key| endpoint(&world, key).routes.iter().filter(|route| route.allow.is_empty()).count();
+        assert_eq!(["web", "site"].map(open), routes);
         assert_eq!(Vec::from_iter(endpoint(&world, "web").ports.iter().filter_map(|port| port.published)), ports);
     }
 }

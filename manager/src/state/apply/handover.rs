@@ -20,8 +20,6 @@ impl Draft<'_> {
     /// Records which traffic the stack's services must take over from each other, to get from what they served
     /// `before` to what they now declare.
     pub(super) fn plan_handover(&mut self, before: &State, stack: &str, unclaimed: Unclaimed) {
-        self.inherit_maintenance(before, stack);
-
         let is_member = |service: &&Service| !service.removing && service.spec.is_swarm();
         let members = Vec::from_iter(self.state.services_of_stack(stack).filter(is_member).cloned());
 
@@ -102,7 +100,6 @@ impl Draft<'_> {
         let taken = service.incoming.clone();
         let stack = service.spec.stack.as_ref().map(|member| member.stack.clone()).unwrap_or_default();
         self.put_service(Service { incoming: Traffic::default(), ..service });
-        self.inherit_maintenance(&before, &stack);
 
         let members = Vec::from_iter(self.state.services_of_stack(&stack).cloned());
         // A route that is split among several services stays until all of them have taken their parts.

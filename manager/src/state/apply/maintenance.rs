@@ -1,11 +1,8 @@
 //! Starts and ends the maintenance of services (ADR 111).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use model::{Maintenance, RouteSpec, Service, ServiceId};
+use model::{Maintenance, Service, ServiceId};
 
 use super::{ApplyError, Draft};
-use crate::state::State;
 use crate::state::routes::all_routes;
 
 impl Draft<'_> {
@@ -21,35 +18,14 @@ impl Draft<'_> {
             if service.maintenance.as_ref() != maintenance {
                 maintenance.map_or(Ok(()), |maintenance| check(service, maintenance))?;
                 let changed = Service { maintenance: maintenance.cloned(), ..service.clone() };
+                let ended = service.maintenance.clone().filter(|_| maintenance.is_none());
+                self.forget_vacant_routes(|_, it| {
+                    it.stack.as_deref() == changed.spec.owning_stack() && Some(&it.maintenance) == ended.as_ref()
+                });
                 self.put_service(changed);
             }
         }
         self.check_size_of_routes()
-    }
-
-    /// Starts the maintenance of each service that takes a route from one in maintenance. Otherwise, a release that
-    /// renames a service would open the site.
-    pub(super) fn inherit_maintenance(&mut self, before: &State, stack: &str) {
-        let mut closed = BTreeMap::new();
-        for service in before.services_of_stack(stack).filter(|service| !service.removing) {
-            if let Some(maintenance) = &service.maintenance {
-                closed.extend(service.active_routes().map(|route| (route.name(), maintenance)));
-            }
-        }
-        if closed.is_empty() {
-            return;
-        }
-
-        let open = Vec::from_iter(self.state.services_of_stack(stack).filter(|it| it.maintenance.is_none()).cloned());
-        for service in open {
-            let served = before.services.get(&service.id).into_iter().flat_map(Service::active_routes);
-            let known = BTreeSet::from_iter(served.map(RouteSpec::name));
-            let mut gained = service.spec.routes.iter().map(RouteSpec::name).filter(|name| !known.contains(name));
-
-            if let Some(maintenance) = gained.find_map(|name| closed.get(&name).copied()) {
-                self.put_service(Service { maintenance: Some(maintenance.clone()), ..service });
-            }
-        }
     }
 }
 

@@ -17,6 +17,7 @@ mod objects;
 mod one_off;
 mod orphans;
 mod partial_release;
+mod protection;
 mod pull_credentials;
 mod releases;
 mod replicas;
@@ -94,6 +95,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
         draft.apply_command(before, command)?;
     }
 
+    draft.keep_protection(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();
     let Draft { mut state, events, version, .. } = draft;

@@ -32,8 +32,12 @@ fn owner(holder: &ServiceSpec) -> String {
 }
 
 /// Names the grant with which the stack of `spec` could share a host with `held`. No grant takes `held` away.
-fn grant_hint(spec: &ServiceSpec, route: &RouteSpec, held: &RouteSpec) -> Option<String> {
+fn grant_hint(state: &State, spec: &ServiceSpec, route: &RouteSpec, held: &RouteSpec) -> Option<String> {
     let stack = spec.owning_stack().filter(|_| spec.is_swarm())?;
+    if state.route_grant(stack, route).is_some() && state.route_grant(stack, held).is_some() {
+        return Some(format!("; the grant of stack {stack} divides nothing while it also covers {}", held.name()));
+    }
+
     let grant = RouteGrant { host: route.host.clone(), path: route.path.clone() };
     let is_wider = route.host != held.host && route.host.starts_with("*.");
 
@@ -66,7 +70,7 @@ fn conflict_between_stacks(
     let is_same_kind = service.spec.is_swarm() == other.spec.is_swarm();
     let needs_grant = !is_same_kind || service.confined_to().or(other.confined_to()).is_some();
     if needs_grant && !state.is_divided((service, route), (other, held)) {
-        let hint = grant_hint(&service.spec, route, held).unwrap_or_default();
+        let hint = grant_hint(state, &service.spec, route, held).unwrap_or_default();
         return Some(format!(
             "host {host} belongs to {owner}; use another host, or remove its routes there first{hint}"
         ));
@@ -190,6 +194,7 @@ impl Draft<'_> {
     /// Estimates the bytes that the routes of `service` add to a node's assignments.
     fn size_of_routes(&self, service: &Service) -> usize {
         let mut size = service.maintenance.as_ref().map_or(0, |it| 48 * it.allow.len());
+        size += service.closed_routes.keys().map(|name| 256 + name.len()).sum::<usize>();
         let mut counted = BTreeSet::new();
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);

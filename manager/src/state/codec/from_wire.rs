@@ -425,6 +425,7 @@ impl TryFrom<wire::State> for State {
             backup_images,
             pull_credentials,
             former_services,
+            vacant_routes,
             restore,
             volumes,
             abandoned_volumes,
@@ -501,6 +502,12 @@ impl TryFrom<wire::State> for State {
         for service in former_services {
             let service = model::Service::try_from(service)?;
             state.former_services.insert(service.spec.name.clone(), Arc::new(service));
+        }
+
+        for (name, wire::VacantRoute { stack, maintenance, expires_at }) in vacant_routes {
+            let maintenance = model::Maintenance::try_from(maintenance.unwrap_or_default())?;
+            let expires_at = model::Timestamp(expires_at);
+            state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
         }
 
         state.backup_images = backup_images.into_iter().collect();

@@ -361,6 +361,7 @@ impl From<State> for wire::State {
             backup_images,
             pull_credentials,
             former_services,
+            vacant_routes,
             restore,
             volumes,
             moves,
@@ -397,6 +398,13 @@ impl From<State> for wire::State {
                 .map(|(id, stored)| (id.to_string(), credentials_list(stored)))
                 .collect(),
             backup_images: backup_images.into_iter().collect(),
+            vacant_routes: vacant_routes
+                .into_iter()
+                .map(|(name, it)| {
+                    let maintenance = Some(it.maintenance.into());
+                    (name, wire::VacantRoute { stack: it.stack, maintenance, expires_at: it.expires_at.0 })
+                })
+                .collect(),
             former_services: former_services.values().map(|it| model::Service::clone(it).into()).collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,

@@ -99,6 +99,8 @@ prop_compose! {
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
             maintenance: retiring.then(model::Maintenance::default),
+            closed_routes: spec.routes.iter().map(|route| (route.name(), spec_version)).collect(),
+            former_routes: spec.routes.clone(),
             former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),

@@ -32,7 +32,7 @@ prop_compose! {
     pub fn route_state()(allow in maybe(few(subnet())), services in few((text(), any::<u128>()))) -> model::RouteState {
         let services = services.into_iter().map(|(name, bits)| (name, model::ServiceId::from_random(bits)));
         model::RouteState {
-            maintenance: allow.map(|allow| model::Maintenance { allow }),
+            maintenance: allow.map(|allow| model::Maintenance { by_deployer: allow.is_empty(), allow }),
             auth_services: services.collect(),
         }
     }

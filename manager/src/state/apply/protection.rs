@@ -1,0 +1,191 @@
+//! Keeps requests restricted when they pass from one route to another (ADR 111).
+//!
+//! This compares who gets the requests before and after an entry, so the commands and their order do not matter.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{RevisionOutcome, RouteSpec, Service, ServiceId};
+
+use super::Draft;
+use crate::state::routes::all_routes;
+use crate::state::{Event, State, VacantRoute};
+
+/// The most closed routes of a service, and the most vacant routes of a stack.
+const KEPT_MAX: usize = 256;
+const VACANCY: Duration = Duration::from_secs(24 * 3600);
+
+/// The served routes, by `HOST[/PATH]`.
+type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
+
+impl Draft<'_> {
+    /// Call this once, after the commands of an entry.
+    pub(super) fn keep_protection(&mut self, before: &State) {
+        let routes = |state: &State, id: &ServiceId| {
+            let service = state.services.get(id).filter(|it| !it.removing);
+            service.map(|it| (it.served_routes(), it.spec.routes.clone())).unwrap_or_default()
+        };
+        let rerouted = Vec::from_iter(self.events.iter().filter_map(|event| match event {
+            Event::Service(id) if routes(before, id) != routes(&self.state, id) => Some(*id),
+            _ => None,
+        }));
+
+        if !rerouted.is_empty() {
+            let after = self.state.clone();
+            let old = table(before);
+            let new = table(&after);
+            let now = self.now;
+
+            self.forget_vacant_routes(|_, it| it.expires_at <= now);
+            for service in rerouted.iter().filter_map(|id| after.services.get(id)).filter(|it| !it.removing) {
+                self.pass_on_maintenance(before.services.get(&service.id), service, &old);
+                self.keep_former_routes(before.services.get(&service.id), service);
+            }
+            self.record_vacant_routes(&old, &new);
+            self.close_routes(before, &old, &new);
+        }
+        self.open_routes(before);
+    }
+
+    /// Changes a service but not its version, so that a client's concurrent update stays valid.
+    fn amend_service(&mut self, id: ServiceId, change: impl FnOnce(&mut Service)) {
+        let Some(mut service) = self.state.services.get(&id).cloned() else { return };
+        change(&mut service);
+
+        if self.state.services.get(&id) != Some(&service) {
+            self.events.insert(Event::Service(id));
+            self.state.put_service(service);
+        }
+    }
+
+    /// Starts the maintenance of a service that gains requests which were in maintenance.
+    fn pass_on_maintenance(&mut self, was: Option<&Service>, service: &Service, old: &Table<'_>) {
+        let claimed = |it: &Service| BTreeSet::from_iter(all_routes(it).map(RouteSpec::name));
+        let active = |it: &Service| BTreeSet::from_iter(it.active_routes().map(RouteSpec::name));
+        let mut gained = &claimed(service) - &was.map(claimed).unwrap_or_default();
+        gained.extend(&active(service) - &was.map(active).unwrap_or_default());
+
+        let stack = service.spec.owning_stack();
+        let order_of = |name: String| match old.get(&name) {
+            Some((holder, _)) => {
+                Some(holder.maintenance.clone().filter(|it| !it.by_deployer || holder.spec.owning_stack() == stack))
+            }
+            None => {
+                let vacant = self.state.vacant_routes.get(&name).filter(|it| it.stack.as_deref() == stack);
+                vacant.map(|it| Some(it.maintenance.clone()))
+            }
+        };
+        let orders = gained.iter().filter_map(|name| matching_names(name).into_iter().find_map(order_of).flatten());
+
+        // The service keeps its own order, except that an admin's replaces a deployer's.
+        let order = service.maintenance.clone().into_iter().chain(orders).min_by_key(|it| it.by_deployer);
+        self.amend_service(service.id, |it| it.maintenance = order);
+    }
+
+    fn keep_former_routes(&mut self, was: Option<&Service>, service: &Service) {
+        if !service.retiring || service.active_routes().any(|route| route.redirect.is_none()) {
+            self.amend_service(service.id, |it| it.former_routes.clear());
+        } else if service.former_routes.is_empty() {
+            self.amend_service(service.id, |it| it.former_routes = was.map(Service::served_routes).unwrap_or_default());
+        }
+    }
+
+    fn record_vacant_routes(&mut self, old: &Table<'_>, new: &Table<'_>) {
+        self.forget_vacant_routes(|name, _| new.contains_key(name));
+
+        for (name, (holder, _)) in old.iter().filter(|(name, _)| !new.contains_key(*name)) {
+            let Some(maintenance) = holder.maintenance.clone() else { continue };
+            let stack = holder.spec.owning_stack().map(str::to_owned);
+            if self.state.vacant_routes.values().filter(|it| it.stack == stack).count() < KEPT_MAX {
+                let vacant = VacantRoute { stack, maintenance, expires_at: self.now.plus(VACANCY) };
+                self.state.vacant_routes.insert(name.clone(), vacant);
+            }
+        }
+    }
+
+    pub(super) fn forget_vacant_routes(&mut self, is_selected: impl Fn(&str, &VacantRoute) -> bool) {
+        for (name, vacant) in self.state.vacant_routes.clone() {
+            if is_selected(&name, &vacant) {
+                self.state.vacant_routes.remove(&name);
+            }
+        }
+    }
+
+    /// Records each restricted route that has ended in the service that would get its requests.
+    fn close_routes(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>) {
+        let mut closed: BTreeMap<ServiceId, BTreeMap<String, u64>> = BTreeMap::new();
+        let mut ended: Vec<(&String, &Service, Option<&RouteSpec>)> = Vec::new();
+        for holder in before.routed_services().filter(|it| !it.closed_routes.is_empty()) {
+            closed.insert(holder.id, BTreeMap::new());
+            ended.extend(holder.closed_routes.keys().map(|name| (name, holder, None)));
+        }
+        ended.extend(old.iter().map(|(name, (holder, route))| (name, *holder, Some(route))));
+
+        for (name, holder, route) in ended.into_iter().filter(|(name, ..)| !new.contains_key(*name)) {
+            let Some((heir, wider)) = matching_names(name).iter().find_map(|it| new.get(it)) else { continue };
+            let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
+            let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
+            // A deployer must not leave anything closed in another stack.
+            let may_close = holder.confined_to().is_none() || holder.spec.owning_stack() == heir.spec.owning_stack();
+
+            let names = closed.entry(heir.id).or_default();
+            if would_open && may_close && names.len() < KEPT_MAX {
+                let known = heir.closed_routes.get(name).copied();
+                names.insert(name.clone(), known.unwrap_or_else(|| opening_version(before, holder, heir)));
+            }
+        }
+
+        for (id, names) in closed {
+            self.amend_service(id, |it| it.closed_routes = names);
+        }
+    }
+
+    /// Opens the closed routes of the services whose tasks have been replaced.
+    fn open_routes(&mut self, before: &State) {
+        let changed = BTreeSet::from_iter(self.events.iter().filter_map(|event| match event {
+            Event::Service(id) => Some(*id),
+            Event::Task(id) => before.tasks.get(id).map(|task| task.service),
+            _ => None,
+        }));
+
+        for id in changed {
+            let Some(service) = self.state.services.get(&id).filter(|it| !it.has_candidate()) else { continue };
+            let version = service.spec_version;
+            let is_due = service.closed_routes.values().any(|opening| *opening <= version)
+                && self.state.tasks_of(id).all(|task| !task.is_live() || task.spec_version == version);
+            if is_due {
+                self.amend_service(id, |it| it.closed_routes.retain(|_, opening| *opening > version));
+            }
+        }
+    }
+}
+
+fn table(state: &State) -> Table<'_> {
+    let services = state.routed_services().filter(|it| !it.removing);
+    services.flat_map(|it| it.served_routes().into_iter().map(move |route| (route.name(), (it, route)))).collect()
+}
+
+/// Returns the names of the routes that could serve the requests of `name`, in the order that the proxy prefers.
+fn matching_names(name: &str) -> Vec<String> {
+    let host = name.split('/').next().unwrap_or(name);
+    let wildcard = name.split_once('.').filter(|_| host.contains('.')).map(|(_, rest)| format!("*.{rest}"));
+    let parent = |name: &String| name.rsplit_once('/').map(|(parent, _)| parent.to_owned());
+
+    [Some(name.to_owned()), wildcard].into_iter().flat_map(|first| std::iter::successors(first, parent)).collect()
+}
+
+fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
+    !route.allow.is_empty() && route.allow != wider.allow
+        || route.basic_auth.is_some() && route.basic_auth != wider.basic_auth
+        || route.options.forward_auth.is_some() && route.options.forward_auth != wider.options.forward_auth
+}
+
+/// Returns the first spec version of `heir` that was deployed without the route of `holder`.
+fn opening_version(before: &State, holder: &Service, heir: &Service) -> u64 {
+    let has_failed = heir.previous.as_ref().is_some_and(|it| it.outcome == RevisionOutcome::Rejected);
+    let is_new = before.services.get(&heir.id).is_none_or(|old| old.spec_version < heir.spec_version);
+    let is_in_release = holder.spec.owning_stack() == heir.spec.owning_stack()
+        && (is_new || heir.has_candidate() || holder.retiring && !has_failed);
+
+    if holder.id == heir.id || is_in_release { heir.spec_version } else { heir.spec_version.saturating_add(1) }
+}
