@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::containers::emit_resize_event;
-use super::stdio::{Input, OutputEnd, OutputSender, output, pump_all_output, pump_output, spawn_input};
+use super::stdio::{Input, OutputEnd, OutputSender, output, process_exists, pump_output, spawn_input};
 use super::{NodeService, ResponseStream, terminal_size, wait};
 use crate::bundle::logging::has_log_files;
 use crate::containers::{ContainerManager, WaitCondition, WaitResult};
@@ -251,15 +251,8 @@ impl Attachment {
         };
 
         let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), None);
-        let pump = async {
-            if container.spec.needs_client() {
-                pump_all_output(&mut session.output, &sender, process_gone(&containers, id)).await
-            } else {
-                pump_output(&mut session.output, &sender).await
-            }
-        };
         let end = tokio::select! {
-            end = pump => end,
+            end = pump_output(&mut session.output, &sender, || is_alive(&containers, id)) => end,
             () = detached.notified() => OutputEnd::ClientGone,
         };
         input_task.abort();
@@ -284,6 +277,10 @@ impl Attachment {
                 let _ = exit_recorded.await;
                 Ok(output(Output::ExitCode(code.into())))
             }
+            // A one-off task leaves no log in which to find the rest.
+            (OutputEnd::Closed, _) if container.spec.needs_client() => {
+                Err(Status::data_loss("the end of its output may be missing"))
+            }
             (OutputEnd::Closed, exit_recorded) => match exit_recorded.await {
                 Ok(Ok(waited)) => Ok(output(Output::ExitCode(waited.exit_code))),
                 Ok(Err(error)) => Err(error.into()),
@@ -294,15 +291,9 @@ impl Attachment {
     }
 }
 
-/// Waits until a container's main process has gone. Its shim reports that only after it has sent or dropped the output.
-async fn process_gone(containers: &ContainerManager, id: model::ContainerId) {
-    let is_alive = |view: ContainerView| match view.status.pid {
-        Some(pid) => Path::new(&format!("/proc/{pid}")).exists(),
-        None => view.status.exit_code.is_none(),
-    };
-    while containers.get(id).is_ok_and(is_alive) {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+/// Returns whether a container's main process has yet to exit.
+fn is_alive(containers: &ContainerManager, id: model::ContainerId) -> bool {
+    containers.get(id).is_ok_and(|view| view.status.pid.map_or(view.status.exit_code.is_none(), process_exists))
 }
 
 /// Sends the logs written so far. Only complete lines are logged, so the client may miss the beginning of a line that

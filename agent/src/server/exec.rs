@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::stdio::{Input, OutputEnd, OutputSender, output, pump_output, spawn_input};
+use super::stdio::{Input, OutputEnd, OutputSender, output, process_exists, pump_output, spawn_input};
 use super::{NodeService, ResponseStream, terminal_size};
 use crate::Error;
 use crate::containers::ContainerManager;
@@ -86,13 +86,14 @@ pub async fn exec(
     if detach {
         tokio::spawn(tracker.wait_detached(session.output));
     } else {
-        tokio::spawn(serve(session, tty, kill_on_disconnect, inputs, sender, tracker));
+        tokio::spawn(serve(session, pid.unsigned_abs(), tty, kill_on_disconnect, inputs, sender, tracker));
     }
     Ok(ReceiverStream::new(receiver))
 }
 
 async fn serve(
     mut session: Session,
+    pid: u32,
     tty: bool,
     kill_on_disconnect: bool,
     inputs: Streaming<wire::ExecInput>,
@@ -112,7 +113,7 @@ async fn serve(
 
     let stall_timeout = kill_on_disconnect.then_some(INPUT_STALL_TIMEOUT);
     let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), stall_timeout);
-    let last = match pump_output(&mut session.output, &sender).await {
+    let last = match pump_output(&mut session.output, &sender, || process_exists(pid)).await {
         OutputEnd::Exited(code) => {
             tracker.exited(code);
             Ok(output(Output::ExitCode(code.into())))

@@ -1,5 +1,8 @@
 //! Copies standard I/O between a client's gRPC stream and a shim session, with bounded buffering in both directions.
 
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::pin::pin;
 use std::time::Duration;
 
 use api::node as wire;
@@ -12,7 +15,10 @@ use super::terminal_size;
 use crate::shim_client::{Event, SessionInput, SessionOutput};
 use crate::{Error, signal};
 
-type OutputItem = Result<wire::StreamOutput, Status>;
+/// How often to check whether the process of a slow client has exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// More bytes than a shim and a container's pipes can hold.
+const READ_AHEAD_MAX: usize = 8 << 20;
 
 /// The sender for output messages to the client.
 pub type OutputSender = mpsc::Sender<Result<wire::StreamOutput, Status>>;
@@ -51,88 +57,98 @@ pub fn output(output: Output) -> wire::StreamOutput {
 }
 
 /// Forwards output to the client until it ends. A slow client applies backpressure to the process.
-pub async fn pump_output(session: &mut SessionOutput, sender: &OutputSender) -> OutputEnd {
+///
+/// Once the process has exited, its shim waits only briefly, so the rest is buffered here. `is_alive` is called only
+/// while the client is behind.
+pub async fn pump_output(session: &mut SessionOutput, sender: &OutputSender, is_alive: impl Fn() -> bool) -> OutputEnd {
+    let mut exited = pin!(async move {
+        tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        while is_alive() {
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
+        }
+    });
+    let mut has_exited = false;
+
     loop {
+        let message = match next_output(session, sender).await {
+            ControlFlow::Continue(message) => message,
+            ControlFlow::Break(end) => return end,
+        };
+
+        tokio::select! {
+            biased;
+            permit = sender.reserve() => match permit {
+                Ok(permit) => permit.send(Ok(output(message))),
+                Err(_) => return OutputEnd::ClientGone,
+            },
+            () = &mut exited, if !has_exited => {
+                has_exited = true;
+                if let ControlFlow::Break(end) = read_ahead(message, session, sender).await {
+                    return end;
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether a process exists. Its shim reports the exit only after it has sent or dropped the output.
+pub fn process_exists(pid: u32) -> bool {
+    Path::new(&format!("/proc/{pid}")).exists()
+}
+
+async fn next_output(session: &mut SessionOutput, sender: &OutputSender) -> ControlFlow<OutputEnd, Output> {
+    let end = loop {
         let event = tokio::select! {
             event = session.next() => event,
-            () = sender.closed() => return OutputEnd::ClientGone,
+            () = sender.closed() => break OutputEnd::ClientGone,
         };
-        let message = match event {
-            Ok(Some(Event::Stdout(bytes))) => output(Output::Stdout(bytes)),
-            Ok(Some(Event::Stderr(bytes))) => output(Output::Stderr(bytes)),
-            Ok(Some(Event::Exit { code, .. })) => return OutputEnd::Exited(code),
+        match event {
+            Ok(Some(Event::Stdout(bytes))) => return ControlFlow::Continue(Output::Stdout(bytes)),
+            Ok(Some(Event::Stderr(bytes))) => return ControlFlow::Continue(Output::Stderr(bytes)),
+            Ok(Some(Event::Exit { code, .. })) => break OutputEnd::Exited(code),
             Ok(Some(Event::Dropped { reason })) => {
                 let message = format!(
                     "the client read too slowly and was disconnected: {reason}; use `orca logs` to see the full output"
                 );
-                return OutputEnd::Failed(Status::data_loss(message));
+                break OutputEnd::Failed(Status::data_loss(message));
             }
             // A resize or signal arrived too late, or there is no terminal. As in Docker, this does not end the stream.
             Ok(Some(Event::Refused(failure))) => {
                 tracing::debug!(reason = failure.message, "the shim rejected a stream input");
-                continue;
             }
-            Ok(None) => return OutputEnd::Closed,
-            Err(error) => return OutputEnd::Failed(Error::from(error).into()),
-        };
-        if sender.send(Ok(message)).await.is_err() {
-            return OutputEnd::ClientGone;
+            Ok(None) => break OutputEnd::Closed,
+            Err(error) => break OutputEnd::Failed(Error::from(error).into()),
         }
-    }
+    };
+    ControlFlow::Break(end)
 }
 
-/// Like [`pump_output`], but buffers what remains once the process has `exited`. A shim then waits only briefly for its
-/// client, which on a slow link would lose the end of the output.
-pub async fn pump_all_output(
-    session: &mut SessionOutput,
-    sender: &OutputSender,
-    exited: impl Future<Output = ()>,
-) -> OutputEnd {
-    let (queue, mut queued) = mpsc::channel::<OutputItem>(1);
-    let read = async move { pump_output(session, &queue).await };
-    let write = async move {
-        tokio::select! {
-            () = pass_on(&mut queued, sender) => return,
-            () = sender.closed() => return,
-            () = exited => {}
+/// Forwards `first`, and up to [`READ_AHEAD_MAX`] further bytes, which it reads without waiting for the client.
+async fn read_ahead(first: Output, session: &mut SessionOutput, sender: &OutputSender) -> ControlFlow<OutputEnd> {
+    let (queue, mut queued) = mpsc::channel(READ_AHEAD_MAX / size_of::<Output>());
+    let read = async move {
+        let mut total = 0;
+        while total < READ_AHEAD_MAX {
+            let message = next_output(session, sender).await?;
+            if let Output::Stdout(bytes) | Output::Stderr(bytes) = &message {
+                total += size_of::<Output>() + bytes.len();
+            }
+            // The receiver outlives this loop.
+            let _ = queue.send(message).await;
         }
-
-        for message in read_ahead(&mut queued).await {
-            // The client may have disconnected.
-            let _ = sender.send(message).await;
-        }
-        pass_on(&mut queued, sender).await;
+        ControlFlow::<OutputEnd>::Continue(())
     };
 
-    match tokio::join!(read, write) {
-        (OutputEnd::Closed, ()) => OutputEnd::Failed(Status::data_loss("the end of its output may be missing")),
-        (end, ()) => end,
-    }
-}
-
-/// Moves messages until either channel closes. Cancel safe.
-async fn pass_on<T>(queued: &mut mpsc::Receiver<T>, sender: &mpsc::Sender<T>) {
-    while let Ok(permit) = sender.reserve().await {
-        let Some(message) = queued.recv().await else { return };
-        permit.send(message);
-    }
-}
-
-async fn read_ahead(queued: &mut mpsc::Receiver<OutputItem>) -> Vec<OutputItem> {
-    /// More than a shim and a container's pipes can hold.
-    const BYTES_MAX: usize = 8 << 20;
-
-    let mut messages = Vec::new();
-    let mut total = 0;
-    while total < BYTES_MAX
-        && let Some(message) = queued.recv().await
-    {
-        if let Ok(wire::StreamOutput { output: Some(Output::Stdout(bytes) | Output::Stderr(bytes)) }) = &message {
-            total += size_of::<OutputItem>() + bytes.len();
+    let write = async move {
+        let mut next = Some(first);
+        while let Some(message) = next {
+            // The client may have disconnected.
+            let _ = sender.send(Ok(output(message))).await;
+            next = queued.recv().await;
         }
-        messages.push(message);
-    }
-    messages
+    };
+    let (flow, ()) = tokio::join!(read, write);
+    flow
 }
 
 /// Forwards a client's input to the process until the client closes its stream or the process exits.
@@ -250,7 +266,7 @@ mod tests {
         .await;
 
         let (sender, mut receiver) = mpsc::channel(1);
-        let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender).await });
+        let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender, || true).await });
         for number in 0..100u8 {
             tokio::task::yield_now().await;
             assert_eq!(receiver.recv().await.unwrap().unwrap(), output(Output::Stdout(vec![number].into())));
@@ -271,7 +287,7 @@ mod tests {
         .await;
 
         let (sender, mut receiver) = mpsc::channel(1);
-        let pump = tokio::spawn(async move { pump_all_output(&mut session.output, &sender, async {}).await });
+        let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender, || false).await });
         flushed.await.unwrap();
         for _ in 0..500 {
             receiver.recv().await.unwrap().unwrap();
@@ -287,7 +303,7 @@ mod tests {
         .await;
         let (sender, receiver) = mpsc::channel(1);
         drop(receiver);
-        assert!(matches!(pump_output(&mut session.output, &sender).await, OutputEnd::ClientGone));
+        assert!(matches!(pump_output(&mut session.output, &sender, || true).await, OutputEnd::ClientGone));
     }
 
     #[tokio::test]
@@ -297,7 +313,7 @@ mod tests {
         })
         .await;
         let (sender, _receiver) = mpsc::channel(1);
-        let OutputEnd::Failed(status) = pump_output(&mut session.output, &sender).await else {
+        let OutputEnd::Failed(status) = pump_output(&mut session.output, &sender, || true).await else {
             panic!("expected a failure")
         };
         assert_eq!(status.code(), tonic::Code::DataLoss);
@@ -314,5 +330,29 @@ mod tests {
         let input = Input::Stdin(vec![0; 32 << 20].into());
         let sent = send_input(&mut session.input, input, Some(Duration::from_millis(10))).await;
         assert_eq!(sent.unwrap_err().code(), tonic::Code::Aborted);
+    }
+
+    #[tokio::test]
+    async fn output_beyond_the_read_ahead_limit_arrives_in_order() {
+        let (half_sent, is_reading_ahead) = tokio::sync::oneshot::channel();
+        let (_dir, mut session) = session(|mut stream| async move {
+            for number in 0..100u8 {
+                send(&mut stream, Kind::Stdout, &vec![number; 50_000]).await;
+            }
+            half_sent.send(()).unwrap();
+            for number in 100..200u8 {
+                send(&mut stream, Kind::Stdout, &vec![number; 50_000]).await;
+            }
+            send_reply(&mut stream, &Reply::ExecExit { exit_code: 9 }).await;
+        })
+        .await;
+
+        let (sender, mut receiver) = mpsc::channel(1);
+        let pump = tokio::spawn(async move { pump_output(&mut session.output, &sender, || false).await });
+        is_reading_ahead.await.unwrap();
+        for number in 0..200u8 {
+            assert_eq!(receiver.recv().await.unwrap().unwrap(), output(Output::Stdout(vec![number; 50_000].into())));
+        }
+        assert!(matches!(pump.await.unwrap(), OutputEnd::Exited(9)));
     }
 }
