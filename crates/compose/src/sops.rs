@@ -77,14 +77,34 @@ impl Format {
     }
 }
 
-fn format_to_decrypt(bytes: &[u8]) -> Option<Format> {
-    let is_off = std::env::var(ENABLE_VAR).is_ok_and(|text| model::parse_go_bool(&text) == Some(false));
-    Format::detect(bytes).filter(|_| !is_off)
+/// Returns whether a line other than a comment assigns an encrypted value.
+fn has_encrypted_value(bytes: &[u8]) -> bool {
+    // A shell on Windows may have converted the file to UTF-16.
+    let text = String::from_utf8_lossy(bytes).replace('\0', "");
+    text.lines().filter_map(|line| line.split_once(ENCRYPTED)).any(|(before, value)| {
+        let key = before.trim_matches([' ', '\t', '"', '\'']);
+        value.starts_with("data:") && !key.starts_with('#') && key.ends_with([':', '=', '-'])
+    })
 }
 
-/// Returns whether `bytes` are a SOPS file, unless the user has turned off decryption.
+/// Returns `None` for a file that is used as it is, and an error for a damaged one.
+fn format_to_decrypt(bytes: &[u8]) -> Result<Option<Format>, String> {
+    if std::env::var(ENABLE_VAR).is_ok_and(|text| model::parse_go_bool(&text) == Some(false)) {
+        return Ok(None);
+    }
+
+    match Format::detect(bytes) {
+        None if has_encrypted_value(bytes) => Err(format!(
+            "it has encrypted values, but no readable SOPS metadata. Look for a merge conflict, a missing end or a \
+             byte order mark. To use it as it is, set `x-orca-sops: false` on its secret or config, or {ENABLE_VAR}=0"
+        )),
+        format => Ok(format),
+    }
+}
+
+/// Returns whether `bytes` are a SOPS file, even a damaged one, unless the user has turned off decryption.
 pub fn is_encrypted(bytes: &[u8]) -> bool {
-    format_to_decrypt(bytes).is_some()
+    format_to_decrypt(bytes) != Ok(None)
 }
 
 /// Returns the plain text of the `bytes` that were read from `path`. Bytes that are not encrypted stay unchanged.
@@ -92,13 +112,15 @@ pub fn is_encrypted(bytes: &[u8]) -> bool {
 /// # Errors
 /// Fails if `sops` or the key is missing, or if the file is damaged.
 pub fn decrypt(path: &Path, bytes: Vec<u8>) -> Result<Vec<u8>, Error> {
-    let Some(format) = format_to_decrypt(&bytes) else { return Ok(bytes) };
+    let Some(format) = format_to_decrypt(&bytes).map_err(|reason| failure(path, reason))? else { return Ok(bytes) };
     decrypt_once(&bytes, format, format).map_err(|reason| failure(path, reason))
 }
 
 /// Like [`decrypt`], for an env file. An encrypted one may also be a flat mapping in YAML or JSON.
 pub fn decrypt_env(path: &Path, bytes: Vec<u8>) -> Result<EnvFile, Error> {
-    let Some(format) = format_to_decrypt(&bytes) else { return Ok(EnvFile::Plain(bytes)) };
+    let Some(format) = format_to_decrypt(&bytes).map_err(|reason| failure(path, reason))? else {
+        return Ok(EnvFile::Plain(bytes));
+    };
     let content = match format {
         Format::Dotenv | Format::Binary => decrypt_once(&bytes, format, format).map(EnvFile::Decrypted),
         Format::Ini => Err("an env file cannot have the INI format; use dotenv, YAML or JSON".into()),
@@ -220,5 +242,23 @@ mod tests {
             let output = Command::new("sh").arg("-c").arg(format!("echo detail >&2; exit {code}")).output();
             assert_eq!(interpret(output).unwrap_err().contains("detail"), is_shown, "{code}");
         }
+    }
+
+    #[test]
+    fn damaged_file_is_refused() {
+        let bytes = |text: &str| text.replace('@', "ENC[AES256_GCM,data:eA==]").into_bytes();
+        let json = r#"{"a": "@", "sops": {"mac": "@"}}"#;
+        for damaged in [
+            bytes(&format!("\u{feff}{json}")),
+            bytes(&format!("<<<<<<< HEAD\n{json}\n=======\n")),
+            bytes("a: @\nsops:\n"),
+            bytes("A=@\n"),
+            bytes(json).into_iter().flat_map(|byte| [byte, 0]).collect(),
+        ] {
+            assert!(is_encrypted(&damaged));
+            assert!(decrypt_env(Path::new("file"), damaged.clone()).is_err());
+            assert!(decrypt(Path::new("file"), damaged).unwrap_err().to_string().contains("SOPS metadata"));
+        }
+        assert!(!is_encrypted(&bytes("# A=@\ngrep '@' file\n")));
     }
 }
