@@ -1,6 +1,8 @@
 //! Tests for `stack deploy --build`.
 
 use std::fs;
+use std::io::Write;
+use std::process::Stdio;
 
 use tempfile::TempDir;
 use testkit::Host;
@@ -93,4 +95,48 @@ fn only_a_changed_source_that_builds_makes_a_release() {
     for image in [previous, serving] {
         cluster.wait_for("every manager has the image", || third.orca(&["image", "inspect", &image]).status.success());
     }
+}
+
+/// Deploys `version`, and calls `meanwhile` after the command has started and before it builds.
+fn deploy_around(host: &Host, version: &str, meanwhile: impl FnOnce()) -> std::process::Output {
+    let directory = checkout(version);
+    let stack = STACK.replace("context: .", &format!("context: {}", directory.path().display()));
+    // With this name, the search for a lost image does not wait for Docker Hub.
+    let name = "image: registry.orca/shop/web";
+    let stack = stack.replace("image: shop_web", name).replace("build:", &format!("{name}\n    build:"));
+
+    let mut command = host.orca_command(&["stack", "deploy", "shop", "--build", "-c", "-"]);
+    command.env("TOKEN", "hunter2").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+
+    // This is more than a pipe holds, so the write returns only when the command reads its file.
+    let padded = format!("{stack}#{}\n", "x".repeat(200_000));
+    child.stdin.as_mut().unwrap().write_all(padded.as_bytes()).unwrap();
+    meanwhile();
+    child.wait_with_output().unwrap()
+}
+
+#[test]
+fn overtaken_build_and_rollback_to_a_lost_image_are_refused() {
+    let mut cluster = start(1);
+    cluster.form(1, 0);
+    with_busybox(&cluster);
+    let host = cluster.host(1);
+
+    let slow = deploy_around(host, "v0", || assert!(deploy_around(host, "v1", || ()).status.success()));
+    assert!(String::from_utf8_lossy(&slow.stderr).contains("release 1 of stack shop during this build"), "{slow:?}");
+    assert_eq!(host.ok(&["stack", "history", "--format", "{{.Release}}", "shop"]), "1\n");
+    let id = host.ok(&["image", "inspect", "--format", "{{.Id}}", &image(host)]);
+
+    let scaled = deploy_around(host, "v2", || drop(host.ok(&["service", "scale", "shop_web=0"])));
+    assert!(scaled.status.success(), "{scaled:?}");
+
+    cluster.wait_for("the first image is gone", || {
+        for container in host.ok(&["ps", "-aq", "--filter", "status=exited"]).lines() {
+            host.orca(&["rm", "--force", container]);
+        }
+        host.orca(&["rmi", "--force", id.trim()]);
+        !host.orca(&["image", "inspect", id.trim()]).status.success()
+    });
+    assert!(host.fails(&["stack", "rollback", "shop", "1"]).contains("no reachable node or registry has the image"));
 }

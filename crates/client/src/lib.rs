@@ -24,6 +24,7 @@ pub mod pinned_image;
 pub mod port_forward;
 pub mod private_images;
 pub mod projects;
+pub mod releases;
 pub mod routes;
 pub mod secrets;
 pub mod servers;

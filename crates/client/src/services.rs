@@ -166,11 +166,20 @@ pub async fn apply_stack(client: &Connection, request: ApplyStackRequest) -> Res
     Ok(client.control.clone().apply_stack(request).await?.into_inner().version)
 }
 
-/// Returns a stack to an earlier release.
+/// Returns a stack to an earlier release, unless one of its images is known to be gone.
 pub async fn rollback_stack(
     client: &Connection,
     request: RollbackStackRequest,
 ) -> Result<RollbackStackResponse, Status> {
+    // A lookup that fails must not prevent a rollback.
+    if let Ok(Some(image)) = crate::releases::lost_image(client, &request).await {
+        return Err(Status::failed_precondition(format!(
+            "cannot roll back stack {}: no reachable node or registry has the image {image}; choose another release, \
+             or deploy that release's source with --build",
+            request.stack
+        )));
+    }
+
     Ok(client.control.clone().rollback_stack(request).await?.into_inner())
 }
 

@@ -61,6 +61,11 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let host = DaemonTarget { for_projects: args.stack.is_none(), ..args.project.host(host) };
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
+    let baseline = match &args.stack {
+        Some(name) if args.build && saves => Some(client::releases::Baseline::read(&client, name).await?),
+        _ => None,
+    };
+
     let (PreparedRequest { request, before: pre_steps, networks, .. }, project) = match &args.stack {
         Some(name) => {
             let resolve = args.resolve_image.unwrap_or_default();
@@ -84,6 +89,10 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
 
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
     let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&project, error))?;
+    if let Some(baseline) = baseline {
+        baseline.check(&client).await?;
+    }
+
     let kind = PlanKind::Network.into();
     let action = PlanAction::Created.into();
     planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use api::control::{ApplyStackRequest, Recreate};
+use client::releases::Baseline;
 use compose::routes;
 use compose::stack_build::BuiltImages;
 use compose_spec::Project;
@@ -79,6 +80,7 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     assume_yes(args.yes);
     let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
+    let baseline = if args.build { Some(Baseline::read(&client, &args.stack).await?) } else { None };
     let options = ImageOptions { build: args.build, quiet: !args.wait.shows_progress(), resolve: args.resolve_image };
     let (request, project, built) =
         build_request(&mut client, &files, &args.stack, args.prune, options, args.with_registry_auth).await?;
@@ -100,6 +102,9 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
         pull_private(&mut client, images, !args.wait.shows_progress()).await?;
     }
 
+    if let Some(baseline) = baseline {
+        baseline.check(&client).await?;
+    }
     let since = client::services::apply_stack(&client, request).await.map_err(service::change_failed)?;
     built.tag(&reporter::session(&client)).await;
     plan_summary::print(&plan)?;

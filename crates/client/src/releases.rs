@@ -1,0 +1,93 @@
+//! Checks that come before a new release of a stack.
+
+use std::collections::BTreeSet;
+
+use api::client::Connection;
+use api::control::plan_request::Change;
+use api::control::{ListReleasesRequest, ListServicesRequest, PlanRequest, ReleaseSummary, RollbackStackRequest};
+use api::image::{PinMode, PinRequest};
+use model::ServiceSpec;
+use model::confinement::is_own_image;
+use oci::Reference;
+use tonic::Status;
+
+use crate::private_images::private_images;
+
+/// The release that a stack had when a build began. Scaling and changes to other stacks create no release.
+pub struct Baseline {
+    stack: String,
+    /// The number and time of the release. Numbers start again after the stack is removed.
+    release: Option<(u64, i64)>,
+}
+
+impl Baseline {
+    /// Reads the current release of `stack`, which need not exist.
+    pub async fn read(client: &Connection, stack: &str) -> Result<Self, Status> {
+        let release = newest(client, stack).await?.map(|release| (release.number, release.at));
+        Ok(Self { stack: stack.to_owned(), release })
+    }
+
+    /// Fails if the stack has a newer release.
+    pub async fn check(&self, client: &Connection) -> Result<(), Status> {
+        let Self { stack, release } = self;
+        let newer = newest(client, stack).await?.filter(|it| Some((it.number, it.at)) != *release);
+        let Some(ReleaseSummary { number, actor, .. }) = newer else { return Ok(()) };
+        Err(Status::failed_precondition(format!(
+            "{actor} deployed release {number} of stack {stack} during this build, so nothing was changed; see \
+             `orca stack history {stack}`, and run the command again to replace that release"
+        )))
+    }
+}
+
+async fn newest(client: &Connection, stack: &str) -> Result<Option<ReleaseSummary>, Status> {
+    let request = ListReleasesRequest { stack: stack.to_owned() };
+    Ok(client.control.clone().list_releases(request).await?.into_inner().releases.pop())
+}
+
+/// Returns an image to which the rollback would return, and which neither a node nor a registry provides.
+pub(crate) async fn lost_image(client: &Connection, rollback: &RollbackStackRequest) -> Result<Option<String>, Status> {
+    let mut client = client.clone();
+    let request = PlanRequest { change: Some(Change::RollbackStack(rollback.clone())), save: false };
+    let restored = client.control.plan(request).await?.into_inner().specs;
+    let restored = restored.into_iter().map(ServiceSpec::try_from).collect::<Result<Vec<_>, _>>()?;
+
+    let request = ListServicesRequest { stack: Some(rollback.stack.clone()), ..Default::default() };
+    let current = client.control.services(request).await?;
+    let current = Vec::from_iter(current.into_iter().map(|service| service.spec));
+
+    for image in images_to_check(&rollback.stack, &restored, &current) {
+        // The first call finds every platform on the managers. The second also asks the workers.
+        let request = PinRequest { image: image.clone(), mode: PinMode::BestEffort.into(), ..PinRequest::default() };
+        let platforms = client.images.pin(request).await?.into_inner().platforms;
+        if platforms.is_empty() && !private_images(&mut client, vec![image.clone()]).await?.is_empty() {
+            return Ok(Some(image));
+        }
+    }
+    Ok(None)
+}
+
+/// Leaves out the images of migrations, which a rollback does not repeat, and those that may need a registry login.
+fn images_to_check(stack: &str, restored: &[ServiceSpec], current: &[ServiceSpec]) -> BTreeSet<String> {
+    let needs_no_login = |name: &str| !name.contains('/') || is_own_image(stack, name);
+    let can_check = |image: Reference| image.digest().is_some() && needs_no_login(&image.familiar_name());
+    let kept = BTreeSet::from_iter(current.iter().flat_map(ServiceSpec::images));
+
+    let running = restored.iter().filter(|spec| !spec.mode.is_job() || spec.schedule.is_some());
+    let regained = running.flat_map(ServiceSpec::images).filter(|image| !kept.contains(image));
+    regained.filter(|image| image.parse::<Reference>().is_ok_and(can_check)).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn private_and_unchanged_images_never_prevent_a_rollback() {
+        let specs = ["shop_web", "shop_kept", "ghcr.io/acme/web"].map(|name| {
+            let mut spec = ServiceSpec::default();
+            spec.container.image = format!("{name}@{}", oci::Digest::sha256(b""));
+            spec
+        });
+        assert_eq!(images_to_check("shop", &specs, &specs[1..2]), BTreeSet::from([specs[0].container.image.clone()]));
+    }
+}
