@@ -13,9 +13,9 @@ const STACK: &str = "
 services:
   migrate:
     image: shop_web
-    command: cat /app/version
+    command: grep -v bad /app/version
     network_mode: none
-    deploy: {mode: replicated-job}
+    deploy: {mode: replicated-job, restart_policy: {condition: none}}
   web:
     build: {context: ., secrets: [token]}
     command: sleep 600
@@ -91,6 +91,13 @@ fn only_a_changed_source_that_builds_makes_a_release() {
     run(second, "v2", deploy, 0);
     run(first, "v2", "plan --stack shop -f", 0);
     assert_eq!(state(), before);
+
+    run(first, "v4-bad", deploy, 1);
+    let error = run(first, "v4-bad", deploy, 1);
+    let tasks = first.ok(&["service", "ps", "-q", "shop_migrate"]);
+    assert!(tasks.lines().any(|id| error.contains(&format!("retried as task {id}"))), "{error}");
+    run(second, "v2", deploy, 0);
+    assert_eq!(image(first), serving);
 
     for image in [previous, serving] {
         cluster.wait_for("every manager has the image", || third.orca(&["image", "inspect", &image]).status.success());

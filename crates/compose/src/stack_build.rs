@@ -6,7 +6,7 @@ use api::image::{BuildRelease, BuildStart, DistributeRequest, DistributeResponse
 use client::is_admin;
 use client::pinned_image::{distribute, may_inherit};
 use compose_spec::BuildConfig;
-use model::{Availability, MountSource, Node, NodeId, NodeRole, NodeState, ServiceSpec, compose_label};
+use model::{Availability, MountSource, Node, NodeId, NodeRole, NodeState, Service, ServiceSpec, compose_label};
 use oci::Reference;
 use oci::manifest::Platform;
 
@@ -32,8 +32,8 @@ pub struct Target {
     /// The platforms to build, each with the manager that builds it. `None` is the connected manager.
     pub platforms: BTreeMap<Platform, Option<NodeId>>,
     name: Reference,
-    /// The digests of the deployed images that may be kept.
-    deployed: BTreeSet<String>,
+    /// The digests of the deployed images that may be kept, in order of preference.
+    deployed: Vec<String>,
 }
 
 impl Target {
@@ -42,7 +42,7 @@ impl Target {
     }
 }
 
-/// Decides which images to build for `services`, in which order and where. `deployed` holds the current specs.
+/// Decides which images to build for `services`, in which order and where. `deployed` holds the current services.
 ///
 /// # Errors
 /// Fails if a `build` section is invalid, or if its platforms exclude every node that its services can use.
@@ -50,7 +50,7 @@ pub async fn plan(
     session: &Session,
     loaded: &LoadedProject,
     services: &[ServiceSpec],
-    deployed: &[ServiceSpec],
+    deployed: &[Service],
 ) -> Result<Vec<Target>> {
     let mut targets = distinct_images(ordered_builds(loaded, |_| true)?)?;
     let nodes = session.control().nodes().await?;
@@ -75,10 +75,14 @@ pub async fn plan(
 
         let is_trusted =
             |old: &&ServiceSpec| users.iter().any(|spec| spec.name == old.name && may_inherit(spec, old, is_deployer));
-        let images = deployed.iter().filter(is_trusted).flat_map(|old| old.images());
+        // After a failed release, an earlier spec still serves.
+        let specs = deployed.iter().map(|service| &service.spec).chain(deployed.iter().map(Service::serving_spec));
+        let images = specs.filter(is_trusted).flat_map(|old| old.images());
         let images = images.filter_map(|image| image.parse::<Reference>().ok());
         let own = images.filter(|image| image.name() == target.name.name());
-        target.deployed = own.filter_map(|image| image.digest().map(ToString::to_string)).collect();
+        let digests = own.filter_map(|image| image.digest().map(ToString::to_string));
+        let mut seen = BTreeSet::new();
+        target.deployed = digests.filter(|digest| seen.insert(digest.clone())).collect();
     }
     Ok(targets)
 }
@@ -101,9 +105,7 @@ fn distinct_images(builds: Vec<(String, BuildConfig)>) -> Result<Vec<Target>> {
                     earlier.service, config.image
                 )));
             }
-            None => {
-                targets.push(Target { service, config, name, platforms: BTreeMap::new(), deployed: BTreeSet::new() })
-            }
+            None => targets.push(Target { service, config, name, platforms: BTreeMap::new(), deployed: Vec::new() }),
         }
     }
     Ok(targets)
@@ -172,7 +174,7 @@ impl BuiltImages {
         // Otherwise an upgrade of the client could cause a new release.
         start.labels.remove(compose_label::VERSION);
         start.release = Some(BuildRelease {
-            deployed: target.deployed.iter().cloned().collect(),
+            deployed: target.deployed.clone(),
             built: self.0.iter().map(|(earlier, image)| (earlier.name.to_string(), image.digest.clone())).collect(),
         });
     }

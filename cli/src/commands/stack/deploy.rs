@@ -7,7 +7,7 @@ use client::releases::Baseline;
 use compose::routes;
 use compose::stack_build::BuiltImages;
 use compose_spec::Project;
-use model::{Service, ServiceSpec};
+use model::Service;
 
 use super::images::{self, ImageOptions};
 use crate::client::{Client, DaemonTarget, services};
@@ -61,7 +61,6 @@ pub async fn build_request(
 
     routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
-    let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
     let built = images::pin(client, &loaded, &mut stack.services, &before, image_options).await?;
     let request = ApplyStackRequest {
         registry_credentials: credentials_to_store(&stack.services, with_registry_auth)?,

@@ -3,7 +3,7 @@
 use compose::project::LoadedProject;
 use compose::stack_build::{self, BuiltImages, is_same_image};
 use compose_spec::Project;
-use model::ServiceSpec;
+use model::{Service, ServiceSpec};
 
 use crate::client::Client;
 use crate::commands::compose::build_stack;
@@ -22,21 +22,22 @@ pub struct ImageOptions {
     pub resolve: ResolveImage,
 }
 
-/// Pins the images of `services` to digests. `before` holds the specs that are currently deployed.
+/// Pins the images of `services` to digests. `deployed` holds the current services.
 pub async fn pin(
     client: &Client,
     loaded: &LoadedProject,
     services: &mut [ServiceSpec],
-    before: &[ServiceSpec],
+    deployed: &[Service],
     options: ImageOptions,
 ) -> Result<BuiltImages> {
-    let resolver = Resolver { client, before, when: options.resolve };
+    let before = Vec::from_iter(deployed.iter().map(|service| service.spec.clone()));
+    let resolver = Resolver { client, before: &before, when: options.resolve };
     if !options.build {
         resolver.pin_unbuilt(&loaded.project, services).await?;
         return Ok(BuiltImages::default());
     }
 
-    let targets = stack_build::plan(&reporter::session(client), loaded, services, before).await?;
+    let targets = stack_build::plan(&reporter::session(client), loaded, services, deployed).await?;
     let is_built = |image: &str| targets.iter().any(|target| is_same_image(&target.config.image, image));
     let others = services.iter_mut().filter(|spec| !is_built(&spec.container.image)).collect();
 

@@ -261,7 +261,9 @@ impl ConvergenceTracker {
                 Convergence::Failed(WaitError::Failed(reason)) => {
                     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
                     let code = code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0).unwrap_or(1);
-                    let message = format!("job {} failed: {reason}", service.spec.name);
+                    // A retry starts the same container, whose name has the ID of the first task.
+                    let retry = task.predecessor.map(|_| format!(" (retried as task {})", task.id)).unwrap_or_default();
+                    let message = format!("job {} failed: {reason}{retry}", service.spec.name);
                     return Convergence::Failed(WaitError::JobFailed(message, code));
                 }
                 convergence => next.and(convergence),
