@@ -87,7 +87,8 @@ fn only_a_changed_source_that_builds_makes_a_release() {
     run(first, "v3", "plan --stack shop --build -f", 2);
     assert_eq!(state(), before);
 
-    // This manager has no build cache.
+    // This manager has neither a build cache nor the base image.
+    second.ok(&["rmi", "busybox"]);
     run(second, "v2", deploy, 0);
     run(first, "v2", "plan --stack shop -f", 0);
     assert_eq!(state(), before);

@@ -240,11 +240,30 @@ impl BuildJob {
             }
         }
 
-        let found = if self.start.pull { None } else { self.find_local(name, platform).await? };
+        let mut found = if self.start.pull { None } else { self.find_local(name, platform).await? };
+        if found.is_none() && !self.start.pull && self.start.release.is_some() {
+            found = self.find_on_managers(name, platform).await?;
+        }
         match found {
             Some(image) => Ok(image),
             None => self.pull(step, name, platform).await,
         }
+    }
+
+    /// Returns an image that was built, loaded or tagged on a manager. A pulled tag is left to its registry, which
+    /// decides who may use it.
+    async fn find_on_managers(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
+        let sources = &self.node.image_sources;
+        let name = name.parse::<Reference>()?.with_default_tag();
+        let known = if name.digest().is_some() { None } else { sources.resolve_cluster_tag(&self.store, &name).await };
+        let Some(known) = known.filter(|known| !known.pulled) else { return Ok(None) };
+
+        let name = name.at_digest(known.digest);
+        let described = sources.describe_cluster_image(&self.store, &name).await;
+        if described.is_some_and(|(_, platforms)| !platforms.iter().any(|stored| platform.accepts(stored))) {
+            return Ok(None);
+        }
+        self.cluster_image(name, platform).await.map(Some)
     }
 
     pub(super) async fn find_local(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
