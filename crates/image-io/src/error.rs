@@ -39,7 +39,7 @@ pub enum Error {
     TagNeeded { reference: String },
     #[error(
         "permission denied: an admin wrote the tag {0}; choose another tag, or ask an admin to hand it over with \
-         `orca rmi {0}` on each manager that has it"
+         `orca tag {0} {0}-old && orca rmi {0}` on each manager that has it"
     )]
     AdminTag(String),
 

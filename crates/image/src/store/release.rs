@@ -179,4 +179,25 @@ mod tests {
         assert!(store.superseded_builds(MIN_AGE_SECS).is_empty());
         assert_eq!(store.superseded_builds(2 * MIN_AGE_SECS), [ids[0]]);
     }
+
+    #[test]
+    fn advice_hands_over_the_tag_of_a_needed_image() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let [old, new] = [1, 2].map(|number| build(&store, &Platform::host().architecture, number).1);
+        let tag = name().with_default_tag();
+        store.tag_manifest(Writer::Admin, &tag, old, 3).unwrap();
+        store.set_needed(&Arc::new([(format!("shop_web:latest@{old}"), "shop_web".to_owned())].into()));
+
+        let advice = store.tag_manifest(Writer::Deployer, &tag, new, 4).unwrap_err().to_string();
+        assert!(
+            advice.contains("orca tag shop_web:latest shop_web:latest-old && orca rmi shop_web:latest"),
+            "{advice}"
+        );
+        store.tag_as(Writer::Admin, "shop_web:latest", &"shop_web:latest-old".parse().unwrap(), 5).unwrap();
+        store.remove("shop_web:latest", false, ImageUsers::new).unwrap();
+
+        store.tag_manifest(Writer::Deployer, &tag, new, 6).unwrap();
+        assert!(store.by_digest(&old).is_ok());
+    }
 }
