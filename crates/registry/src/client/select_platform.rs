@@ -90,7 +90,11 @@ impl Registries {
         let name = &request.reference;
         let wanted = name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
         let mut sources = self.find_sources(name, peers, &request.platform.to_string(), &Search::default()).await.0;
-        sources.extend(self.repositories(name, request.credentials.as_ref())?);
+        // Only the nodes store the images of the cluster registry.
+        if name.domain() != oci::reference::CLUSTER_DOMAIN {
+            sources.extend(self.repositories(name, request.credentials.as_ref())?);
+        }
+
         let mut failed = Error::no_source_for_image(name);
         for repository in sources {
             let selector = ManifestSelector { repository: &repository, store, platform: &request.platform };
