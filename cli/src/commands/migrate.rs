@@ -9,7 +9,7 @@ use compose::StepStatus;
 use migrate::{Migration, Phase, Plan, Reporter};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::daemon::{DOCKER_PATH, SettingsImport};
+use super::daemon::{DOCKER_PATH, SettingsImport, restart_in_place};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::progress::Progress;
@@ -67,6 +67,10 @@ pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<
     match migration.phase() {
         Phase::Copying => forward(host, &mut migration, &args).await,
         Phase::Stopped => {
+            if migration.may_have_writes().await {
+                return Err(Error::Precondition("an earlier run was interrupted, and Orca may have writes that Docker lacks; see them and switch back with `orca migrate docker --undo`".into()));
+            }
+
             format::write("An earlier run was interrupted. Docker's containers are brought back first.\n")?;
             undo(&mut migration, &args).await?;
             if args.dry_run { Ok(()) } else { forward(host, &mut migration, &args).await }
@@ -79,7 +83,14 @@ pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<
             migration.resume(&Steps::open()).await?;
             format::write(MOVED)
         }
-        Phase::Done => format::write(MOVED),
+        Phase::Done => {
+            let plan = migration.plan_repeat().await?;
+            let has_news = !plan.rows.is_empty() || !plan.blockers.is_empty();
+            if has_news && is_approved(&plan, &args, "Write the stack files?")? {
+                migration.repeat(&plan, &args.stacks, &Steps::open()).await?;
+            }
+            format::write(MOVED)
+        }
     }
 }
 
@@ -103,6 +114,8 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
 
     if let Some(settings) = settings {
         settings.apply(host).await?;
+    } else if plan.needs_restart {
+        restart_in_place(host).await?;
     }
     let prepared = migration.prepare(&plan, &args.stacks, &Steps::open()).await?;
 

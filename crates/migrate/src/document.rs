@@ -48,6 +48,11 @@ pub fn has_own_files(volume: &Value) -> bool {
     volume["Driver"] == "local" && volume["Options"]["device"].is_null()
 }
 
+/// Returns whether one path contains the other.
+pub fn overlap(a: &Path, b: &Path) -> bool {
+    a.starts_with(b) || b.starts_with(a)
+}
+
 /// Everything that one daemon has.
 #[derive(Default)]
 pub struct Inventory {
@@ -57,12 +62,47 @@ pub struct Inventory {
     pub volumes: Vec<Value>,
     pub networks: Vec<Value>,
     pub containers: Vec<Container>,
+    pub services: Vec<Value>,
+    /// What the host paths in these objects lead to, without symbolic links.
+    pub real_paths: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Inventory {
     /// Returns the data directory.
     pub fn root(&self) -> &Path {
         Path::new(text(&self.info["DockerRootDir"]))
+    }
+
+    /// Returns the form of a host path that can be compared.
+    pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
+        let path = path.as_ref();
+        self.real_paths.get(path).cloned().unwrap_or_else(|| path.to_owned())
+    }
+
+    pub fn volume(&self, title: &str) -> Option<&Value> {
+        self.volumes.iter().find(|it| name(it) == title)
+    }
+
+    /// Returns where the files of a mount are: a resolved host path, or a remote device such as `:/export`.
+    fn location(&self, mount: &Value) -> Option<PathBuf> {
+        let source = match self.volume(name(mount)).filter(|_| mount["Type"] == "volume") {
+            Some(volume) if volume["Options"]["type"] == "tmpfs" => return None,
+            Some(volume) => volume["Options"]["device"].as_str().unwrap_or(text(&volume["Mountpoint"])),
+            None => text(&mount["Source"]),
+        };
+        (!source.is_empty()).then(|| self.resolve(source))
+    }
+
+    /// Returns the locations that a container can write to.
+    pub fn written_by(&self, container: &Container) -> Vec<PathBuf> {
+        container.mounts().filter(|it| it["RW"] == true).filter_map(|it| self.location(it)).collect()
+    }
+
+    /// Returns whether a container mounts a volume, by its name or through a host path.
+    pub fn uses_volume(&self, container: &Container, title: &str) -> bool {
+        let root = self.volume(title).map(|it| self.resolve(text(&it["Mountpoint"]))).filter(|it| it.is_absolute());
+        let mut locations = container.mounts().filter_map(|it| self.location(it));
+        container.has_volume(title) || root.is_some_and(|root| locations.any(|it| it.starts_with(&root)))
     }
 
     /// Finds a container by its name, or else by the start of its ID.

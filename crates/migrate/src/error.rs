@@ -26,6 +26,11 @@ pub enum Error {
     /// The switch failed, and so did reverting it.
     #[error("{cause}\nSwitching back also failed: {revert}\nFix that and run `orca migrate docker --undo`.")]
     NotReverted { cause: Box<Error>, revert: Box<Error> },
+    /// The switch failed after containers had run in Orca.
+    #[error(
+        "{0}\nThe containers stay in Orca, because they may have accepted writes. Fix the cause and repeat the command, or switch back with `orca migrate docker --undo`."
+    )]
+    Incomplete(Box<Error>),
     /// Containers were started in Orca, and then failed.
     #[error(
         "these containers have moved, but failed after their start: {}; see `orca logs`, or switch back with `orca migrate docker --undo`",

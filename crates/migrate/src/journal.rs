@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sys::fs::Durability;
 
 use crate::error::{Error, Result};
+use crate::ownership::VolumeCopy;
 use crate::plan::{Handover, Member};
 
 const FILE: &str = "migration.json";
@@ -33,6 +34,8 @@ pub struct Journal {
     pub phase: Phase,
     /// Orca's ID of each copied image, by Docker's ID.
     pub images: BTreeMap<String, String>,
+    /// The copied volumes, by name.
+    pub volumes: BTreeMap<String, VolumeCopy>,
     /// The containers, in the order in which they start.
     pub members: Vec<Member>,
     pub handovers: Vec<Handover>,
@@ -48,6 +51,13 @@ impl Journal {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| Error::file("read", &path, error)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(Error::file("read", &path, error)),
+        }
+    }
+
+    /// Records that changes to the volumes after the Unix time `since` are not the migration's.
+    pub fn release_volumes(&mut self, since: Duration) {
+        for copy in self.volumes.values_mut() {
+            copy.released_at.get_or_insert(since);
         }
     }
 

@@ -15,6 +15,7 @@ mod engine;
 mod error;
 mod journal;
 mod migration;
+mod ownership;
 mod plan;
 mod prepare;
 mod request;

@@ -8,12 +8,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use image::fs_archive::exact::Writers;
 use sys::fs::Durability;
 
-use crate::document::{Disks, has_own_files, is_migrated, name, text};
+use crate::document::{Disks, Inventory, name, text};
 use crate::engine::Engine;
 use crate::error::{Error, Result, if_found};
 use crate::journal::{Journal, Phase};
+use crate::ownership::{self, VolumeCopy};
 use crate::plan::{Facts, Handover, Member, Plan};
-use crate::tree::{self, TreeCopy};
+use crate::tree::TreeCopy;
 use crate::{Reporter, prepare, stacks, survey, switch};
 
 /// How long after their start the containers are checked.
@@ -70,13 +71,45 @@ impl Migration {
         let orca = survey::inventory(&self.orca).await?;
         let disks = survey::disks(&docker, &orca)?;
         let mut plan = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
+        plan.blockers.extend(ownership::overwritten(&plan, &orca, &self.journal));
+        self.add_stacks(&mut plan, &docker).await?;
+        Ok(plan)
+    }
 
+    /// Works out what a repeat in [`Phase::Done`] does: it only writes the stack files. Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if a daemon cannot be queried.
+    pub async fn plan_repeat(&self) -> Result<Plan> {
+        let docker = survey::inventory(&self.docker).await?;
+        let orca = survey::inventory(&self.orca).await?;
+        let facts = Facts { docker: &docker, orca: &orca, disks: &Disks::default(), copied: &self.journal.images };
+
+        let mut plan = Plan::default();
+        plan.blockers.extend(ownership::duplicates(&docker, &orca, &self.journal.members));
+        plan.images = Plan::new(&facts).images;
+        plan.images.iter_mut().for_each(|image| image.tags.clear());
+        self.add_stacks(&mut plan, &docker).await?;
+        plan.images.retain(|image| !image.tags.is_empty());
+        Ok(plan)
+    }
+
+    /// Carries out [`plan_repeat`](Self::plan_repeat), with the directory `stacks`.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be written, or if a daemon cannot be reached.
+    pub async fn repeat(&mut self, plan: &Plan, stacks: &Path, reporter: &dyn Reporter) -> Result<()> {
+        write_files(plan, stacks, reporter)?;
+        self.copy_images(plan, reporter).await
+    }
+
+    async fn add_stacks(&self, plan: &mut Plan, docker: &Inventory) -> Result<()> {
         if docker.info["Swarm"]["ControlAvailable"] == true {
-            stacks::add(&mut plan, &survey::swarm(&self.docker).await?);
+            stacks::add(plan, &survey::swarm(&self.docker).await?);
         } else if docker.info["Swarm"]["LocalNodeState"] == "active" {
             plan.notes.push("To get the swarm's stack files, run this command on one of its managers.".into());
         }
-        Ok(plan)
+        Ok(())
     }
 
     /// Writes the swarm's files to the directory `stacks`, and copies everything else to Orca. Docker is only read.
@@ -88,9 +121,14 @@ impl Migration {
         write_files(plan, stacks, reporter)?;
         switch::clear(&self.orca, &Journal::default(), reporter).await?;
         self.copy_images(plan, reporter).await?;
+        self.check_current(plan).await?;
 
         let mut prepared = Prepared { copies: Vec::new(), members: Vec::new(), handovers: plan.handovers.clone() };
         for volume in &plan.volumes {
+            if let Some(source) = &volume.source {
+                self.journal.volumes.insert(name(&volume.request).to_owned(), VolumeCopy::new(source, volume.is_live));
+                self.journal.save(&self.root, Phase::Copying)?;
+            }
             prepared.copies.extend(prepare::volume(&self.orca, volume, reporter).await?);
         }
         for network in &plan.networks {
@@ -114,6 +152,10 @@ impl Migration {
         let disks = Disks { free: u64::MAX, ..Disks::default() };
         let now = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
 
+        refuse(&ownership::overwritten(&now, &orca, &self.journal))?;
+        if now.needs_restart {
+            return Err(Error::Precondition("Orca's default network overlaps a network of Docker; nothing was stopped, so restart Orca with a free subnet in --bip and repeat the command".into()));
+        }
         if self.phase() == Phase::Copying && now.blockers.is_empty() && now.is_equivalent(plan) {
             return Ok(());
         }
@@ -133,7 +175,8 @@ impl Migration {
                 }
                 Err(error) => return Err(error),
             }
-            self.journal.save(&self.root, Phase::Copying)?;
+            let phase = self.phase();
+            self.journal.save(&self.root, phase)?;
         }
         Ok(())
     }
@@ -157,18 +200,33 @@ impl Migration {
     /// Stops Docker's containers, completes the copies, and starts the containers in Orca.
     ///
     /// # Errors
-    /// Switches back if a step fails. A container that fails later is only reported, because the others may have
-    /// accepted writes by then.
+    /// Switches back if a step fails, unless a container has run in Orca and may have accepted writes.
     pub async fn switch(&mut self, prepared: Prepared, reporter: &dyn Reporter) -> Result<()> {
         self.journal.members = prepared.members;
         self.journal.handovers = prepared.handovers;
         self.journal.save(&self.root, Phase::Stopped)?;
 
         let Err(cause) = self.try_switch(prepared.copies, reporter).await else { return self.finish().await };
-        Err(match self.undo(reporter).await {
+        if self.has_run().await {
+            return Err(Error::Incomplete(Box::new(cause)));
+        }
+        Err(match self.revert(reporter).await {
             Ok(()) => Error::Reverted(Box::new(cause)),
             Err(revert) => Error::NotReverted { cause: Box::new(cause), revert: Box::new(revert) },
         })
+    }
+
+    /// Returns whether a moved container may have run in Orca.
+    async fn has_run(&self) -> bool {
+        match survey::inventory(&self.orca).await {
+            Ok(orca) => ownership::has_run(&orca, &self.journal.members),
+            Err(_) => !self.journal.switched_at.is_zero(),
+        }
+    }
+
+    /// Returns whether Orca may have writes that Docker lacks. Only the user may then decide to switch back.
+    pub async fn may_have_writes(&self) -> bool {
+        !self.journal.switched_at.is_zero() || self.has_run().await
     }
 
     async fn try_switch(&mut self, mut copies: Vec<TreeCopy>, reporter: &dyn Reporter) -> Result<()> {
@@ -181,19 +239,25 @@ impl Migration {
             switch::hand_over(&self.docker, &self.orca, handover, members).await?;
         }
 
-        self.journal.switched_at = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        self.journal.switched_at = now;
+        self.journal.release_volumes(now);
         self.journal.save(&self.root, Phase::Starting)?;
         self.start(reporter).await
     }
 
     async fn start(&self, reporter: &dyn Reporter) -> Result<()> {
         switch::check_stopped(&self.docker, &self.journal.members).await?;
+
+        let mut errors = Vec::new();
         for level in self.journal.members.chunk_by(|a, b| a.level == b.level) {
-            if let Some(error) = switch::start(&self.orca, level, reporter).await.pop() {
-                return Err(error);
+            errors.extend(switch::start(&self.orca, level, reporter).await.iter().map(Error::to_string));
+            // Once the switch cannot be reverted, one failure must not keep the other containers down.
+            if !errors.is_empty() && !self.has_run().await {
+                break;
             }
         }
-        Ok(())
+        refuse(&errors)
     }
 
     /// Completes a migration that was interrupted in [`Phase::Starting`].
@@ -226,8 +290,8 @@ impl Migration {
     /// # Errors
     /// Fails if a daemon cannot be queried.
     pub async fn plan_undo(&self) -> Result<Plan> {
-        let Journal { phase, members, handovers, switched_at, .. } = &self.journal;
-        let has_moved = matches!(phase, Phase::Starting | Phase::Done);
+        let Journal { members, handovers, .. } = &self.journal;
+        let has_moved = self.may_have_writes().await;
         let orca = survey::inventory(&self.orca).await?;
         let mut plan = Plan::default();
 
@@ -252,13 +316,10 @@ impl Migration {
             }
         }
 
-        for volume in orca.volumes.iter().filter(|it| has_moved && is_migrated(it) && has_own_files(it)) {
-            if tree::has_changed(Path::new(text(&volume["Mountpoint"])), *switched_at) {
-                plan.notes.push(format!(
-                    "Volume {} was written to since the migration. Docker will NOT have these writes; they stay in Orca's volume.",
-                    name(volume)
-                ));
-            }
+        let docker = survey::inventory(&self.docker).await?;
+        plan.blockers.extend(ownership::second_writers(&docker, &orca, members));
+        if has_moved {
+            ownership::check_volumes(&mut plan, &docker, &orca, &self.journal);
         }
         Ok(plan)
     }
@@ -268,6 +329,18 @@ impl Migration {
     /// # Errors
     /// Fails if a step fails. Nothing starts in Docker while it may run in Orca.
     pub async fn undo(&mut self, reporter: &dyn Reporter) -> Result<()> {
+        // The confirmation may have taken a long time.
+        refuse(&self.plan_undo().await?.blockers)?;
+        if self.has_run().await {
+            // If a container was started by hand on an unfinished copy, any file in it may be new.
+            self.journal.release_volumes(Duration::ZERO);
+            self.journal.switched_at = UNIX_EPOCH.elapsed().unwrap_or_default();
+            self.journal.save(&self.root, Phase::Stopped)?;
+        }
+        self.revert(reporter).await
+    }
+
+    async fn revert(&mut self, reporter: &dyn Reporter) -> Result<()> {
         // Skipping the write lets a final pass that has filled the disk be reverted.
         if matches!(self.phase(), Phase::Starting | Phase::Done) {
             self.journal.save(&self.root, Phase::Stopped)?;
@@ -298,11 +371,18 @@ impl Migration {
 
         if is_restored && errors.iter().all(|error| matches!(error, Error::Request { status: 404, .. })) {
             errors.iter().for_each(|error| reporter.warn(&error.to_string()));
-            self.journal = Journal { images: std::mem::take(&mut self.journal.images), ..Journal::default() };
+            self.journal.release_volumes(UNIX_EPOCH.elapsed().unwrap_or_default());
+            let Journal { images, volumes, .. } = std::mem::take(&mut self.journal);
+            self.journal = Journal { images, volumes, ..Journal::default() };
             return self.journal.save(&self.root, Phase::Copying);
         }
         Err(Error::Precondition(errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")))
     }
+}
+
+/// Fails if there are any `problems`.
+fn refuse(problems: &[String]) -> Result<()> {
+    if problems.is_empty() { Ok(()) } else { Err(Error::Precondition(problems.join("\n"))) }
 }
 
 /// Writes the stack files for root only, because they have the services' environment. Keeps files that exist.

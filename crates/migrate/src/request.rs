@@ -1,7 +1,7 @@
 //! Converts Docker's inspected objects to the requests that create them in Orca. Pure.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use model::compose_label::CONFIG_HASH;
 use model::{MacAddress, clean_container_path};
@@ -13,6 +13,8 @@ use crate::document::{
 
 pub const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
+const ANONYMOUS: &str = "com.docker.volume.anonymous";
+
 /// Orca mounts its own socket in place of this path.
 const API_SOCKET: &str = "/var/run/docker.sock";
 
@@ -23,9 +25,19 @@ fn labels(object: &Value) -> Value {
     labels
 }
 
-pub fn volume(volume: &Value) -> Value {
-    let options = select(&volume["Options"], |_| !has_own_files(volume));
-    json!({ "Name": name(volume), "Labels": labels(volume), "DriverOpts": options })
+pub fn volume(volume: &Value, docker: &Inventory, orca: &Inventory) -> Value {
+    let mut options = select(&volume["Options"], |_| !has_own_files(volume));
+    if let Some(device) = volume["Options"]["device"].as_str() {
+        options["device"] = json!(bind_source(device, docker, orca));
+    }
+
+    // Docker 26 omits this label for the anonymous volumes of Compose.
+    let title = name(volume);
+    let mut labels = labels(volume);
+    if title.len() == 64 && title.bytes().all(|it| it.is_ascii_hexdigit()) {
+        labels[ANONYMOUS] = json!("");
+    }
+    json!({ "Name": title, "Labels": labels, "DriverOpts": options })
 }
 
 /// Returns the request for a network with the same addresses.
@@ -138,16 +150,31 @@ fn named_mounts(container: &Container, docker: &Inventory) -> Vec<Value> {
 }
 
 pub fn is_socket(source: &str, docker: &Inventory) -> bool {
-    matches!(source, API_SOCKET | "/run/docker.sock") || Path::new(source) == docker.socket
+    matches!(source, API_SOCKET | "/run/docker.sock") || docker.resolve(source) == docker.resolve(&docker.socket)
 }
 
 /// Returns Orca's counterpart of a path that belongs to Docker, and any other path unchanged.
 pub fn bind_source(source: &str, docker: &Inventory, orca: &Inventory) -> String {
-    match Path::new(source).strip_prefix(docker.root()) {
-        _ if is_socket(source, docker) => API_SOCKET.to_owned(),
-        Ok(inside) if inside.starts_with("volumes") || inside == Path::new("containers") => {
-            orca.root().join(inside).display().to_string()
-        }
-        _ => source.to_owned(),
+    if is_socket(source, docker) {
+        return API_SOCKET.to_owned();
     }
+
+    let inside = counterpart(&docker.resolve(source), docker).or_else(|| counterpart(Path::new(source), docker));
+    inside.map_or_else(|| source.to_owned(), |inside| orca.root().join(inside).display().to_string())
+}
+
+/// Returns where a path that belongs to Docker is, relative to Orca's data directory.
+fn counterpart(path: &Path, docker: &Inventory) -> Option<PathBuf> {
+    if path == docker.resolve(docker.root()).join("containers") {
+        return Some("containers".into());
+    }
+
+    // Each of these directories can be a link to another disk.
+    let volumes = docker.volumes.iter().filter(|it| has_own_files(it));
+    let volumes = volumes.map(|it| (docker.resolve(text(&it["Mountpoint"])), format!("volumes/{}/_data", name(it))));
+    let store = (docker.resolve(docker.root().join("volumes")), "volumes".to_owned());
+    volumes.chain([store]).filter(|(from, _)| from.is_absolute()).find_map(|(from, to)| {
+        let rest = path.strip_prefix(from).ok()?;
+        Some(Path::new(&to).iter().chain(rest).collect())
+    })
 }

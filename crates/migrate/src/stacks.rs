@@ -12,6 +12,8 @@ use crate::plan::Plan;
 const NAMESPACE: &str = "com.docker.stack.namespace";
 /// The stack for services that belong to none.
 const DEFAULT_STACK: &str = "services";
+/// The start of the tags for images that a service names by ID.
+const TAG_PREFIX: &str = "orca-migrated:";
 
 /// The keys of a service that have the same value as a field of `ContainerSpec`.
 const CONTAINER_KEYS: [(&str, &str); 16] = [
@@ -47,7 +49,8 @@ pub fn add(plan: &mut Plan, swarm: &Swarm) {
     let mut stacks: BTreeMap<&str, Value> = BTreeMap::new();
     for spec in items(&swarm.services).map(|service| &service["Spec"]) {
         let stack = spec["Labels"][NAMESPACE].as_str().unwrap_or(DEFAULT_STACK);
-        add_service(stacks.entry(stack).or_insert_with(|| json!({ "services": {} })), stack, spec, swarm);
+        let document = stacks.entry(stack).or_insert_with(|| json!({ "services": {} }));
+        add_service(document, stack, &with_tagged_image(plan, spec), swarm);
 
         let task = &spec["TaskTemplate"];
         let omitted = json!({
@@ -74,7 +77,7 @@ pub fn add(plan: &mut Plan, swarm: &Swarm) {
         for (network, _) in
             fields(&document["networks"]).filter(|(key, it)| it["external"] == true && !is_built_in(key))
         {
-            external.insert(("Network", network, "create it before you deploy the stacks".to_owned()));
+            external.insert(("Network", network, network_advice(network, &stacks, swarm)));
         }
     }
     external.into_iter().for_each(|(kind, name, action)| plan.row(kind, name, action));
@@ -85,6 +88,46 @@ pub fn add(plan: &mut Plan, swarm: &Swarm) {
             Err(error) => plan.blockers.push(format!("Config {} cannot be read: {error}.", name(spec))),
         }
     }
+}
+
+/// Replaces an image ID, by which other nodes cannot fetch the image, with a tag that `plan` gives to the copy.
+fn with_tagged_image(plan: &mut Plan, original: &Value) -> Value {
+    let mut spec = original.clone();
+    let id = text(&original["TaskTemplate"]["ContainerSpec"]["Image"]);
+    let Some(digits) = id.strip_prefix("sha256:") else { return spec };
+
+    let tag = format!("{TAG_PREFIX}{digits:.12}");
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!(tag);
+    match plan.images.iter_mut().find(|it| it.id.starts_with(id)) {
+        Some(image) => image.tags.push(tag),
+        None => plan.notes.push(format!("Image {id} of service {} is not copied: load it as {tag}.", name(original))),
+    }
+    spec
+}
+
+/// Returns how the user gets a network that a stack file declares as external.
+fn network_advice(title: &str, stacks: &BTreeMap<&str, Value>, swarm: &Swarm) -> String {
+    if let Some((owner, _)) = stacks.iter().find(|(_, it)| it["networks"][title]["name"].is_string()) {
+        return format!("deploy stack {owner} first, which creates it");
+    }
+
+    let mut flags = Vec::new();
+    if let Some(network) = swarm.networks.values().find(|it| name(it) == title) {
+        flags.push(format!("-d {}", text(&network["Driver"])));
+        flags.extend(chosen_pools(network).iter().map(|it| format!("--subnet {}", text(&it["subnet"]))));
+        flags.extend((network["Internal"] == true).then(|| "--internal".to_owned()));
+        flags.extend((network["Attachable"] == true).then(|| "--attachable".to_owned()));
+    }
+    format!("create it first: orca network create {} {title}", flags.join(" "))
+}
+
+/// Returns the address pools that do not look like Swarm's own choices, which count up from 10.0.0.0/24.
+fn chosen_pools(network: &Value) -> Vec<Value> {
+    let is_automatic = |subnet: &str| subnet.starts_with("10.0.") && subnet.ends_with("/24");
+    items(&network["IPAM"]["Config"])
+        .filter(|it| !is_automatic(text(&it["Subnet"])) || !text(&it["IPRange"]).is_empty())
+        .map(|it| json!({ "subnet": it["Subnet"], "ip_range": it["IPRange"] }))
+        .collect()
 }
 
 /// Returns a name that cannot leave its directory. The name of a stack is only a label, which can have any value.
@@ -142,6 +185,7 @@ fn network_definition(network: &Value, stack: &str) -> Value {
         "attachable": network["Attachable"],
         "internal": network["Internal"],
         "enable_ipv6": network["EnableIPv6"],
+        "ipam": { "config": chosen_pools(network) },
         "labels": labels(network),
     })
 }
@@ -307,6 +351,25 @@ fn tidy(value: &Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::ImageMove;
+
+    #[test]
+    fn shared_network_and_image_id_can_be_deployed() {
+        let task = json!({ "ContainerSpec": { "Image": "sha256:abc" }, "Networks": [{ "Target": "1" }] });
+        let owner = json!({ "Name": "shop_web", "Labels": { NAMESPACE: "shop" }, "TaskTemplate": task });
+        let ipam = json!({ "Config": [{ "Subnet": "10.55.0.0/24" }, { "Subnet": "10.0.1.0/24" }] });
+        let network = json!({ "Name": "back", "Labels": { NAMESPACE: "shop" }, "IPAM": ipam });
+        let services = json!([{ "Spec": owner }, { "Spec": { "Name": "guest", "TaskTemplate": task } }]);
+
+        let mut plan = Plan::default();
+        plan.images.push(ImageMove { id: "sha256:abc".into(), title: String::new(), tags: Vec::new(), copy: None });
+        add(&mut plan, &Swarm { services, networks: [("1".to_owned(), network)].into(), ..Swarm::default() });
+        let file: Value = yaml_serde::from_slice(&plan.files["shop.yml"]).unwrap();
+
+        assert_eq!(file["services"]["web"]["image"], plan.images[0].tags[0]);
+        assert_eq!(file["networks"]["back"]["ipam"]["config"], json!([{ "subnet": "10.55.0.0/24" }]));
+        assert!(plan.rows.iter().any(|[_, name, action]| name == "back" && action.contains("stack shop first")));
+    }
 
     #[test]
     fn stack_file_has_configs_and_lists_secrets() {

@@ -1,7 +1,7 @@
 //! Reads what a daemon has. Changes nothing.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use crate::document::{Container, Disks, Inventory, has_own_files, is_migrated, items, name, text};
 use crate::engine::Engine;
@@ -16,8 +16,12 @@ pub async fn inventory(engine: &Engine) -> Result<Inventory> {
         images: items(&engine.get("/images/json?shared-size=1").await?).cloned().collect(),
         volumes: items(&engine.get("/volumes").await?["Volumes"]).cloned().collect(),
         networks: items(&engine.get("/networks").await?).cloned().collect(),
-        containers: Vec::new(),
+        ..Inventory::default()
     };
+    if inventory.info["Swarm"]["ControlAvailable"] == true {
+        // A cluster without a leader starts no tasks, and must not prevent an undo.
+        inventory.services = items(&engine.get("/services").await.unwrap_or_default()).cloned().collect();
+    }
 
     for listed in items(&engine.get("/containers/json?all=1").await?) {
         let details = engine.inspect(text(&listed["Id"])).await?;
@@ -29,7 +33,21 @@ pub async fn inventory(engine: &Engine) -> Result<Inventory> {
     inventory.containers.sort_by(|a, b| a.name().cmp(b.name()));
     inventory.volumes.sort_by(|a, b| name(a).cmp(name(b)));
     inventory.networks.sort_by(|a, b| name(a).cmp(name(b)));
+    inventory.real_paths = real_paths(&inventory);
     Ok(inventory)
+}
+
+fn real_paths(inventory: &Inventory) -> BTreeMap<PathBuf, PathBuf> {
+    let declared =
+        inventory.services.iter().flat_map(|it| items(&it["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"]));
+    let mounts = inventory.containers.iter().flat_map(Container::mounts).chain(declared).map(|it| &it["Source"]);
+    let volumes = inventory.volumes.iter().flat_map(|it| [&it["Mountpoint"], &it["Options"]["device"]]);
+    let binds = inventory.containers.iter().flat_map(|it| items(&it.host()["Binds"]));
+    let sources = mounts.chain(volumes).map(text).chain(binds.filter_map(|it| text(it).split(':').next()));
+
+    let store = inventory.root().join("volumes");
+    let paths = sources.map(Path::new).chain([inventory.root(), inventory.socket.as_path(), store.as_path()]);
+    paths.filter(|it| it.is_absolute()).filter_map(|it| Some((it.to_owned(), it.canonicalize().ok()?))).collect()
 }
 
 pub fn disks(docker: &Inventory, orca: &Inventory) -> Result<Disks> {

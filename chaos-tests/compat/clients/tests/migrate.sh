@@ -74,6 +74,10 @@ is_in_docker() {
   prints always old inspect -f '{{.HostConfig.RestartPolicy.Name}}' shop-db-1
   prints '' docker ps -aq
 }
+discard_copies() {
+  rejects 'volume shop_db has data' "${migrate[@]}" --yes
+  for volume in $(docker volume ls -q | grep -vx shared); do docker volume rm "$volume"; done
+}
 
 # Nothing changes without a confirmation, or while a name is taken.
 "${migrate[@]}" --dry-run | grep 'temporary.*stays in Docker'
@@ -84,15 +88,18 @@ docker volume rm shop_db
 prints '' docker images -q postgres
 is_in_docker first
 
-# A failure after the stop brings Docker's containers back. The runtime works only in Docker.
+# A failed start discards nothing that the database has accepted. The runtime works only in Docker.
 stop_old
 jq --arg path "$(command -v runc)" '.runtimes.other.path = $path' "$OLD/daemon.json" >new.json && mv new.json "$OLD/daemon.json"
 start_old
 echo '{"runtimes": {"other": {"path": "/bin/false"}}}' >"$HOST_DIR/orca.json"
 old run -d --init --name broken --runtime other busybox sleep 9999
-rejects 'run in Docker again' "${migrate[@]}" --yes
+rejects 'stay in Orca' "${migrate[@]}" --yes
+is_serving docker first
+"${migrate[@]}" --undo --yes
 old rm -f broken
 is_in_docker first
+discard_copies
 
 # The command is killed while a container refuses to stop, and is then repeated.
 old run -d --name slow --stop-timeout 9999 busybox sleep 9999
@@ -130,6 +137,7 @@ is_serving docker 'first second third'
 rejects 'shop_db was written to' "${migrate[@]}" --undo
 "${migrate[@]}" --undo --yes
 is_in_docker 'first second'
+discard_copies
 
 # A swarm becomes stack files, while the other containers move again.
 old rm -f temporary paused
@@ -145,6 +153,8 @@ old service create -d --no-resolve-image --replicas 0 --name api --secret token 
   --limit-memory 64m --update-delay 1500ms --mount src=cache,dst=/cache busybox sleep 9999
 "${migrate[@]}" --yes | grep 'orca secret create token'
 is_serving docker 'first second'
+rm -r stacks
+"${migrate[@]}" --yes
 "$ORCA" compose down -v
 prints shared docker volume ls -q
 

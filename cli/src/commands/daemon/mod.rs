@@ -25,7 +25,7 @@ use crate::logging::{self, journal};
 use crate::opts::address_flags::AddressFlags;
 use crate::opts::{flags, service_flags};
 
-pub use config::import::SettingsImport;
+pub use config::import::{SettingsImport, restart_in_place};
 pub use config::{DOCKER_PATH, read_config};
 
 /// The journald socket (`systemd-journald.socket`).

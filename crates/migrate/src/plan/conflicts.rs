@@ -25,8 +25,11 @@ pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<St
     }
 
     for own in facts.orca.containers.iter().filter(|it| !is_leftover(it)) {
+        if plan.needs_restart && own.is_up() && own.is_on("bridge") {
+            found.insert(format!("Orca's default network needs another subnet: stop Orca's container {}.", own.name()));
+        }
         found.extend(selection.containers.iter().filter_map(|container| clash(container, own)));
-        for volume in selection.volumes.iter().copied().map(name).filter(|volume| own.has_volume(volume)) {
+        for volume in selection.volumes.iter().copied().map(name).filter(|volume| facts.orca.uses_volume(own, volume)) {
             found
                 .insert(format!("Orca's container {} uses a volume named {volume}: remove the container.", own.name()));
         }
@@ -35,6 +38,15 @@ pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<St
     found.extend(taken_names(facts.orca, selection));
     found.extend(taken_subnets(facts.orca, plan));
     found.into_iter().collect()
+}
+
+/// Returns whether Docker has taken the subnet of Orca's default network, and that affects the migration.
+pub fn is_default_subnet_taken(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> bool {
+    let own: Vec<_> = facts.orca.networks.iter().filter(|it| name(it) == "bridge").flat_map(subnets).collect();
+    let is_used = selection.containers.iter().any(|it| it.is_on("bridge"));
+    let bridges = facts.docker.networks.iter().filter(|it| is_used && it["Driver"] == "bridge");
+    let mut taken = bridges.chain(plan.handovers.iter().map(|it| &it.network)).flat_map(subnets);
+    taken.any(|subnet| own.iter().any(|it| it.overlaps(&subnet)))
 }
 
 /// Returns whether an earlier attempt has created the container, and it has never run.
@@ -84,8 +96,9 @@ fn taken_names(orca: &Inventory, selection: &Selection<'_>) -> Vec<String> {
 fn taken_subnets(orca: &Inventory, plan: &Plan) -> Vec<String> {
     let mut found = Vec::new();
     for wanted in plan.handovers.iter().flat_map(|handover| subnets(&handover.network)) {
-        let holders =
-            orca.networks.iter().filter(|it| !is_migrated(it) && subnets(it).iter().any(|own| own.overlaps(&wanted)));
+        let holders = orca.networks.iter().filter(|it| {
+            !is_migrated(it) && name(it) != "bridge" && subnets(it).iter().any(|own| own.overlaps(&wanted))
+        });
         found.extend(
             holders.map(|it| format!("Orca's network {} overlaps {wanted}: give it another subnet.", name(it))),
         );

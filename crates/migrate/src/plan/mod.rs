@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::selection::Selection;
-use crate::document::{Container, Disks, Inventory, fields, has_own_files, is_migrated, items, name, text};
+use crate::document::{Container, Disks, Inventory, fields, has_own_files, is_migrated, items, name, overlap, text};
 use crate::request;
 
 /// What a migration will do.
@@ -26,6 +26,8 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// What the user must resolve first.
     pub blockers: Vec<String>,
+    /// Whether Orca's daemon must first restart, to choose another subnet for its default network.
+    pub needs_restart: bool,
     pub(crate) images: Vec<ImageMove>,
     pub(crate) volumes: Vec<VolumeMove>,
     /// The requests that create the networks.
@@ -120,6 +122,8 @@ impl Plan {
 
         facts.docker.images.iter().for_each(|image| plan.add_image(facts, image));
         selection.volumes.iter().for_each(|volume| plan.add_volume(facts, volume));
+        // A device can be a directory in another volume.
+        plan.volumes.sort_by_key(|volume| volume.source.is_none());
         selection.networks.iter().for_each(|network| plan.add_network(facts.docker, network));
         plan.networks.sort_by_key(|network| network["ConfigOnly"] != true);
 
@@ -129,6 +133,11 @@ impl Plan {
         }
         for (kind, name, reason) in &selection.left {
             plan.row(kind, name, format!("stays in Docker: {reason}"));
+        }
+
+        plan.needs_restart = conflicts::is_default_subnet_taken(facts, &selection, &plan);
+        if plan.needs_restart {
+            plan.row("Network", "bridge", "restart Orca's daemon, to choose a subnet that Docker does not use".into());
         }
 
         plan.blockers = conflicts::find(facts, &selection, &plan);
@@ -181,10 +190,12 @@ impl Plan {
     }
 
     fn add_volume(&mut self, facts: &Facts<'_>, volume: &Value) {
-        let request = request::volume(volume);
+        let request = request::volume(volume, facts.docker, facts.orca);
         let title = name(volume);
         if !has_own_files(volume) {
-            self.row("Volume", title, "mount with the same options; nothing is copied".into());
+            let device = &request["DriverOpts"]["device"];
+            let what = if *device == volume["Options"]["device"] { "with the same options" } else { text(device) };
+            self.row("Volume", title, format!("mount {what}; nothing is copied"));
             self.volumes.push(VolumeMove { request, source: None, is_live: false });
             return;
         }
@@ -195,15 +206,15 @@ impl Plan {
         let present = earlier.map_or(0, |it| facts.disks.size(Path::new(text(&it["Mountpoint"]))));
         self.bytes += bytes.saturating_sub(present);
 
-        let warning = if earlier.is_some() { ", overwriting Orca's earlier copy and any changes to it" } else { "" };
+        let warning = if earlier.is_some() { ", updating Orca's earlier copy" } else { "" };
         self.row("Volume", title, format!("copy {}{warning}", size(bytes)));
         if volume["Options"]["size"].is_string() {
             self.notes.push(format!("Volume {title} loses its size limit."));
         }
 
-        let mounts = facts.docker.containers.iter().filter(|it| it.is_up()).flat_map(Container::mounts);
-        let mut paths = mounts.filter(|mount| mount["RW"] == true).map(|mount| Path::new(text(&mount["Source"])));
-        let is_live = paths.any(|path| path.is_absolute() && (path.starts_with(source) || source.starts_with(path)));
+        let real = facts.docker.resolve(source);
+        let running = facts.docker.containers.iter().filter(|it| it.is_up());
+        let is_live = running.flat_map(|it| facts.docker.written_by(it)).any(|path| overlap(&path, &real));
         self.volumes.push(VolumeMove { request, source: Some(source.into()), is_live });
     }
 
@@ -266,13 +277,19 @@ impl Plan {
             notes.push("publishes ports, which the host's firewall must now allow".into());
         }
 
+        let bindings = fields(&container.host()["PortBindings"]).flat_map(|(_, bindings)| items(bindings));
+        let is_random = bindings.map(|it| text(&it["HostPort"])).any(|it| matches!(it, "" | "0") || it.contains('-'));
+        if is_random || container.host()["PublishAllPorts"] == true {
+            notes.push("gets new random host ports; `orca port` shows them".into());
+        }
+
         for source in container.mounts().filter(|it| it["Type"] == "bind").map(|it| text(&it["Source"])) {
             let new = request::bind_source(source, facts.docker, facts.orca);
             if request::is_socket(source, facts.docker) {
                 notes.push("gets Orca's socket in place of Docker's".into());
             } else if new != source {
                 notes.push(format!("mounts {new} in place of {source}; change your files to match"));
-            } else if Path::new(source).starts_with(facts.docker.root()) {
+            } else if facts.docker.resolve(source).starts_with(facts.docker.resolve(facts.docker.root())) {
                 notes.push(format!("mounts {source}, which is in Docker's data directory and is not copied"));
             }
         }

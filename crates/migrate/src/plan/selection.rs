@@ -37,7 +37,7 @@ impl<'a> Selection<'a> {
             let title = name(volume);
             if volume["Driver"] != "local" {
                 selection.left.push(("Volume", title, "it needs a plugin".into()));
-            } else if !has_own_files(volume) || selection.claim("Volume", title, |it| it.has_volume(title)) {
+            } else if !has_own_files(volume) || selection.claim("Volume", title, |it| docker.uses_volume(it, title)) {
                 selection.volumes.push(volume);
             }
         }

@@ -89,7 +89,7 @@ fn only_a_volume_from_an_earlier_attempt_is_overwritten() {
     let mut orca = Inventory { volumes: vec![json!({ "Name": "data" })], ..host("/orca", Vec::new()) };
     assert_blocked(&plan_with(&docker, &orca, 100), "already has a volume data");
 
-    orca.volumes = vec![request::volume(&docker.volumes[0])];
+    orca.volumes = vec![request::volume(&docker.volumes[0], &docker, &orca)];
     assert!(plan_with(&docker, &orca, 100).blockers.is_empty());
 
     orca.containers.push(container("user", json!({})));
@@ -128,4 +128,50 @@ fn plan_is_outdated_when_a_container_stops() {
 fn recorded_part_of_a_container_has_no_environment() {
     let plan = plan(&docker(vec![container("db", json!({}))]));
     assert!(!serde_json::to_string(&plan.containers[0].member).unwrap().contains("hunter2"));
+}
+
+#[test]
+fn links_and_devices_lead_to_the_copies() {
+    let mut docker = docker(vec![container("db", json!({ "Binds": ["/link:/data"] }))]);
+    docker.containers[0].0["Mounts"] = json!([{ "Type": "bind", "Source": "/link", "RW": true }]);
+    docker.volumes.push(json!({ "Name": "alias", "Driver": "local", "Options": { "device": "/link" } }));
+    docker.real_paths.insert("/link".into(), "/docker/volumes/data/_data/sub".into());
+
+    let moved = plan(&docker);
+    assert!(moved.volumes[0].is_live);
+    assert_eq!(moved.volumes[1].request["DriverOpts"]["device"], "/orca/volumes/data/_data/sub");
+    assert_eq!(moved.containers[0].request["HostConfig"]["Binds"][0], "/orca/volumes/data/_data/sub:/data");
+
+    docker.containers.push(container("job", json!({ "AutoRemove": true })));
+    assert_blocked(&plan(&docker), "stop job");
+}
+
+#[test]
+fn taken_default_subnet_needs_a_restart() {
+    let bridge = |subnet: &str| json!({ "Name": "bridge", "Driver": "bridge", "Scope": "local", "IPAM": { "Config": [{ "Subnet": subnet }] } });
+    let mut docker = docker(vec![container("db", json!({}))]);
+    docker.containers[0].0["NetworkSettings"] = json!({ "Networks": { "bridge": {} } });
+    docker.networks.push(bridge("172.18.0.0/16"));
+
+    for (subnet, expected) in [("172.18.0.0/16", true), ("172.19.0.0/16", false)] {
+        let orca = Inventory { networks: vec![bridge(subnet)], ..host("/orca", Vec::new()) };
+        assert_eq!(plan_with(&docker, &orca, 100).needs_restart, expected);
+    }
+}
+
+#[test]
+fn random_ports_are_noted() {
+    for (port, expected) in [("", true), ("8080", false)] {
+        let web = container("web", json!({ "PortBindings": { "80/tcp": [{ "HostPort": port }] } }));
+        assert_eq!(plan(&docker(vec![web])).notes.iter().any(|it| it.contains("random")), expected);
+    }
+}
+
+#[test]
+fn anonymous_volume_of_an_old_docker_stays_anonymous() {
+    for (title, expected) in [("a".repeat(64), true), ("db".to_owned(), false)] {
+        let mut docker = docker(Vec::new());
+        docker.volumes[0]["Name"] = json!(title);
+        assert_eq!(plan(&docker).volumes[0].request["Labels"]["com.docker.volume.anonymous"].is_string(), expected);
+    }
 }

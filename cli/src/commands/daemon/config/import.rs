@@ -38,8 +38,6 @@ const EXCLUSIVE_FLAGS: [&str; 14] = [
 pub struct SettingsImport {
     document: Document,
     mode: u32,
-    /// The binary that the daemon runs.
-    program: PathBuf,
 }
 
 impl SettingsImport {
@@ -72,7 +70,7 @@ impl SettingsImport {
         // A proxy's URL may have a password, so the file must not be more readable than either of the two.
         let files = [source, target.as_path()].into_iter().filter_map(|file| file.metadata().ok());
         let mode = files.fold(0o644, |mode, file| mode & file.mode());
-        Ok(Some(Self { document, mode, program: process.join("exe") }))
+        Ok(Some(Self { document, mode }))
     }
 
     /// Writes the file, and restarts the daemon in place.
@@ -87,8 +85,17 @@ impl SettingsImport {
         let written =
             created.and_then(|()| sys::fs::write_atomic(&path, text.as_bytes(), self.mode, Durability::Synced));
         written.map_err(|source| Error::File { action: "write", path, source })?;
-        upgrade(host, UpgradeArgs { file: Some(self.program) }).await
+        restart_in_place(host).await
     }
+}
+
+/// Restarts the local daemon with the binary that it runs.
+///
+/// # Errors
+/// Fails if the daemon does not come back.
+pub async fn restart_in_place(host: &DaemonTarget) -> Result<()> {
+    let daemon = Client::connect(host).await?.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
+    upgrade(host, UpgradeArgs { file: Some(format!("/proc/{}/exe", daemon.pid).into()) }).await
 }
 
 /// Returns the configuration file and the flags of the daemon whose directory in `/proc` is `process`.

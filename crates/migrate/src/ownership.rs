@@ -1,0 +1,246 @@
+//! Checks that neither direction loses data or gives it two writers.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::document::{Container, Inventory, has_own_files, is_migrated, items, name, overlap, text};
+use crate::journal::Journal;
+use crate::plan::{Member, Plan};
+use crate::switch::is_successor;
+use crate::tree;
+
+/// What the journal knows about a copied volume. It outlasts an undo.
+#[derive(Serialize, Deserialize)]
+pub struct VolumeCopy {
+    origin: Option<Identity>,
+    is_live: bool,
+    /// The Unix time after which changes are not the migration's. `None` while the volume is being copied.
+    pub released_at: Option<Duration>,
+}
+
+/// The inode and the birth time of a directory. In older versions of Docker, `CreatedAt` changes with the files.
+type Identity = (u64, Option<SystemTime>);
+
+impl VolumeCopy {
+    pub fn new(source: &Path, is_live: bool) -> Self {
+        Self { origin: identity(source), is_live, released_at: None }
+    }
+
+    fn is_written(&self, target: &Path) -> bool {
+        self.released_at.is_some_and(|since| tree::has_changed(target, since))
+    }
+}
+
+fn identity(directory: &Path) -> Option<Identity> {
+    directory.metadata().ok().map(|it| (it.ino(), it.created().ok()))
+}
+
+fn is_empty(directory: &Path) -> bool {
+    directory.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn directory(volume: &Value) -> &Path {
+    Path::new(text(&volume["Mountpoint"]))
+}
+
+/// Returns whether a moved container has run in Orca, and may therefore have accepted writes.
+pub fn has_run(orca: &Inventory, members: &[Member]) -> bool {
+    orca.containers.iter().any(|it| is_successor(it, members) && it.0["State"]["Status"] != "created")
+}
+
+/// Returns a blocker for each of Orca's volumes in which `plan` would overwrite data that Docker lacks.
+pub fn overwritten(plan: &Plan, orca: &Inventory, journal: &Journal) -> Vec<String> {
+    let mut found = Vec::new();
+    for volume in &plan.volumes {
+        let title = name(&volume.request);
+        let earlier = orca.volume(title).filter(|it| is_migrated(it)).map(directory);
+        let Some((source, target)) = volume.source.as_deref().zip(earlier) else { continue };
+
+        let is_spare = |copy: &VolumeCopy| copy.origin == identity(source) && !copy.is_written(target);
+        if !is_empty(target) && !journal.volumes.get(title).is_some_and(is_spare) {
+            found.push(format!(
+                "Orca's volume {title} has data that Docker's may lack: save what you need from {}, and run `orca volume rm {title}`.",
+                target.display()
+            ));
+        }
+    }
+    found
+}
+
+/// Adds to the plan of an undo what Docker's volumes lack.
+pub fn check_volumes(plan: &mut Plan, docker: &Inventory, orca: &Inventory, journal: &Journal) {
+    for (title, copy) in &journal.volumes {
+        let own = orca.volume(title).filter(|it| has_own_files(it)).map(directory);
+        if own.is_some_and(|own| copy.released_at.is_none() || copy.is_written(own)) {
+            plan.notes.push(format!(
+                "Volume {title} was written to since the migration. Docker will NOT have these writes; they stay in Orca's volume."
+            ));
+        }
+
+        let source = docker.volume(title).map(directory);
+        if source.and_then(identity) == copy.origin {
+            continue;
+        }
+
+        let is_needed = copy.is_live || returning(docker, &journal.members).any(|it| it.has_volume(title));
+        let problem = format!("Docker's volume {title} was removed or recreated since the migration");
+        match own.filter(|own| is_needed && !is_empty(own) && source.is_none_or(is_empty)) {
+            Some(own) => plan.blockers.push(format!("{problem}: restore it, for example from {}.", own.display())),
+            None => plan.notes.push(format!("{problem}. Docker may NOT have its data.")),
+        }
+    }
+}
+
+/// Returns Docker's containers that run after an undo, or after the next boot.
+fn returning<'a>(docker: &'a Inventory, members: &'a [Member]) -> impl Iterator<Item = &'a Container> {
+    let active = members.iter().filter(|it| it.is_up() || it.restart_policy["Name"] == "always");
+    active.filter_map(|member| docker.containers.iter().find(|it| it.name() == member.name))
+}
+
+/// Returns a blocker for each container and service that stays in Orca, and can write what Docker's will write.
+pub fn second_writers(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
+    let staying = orca.containers.iter().filter(|it| it.is_active() && !is_successor(it, members));
+    // A service can start a task here at any time.
+    let scaled = orca.services.iter().map(|it| &it["Spec"]).filter(|it| it["Mode"]["Replicated"]["Replicas"] != 0);
+    let tasks: Vec<Container> = scaled.map(future_task).collect();
+
+    let mut found = Vec::new();
+    for (kind, own) in staying.map(|it| ("container", it)).chain(tasks.iter().map(|it| ("service", it))) {
+        let held = orca.written_by(own);
+        for other in returning(docker, members) {
+            let wanted = docker.written_by(other);
+            if let Some(path) = wanted.iter().find(|path| is_data(path) && held.iter().any(|it| overlap(it, path))) {
+                found.push(format!(
+                    "Orca's {kind} {} can write to {}, as will Docker's container {}: remove it from Orca.",
+                    own.name(),
+                    path.display(),
+                    other.name()
+                ));
+            }
+        }
+    }
+    found
+}
+
+/// Returns a container with the name and the mounts of a service.
+fn future_task(spec: &Value) -> Container {
+    let mounts: Value = items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"])
+        .map(|it| json!({ "Type": it["Type"], "Name": it["Source"], "Source": it["Source"], "RW": it["ReadOnly"] != true }))
+        .collect();
+    Container(json!({ "Name": spec["Name"], "Mounts": mounts }))
+}
+
+/// Returns false for sockets, devices and system files, which unrelated containers often mount without `ro`.
+fn is_data(path: &Path) -> bool {
+    const SYSTEM: [&str; 5] = ["/proc", "/sys", "/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
+    !SYSTEM.iter().any(|it| path.starts_with(it)) && path.metadata().ok().is_none_or(|it| it.is_dir() || it.is_file())
+}
+
+/// Returns a message for each moved container that runs in both daemons.
+pub fn duplicates(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
+    let runs = |host: &Inventory, title: &str| host.containers.iter().any(|it| it.name() == title && it.is_up());
+    let both = members.iter().filter(|it| runs(docker, &it.name) && runs(orca, &it.name));
+    both.map(|it| format!("Container {} runs in both Docker and Orca: stop it in Docker.", it.name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::MIGRATED;
+    use crate::plan::{State, VolumeMove};
+
+    fn members() -> Vec<Member> {
+        vec![Member {
+            id: "1".into(),
+            name: "db".into(),
+            project: None,
+            state: State::Running,
+            restart_policy: Value::Null,
+            level: 0,
+            is_awaited: false,
+        }]
+    }
+
+    fn running(title: &str, source: &str) -> Inventory {
+        let mount = json!({ "Type": "bind", "Source": source, "RW": true });
+        let container = Container(json!({ "Name": title, "State": { "Running": true }, "Mounts": [mount] }));
+        Inventory { containers: vec![container], ..Inventory::default() }
+    }
+
+    fn with_volume(path: &Path) -> Inventory {
+        let volume = json!({ "Name": "data", "Driver": "local", "Mountpoint": path, "Labels": { MIGRATED: "docker" } });
+        Inventory { volumes: vec![volume], ..Inventory::default() }
+    }
+
+    fn journal(source: &Path, seconds: u64) -> Journal {
+        let copy = VolumeCopy { released_at: Some(Duration::from_secs(seconds)), ..VolumeCopy::new(source, true) };
+        Journal { volumes: [("data".to_owned(), copy)].into(), ..Journal::default() }
+    }
+
+    #[test]
+    fn writer_that_stays_blocks_an_undo() {
+        let count = |orca: &Inventory| second_writers(&running("db", "/srv/db"), orca, &members()).len();
+        assert_eq!(count(&running("db", "/srv/db")), 0);
+
+        let mut orca = running("db-v2", "/link");
+        assert_eq!(count(&orca), 0);
+        orca.real_paths.insert("/link".into(), "/srv".into());
+        assert_eq!(count(&orca), 1);
+
+        let task = json!({ "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv/db/wal" }] } });
+        orca.services.push(json!({ "Spec": { "TaskTemplate": task } }));
+        assert_eq!(count(&orca), 2);
+    }
+
+    #[test]
+    fn lost_volume_blocks_an_undo() {
+        let [source, recreated, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        std::fs::write(target.path().join("row"), "").unwrap();
+
+        for (docker, count) in
+            [(with_volume(source.path()), 0), (with_volume(recreated.path()), 1), (Inventory::default(), 1)]
+        {
+            let mut plan = Plan::default();
+            check_volumes(&mut plan, &docker, &with_volume(target.path()), &journal(source.path(), 0));
+            assert_eq!(plan.blockers.len(), count);
+        }
+    }
+
+    #[test]
+    fn only_an_untouched_copy_of_the_same_volume_is_overwritten() {
+        let [source, other, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        std::fs::write(target.path().join("row"), "").unwrap();
+        let mut plan = Plan::default();
+        plan.volumes.push(VolumeMove {
+            request: json!({ "Name": "data" }),
+            source: Some(source.path().into()),
+            is_live: true,
+        });
+
+        let count = |journal: Journal| overwritten(&plan, &with_volume(target.path()), &journal).len();
+        assert_eq!(count(journal(source.path(), 1 << 40)), 0);
+        assert_eq!(count(journal(source.path(), 0)), 1);
+        assert_eq!(count(journal(other.path(), 1 << 40)), 1);
+        assert_eq!(count(Journal::default()), 1);
+    }
+
+    #[test]
+    fn container_that_has_exited_may_have_accepted_writes() {
+        let mut orca = running("db", "/srv");
+        for (status, expected) in [("created", false), ("exited", true)] {
+            orca.containers[0].0["State"] = json!({ "Status": status });
+            assert_eq!(has_run(&orca, &members()), expected);
+        }
+    }
+
+    #[test]
+    fn container_in_both_daemons_is_reported() {
+        let host = running("db", "/srv");
+        assert_eq!(duplicates(&host, &host, &members()).len(), 1);
+        assert!(duplicates(&Inventory::default(), &host, &members()).is_empty());
+    }
+}
