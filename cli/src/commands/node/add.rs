@@ -56,8 +56,8 @@ pub async fn add(choice: &ConnectionOptions, args: Args) -> Result<()> {
         None => None,
     };
     let joined = host.filter(|_| manager.is_some());
-    if let Some(host) = &joined {
-        eprintln!("Adding to the cluster at {}", host.address);
+    if let Some(client) = &manager {
+        eprintln!("Adding to the cluster at {}", client.address());
     }
 
     let manager_target = manager.as_ref().and_then(|client| client.address().strip_prefix("ssh://")?.split('/').next());
@@ -152,8 +152,7 @@ async fn create_context(store: &Store, choice: &ConnectionOptions, name: Option<
     let host = DaemonTarget { cluster: None, ..resolve_context(choice, &name)? };
     let test = async { Ok::<_, Error>(Client::connect(&host).await?.is_in_swarm().await?) };
     test.await.map_err(|error| {
-        let advice = format!("check that `ssh {} orca info` works", host.address);
-        Error::Incomplete(format!("the cluster is ready, but the context {name} does not work: {error}; {advice}"))
+        Error::Incomplete(format!("the cluster is ready, but the context {name} does not work: {error}"))
     })?;
 
     if let Some(variable) = overriding_variable() {

@@ -25,7 +25,8 @@ pub struct Cluster {
     unreachable: Vec<String>,
 }
 
-fn rejected(status: Status) -> io::Error {
+/// Converts a failed request to the reason why a step failed.
+pub fn rejected(status: Status) -> io::Error {
     io::Error::other(api::client::status_message(&status))
 }
 

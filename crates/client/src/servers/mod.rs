@@ -148,6 +148,12 @@ async fn check(servers: &mut [Server], request: &Request, frontend: &impl Fronte
     let cluster = find_cluster(servers, request).await?;
     check_members(servers, cluster.as_ref(), request.role)?;
 
+    // The server that creates the cluster keeps what it has.
+    let joining = servers.iter().filter(|server| server.is_new()).skip(usize::from(cluster.is_none()));
+    let checked =
+        joining.map(|server| async move { server.check_own_services().await.map_err(failed(server.name(), "check")) });
+    all(join_all(checked).await)?;
+
     let mut member = None;
     if let Some(target) = request.manager_target.as_ref().filter(|_| servers.iter().all(Server::is_new)) {
         frontend.connecting(target);

@@ -4,10 +4,12 @@ use std::io;
 use std::net::IpAddr;
 
 use api::client::Connection;
+use api::control::ListServicesRequest;
 use api::swarm::GetSwarmRequest;
 use model::api_socket::GROUP;
 use serde::Deserialize;
 
+use super::cluster::rejected;
 use super::plan::{Daemon, Facts, Membership};
 use super::ssh::{Script, Ssh, quote};
 use super::{Failure, Frontend};
@@ -121,6 +123,22 @@ impl Server {
             Some(daemon) => Ok(daemon.clone()),
             None => self.ssh.daemon(&self.program).await,
         }
+    }
+
+    /// Fails if the daemon has stacks or services, with which it would refuse to join.
+    pub async fn check_own_services(&self) -> io::Result<()> {
+        let Some(mut daemon) = self.daemon.clone() else { return Ok(()) };
+        let services = daemon.control.services(ListServicesRequest::default()).await.map_err(rejected)?;
+        let own = services.iter().filter(|service| !service.removing && !service.spec.belongs_to_node());
+        let names: Vec<&str> = own.map(|service| service.spec.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        Err(io::Error::other(format!(
+            "it has its own stacks or services ({}); remove them there, or list it first in a new cluster to keep them",
+            names.join(", ")
+        )))
     }
 
     /// Uploads a gzipped binary to a temporary file.
