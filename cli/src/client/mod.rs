@@ -5,16 +5,21 @@ pub mod autostart;
 pub mod failover;
 pub mod locate;
 pub mod services;
+mod ssh;
 
+use std::io;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
+use std::time::Duration;
 
 use api::client::{Connection, Endpoint};
 use api::node::GetNodeRequest;
 use api::tls::Identity;
 use oci::manifest::Platform;
-use tokio::io::AsyncWriteExt;
+use rustix::event::{PollFd, PollFlags, poll};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
 use tonic::transport::Channel;
 
 use crate::docker_config::DockerConfig;
@@ -23,6 +28,9 @@ use crate::platform::ClientPipes;
 
 /// The default daemon address.
 pub const DEFAULT_HOST: &str = "unix:///run/orca/orca.sock";
+
+/// How long a daemon may take for its first answer, after any SSH login.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The daemon to connect to, and the connection options.
 #[derive(Debug, Clone)]
@@ -56,14 +64,15 @@ pub fn read_pem(path: &Path) -> Result<String> {
 }
 
 /// Opens a gRPC channel to the daemon's address.
-async fn channel(host: &DaemonTarget) -> Result<Channel> {
+async fn channel(host: &DaemonTarget, prompts: ssh::Prompts) -> Result<Channel> {
     if !host.explicit && !cfg!(feature = "daemon") {
         return Err(Error::NoContext);
     }
 
-    let endpoint = Endpoint::parse(&host.address)?;
-    let Endpoint::Tcp { host: name, port } = &endpoint else {
-        return Ok(api::client::connect(&endpoint).await?);
+    let (name, port) = match Endpoint::parse(&host.address)? {
+        Endpoint::Unix(path) => return Ok(api::client::connect_unix(&path).await?),
+        Endpoint::Ssh(args) => return Ok(ssh::connect(&host.address, args, prompts).await?),
+        Endpoint::Tcp { host, port } => (host, port),
     };
     let remote = |reason: String| api::Error::Remote { address: host.address.clone(), reason };
     let identity = host.identity.as_ref().ok_or_else(|| {
@@ -73,9 +82,9 @@ async fn channel(host: &DaemonTarget) -> Result<Channel> {
         )
     })?;
 
-    let found = registry::lookup(name).await.map_err(|error| remote(error.to_string()))?;
-    let addresses = found.into_iter().map(|address| SocketAddr::new(address, *port)).collect();
-    Ok(api::remote::connect(name, addresses, identity).await?)
+    let found = registry::lookup(&name).await.map_err(|error| remote(error.to_string()))?;
+    let addresses = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
+    Ok(api::remote::connect(&name, addresses, identity).await?)
 }
 
 /// A [`Connection`] together with the address that it was opened for.
@@ -175,30 +184,55 @@ pub async fn default_platform(host: &DaemonTarget) -> Platform {
     client.platform().await.unwrap_or_else(|_| Platform::host())
 }
 
-/// Proxies standard input and output to the daemon's socket until the daemon closes the connection.
+/// Proxies standard input and output to the daemon's socket until the daemon or the client has gone.
 pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
     let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
         let instead = "this command is meant to be run through ssh on the daemon's host, with a unix:// address".into();
         return Err(Error::Unsupported { what: format!("dial-stdio to {}", host.address), instead });
     };
-    let socket = tokio::net::UnixStream::connect(&path).await;
-    let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
-    let (mut responses, mut requests) = socket.split();
-    let mut stdin = tokio::io::stdin();
-    let mut stdout = tokio::io::stdout();
+    let socket = UnixStream::connect(&path).await.map_err(|source| api::Error::Connect { path, source })?;
+
+    let relayed = tokio::select! {
+        relayed = relay(socket) => relayed,
+        Ok(true) = tokio::task::spawn_blocking(wait_until_output_closes) => Ok(()),
+    };
+    relayed.map_err(|source| Error::Terminal { action: "relay requests to the daemon", source })
+}
+
+/// Blocks until standard output has no reader. Returns `false` if it cannot be watched.
+fn wait_until_output_closes() -> bool {
+    let stdout = io::stdout();
+    let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
+    let polled = rustix::io::retry_on_intr(|| poll(&mut watched, None));
+    polled.is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+async fn relay(mut socket: UnixStream) -> io::Result<()> {
+    let (responses, mut requests) = socket.split();
+    let mut responses = BufReader::new(responses);
+    let mut stdin = BufReader::new(tokio::io::stdin());
+    let is_http2 = stdin.fill_buf().await?.starts_with(ssh::PREFACE);
+
     let send = async {
-        // Output continues after the input has ended, or after the daemon has stopped reading it.
-        let _ = tokio::io::copy(&mut stdin, &mut requests).await;
+        let copied = tokio::io::copy(&mut stdin, &mut requests).await;
         let _ = requests.shutdown().await;
-        std::future::pending().await
+        // Output continues after the daemon has stopped reading, and after a Docker client has ended its input. An
+        // HTTP/2 client ends its input only when it leaves.
+        if copied.is_err() || !is_http2 {
+            std::future::pending::<()>().await;
+        }
+    };
+    let receive = async {
+        // The client cannot set this limit, because its wait includes any password prompt.
+        if is_http2 && tokio::time::timeout(ANSWER_TIMEOUT, responses.fill_buf()).await.is_err() {
+            return Err(io::Error::other(format!("it has not answered for {} s", ANSWER_TIMEOUT.as_secs())));
+        }
+        tokio::io::copy(&mut responses, &mut tokio::io::stdout()).await.map(drop)
     };
 
     // An attached client keeps its input open until it sees the end of the output, which is the exit of this process.
-    let copied = tokio::select! {
-        copied = tokio::io::copy(&mut responses, &mut stdout) => copied,
-        never = send => never,
-    };
-    copied
-        .map(drop)
-        .map_err(|source| Error::Terminal { action: "proxy standard input and output to the daemon", source })
+    tokio::select! {
+        received = receive => received,
+        () = send => Ok(()),
+    }
 }

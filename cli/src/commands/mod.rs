@@ -411,6 +411,9 @@ pub fn main() -> ExitCode {
     let result = runtime.block_on(async {
         match command {
             Command::Context(subcommand) => context::run(&choice, subcommand).await,
+            Command::System(SystemCommand::DialStdio) => {
+                system::run_system(&crate::context::resolve(&choice.for_incoming())?, SystemCommand::DialStdio).await
+            }
             command => {
                 let mut host = crate::context::resolve(&choice)?;
                 if !works_on_any_manager(&command) {
@@ -443,22 +446,25 @@ fn run_daemon(args: daemon::DaemonArgs, choice: &ConnectionOptions, log: &LogArg
 
 /// Returns whether a command concerns the cluster. Others, such as `volume rm`, must never move to another node.
 fn works_on_any_manager(command: &Command) -> bool {
-    matches!(
-        command,
+    match command {
+        Command::Swarm(subcommand) => subcommand.works_on_any_manager(),
+        Command::Volume(subcommand) => subcommand.works_on_any_manager(),
+        Command::Network(subcommand) => subcommand.works_on_any_manager(),
         Command::Stack(_)
-            | Command::Service(_)
-            | Command::Node(_)
-            | Command::Secret(_)
-            | Command::Config(_)
-            | Command::Route(_)
-            | Command::Firewall(_)
-            | Command::User(_)
-            | Command::Plan(_)
-            | Command::Apply(_)
-            | Command::Why(_)
-            | Command::PortForward(_)
-            | Command::Dashboard(_)
-    )
+        | Command::Service(_)
+        | Command::Node(_)
+        | Command::Secret(_)
+        | Command::Config(_)
+        | Command::Route(_)
+        | Command::Firewall(_)
+        | Command::User(_)
+        | Command::Plan(_)
+        | Command::Apply(_)
+        | Command::Why(_)
+        | Command::PortForward(_)
+        | Command::Dashboard(_) => true,
+        _ => false,
+    }
 }
 
 fn report_and_exit_code(result: Result<()>, default_code: u8) -> ExitCode {
@@ -558,6 +564,20 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn only_cluster_commands_move_to_another_manager() {
+        let moves = |line: &str| {
+            let matches = command().try_get_matches_from(format!("orca {line}").split(' ')).unwrap();
+            works_on_any_manager(&Command::from_arg_matches(&matches).unwrap())
+        };
+        for line in ["swarm verify", "swarm join-token worker", "volume ls --cluster", "network doctor"] {
+            assert!(moves(line), "{line}");
+        }
+        for line in ["swarm leave", "swarm unlock", "volume rm data", "network doctor self"] {
+            assert!(!moves(line), "{line}");
+        }
     }
 
     #[test]

@@ -90,6 +90,16 @@ impl ConnectionOptions {
         self.with_variables(variable)
     }
 
+    /// Returns the options for a connection that arrives over SSH. It is meant for this machine, whichever remote
+    /// daemon the user's own commands go to, so only flags and a local socket in the environment apply.
+    pub fn for_incoming(&self) -> Self {
+        Self {
+            environment_host: self.environment_host.clone().filter(|address| address.starts_with("unix://")),
+            environment_context: Some(DEFAULT.into()),
+            ..self.clone()
+        }
+    }
+
     fn with_variables(self, variable: impl Fn(&str) -> Option<String>) -> Self {
         Self {
             environment_host: HOST_VARS.into_iter().find_map(&variable),
@@ -220,6 +230,10 @@ mod tests {
         store.set_current("far").unwrap();
         assert_eq!(address(&options("", "", "", "")), "ssh://far");
         assert_eq!(address(&options("", "default", "", "")), DEFAULT_HOST);
+
+        assert_eq!(address(&options("", "", "", "").for_incoming()), DEFAULT_HOST);
+        assert_eq!(address(&options("", "", "ssh://far", "far").for_incoming()), DEFAULT_HOST);
+        assert_eq!(address(&options("", "", "unix:///b", "").for_incoming()), "unix:///b");
     }
 
     #[test]

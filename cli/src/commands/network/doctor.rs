@@ -27,7 +27,7 @@ pub struct Args {
     format: Format,
     /// Check only this node, or only this service on all nodes (default: check everything)
     #[arg(value_name = "NODE|SERVICE")]
-    name: Option<String>,
+    pub(super) name: Option<String>,
 }
 
 const LISTING: Listing<'_> = Listing {

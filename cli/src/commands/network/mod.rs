@@ -42,6 +42,13 @@ pub enum Command {
     Doctor(doctor::Args),
 }
 
+impl Command {
+    /// Returns whether the command concerns the cluster rather than the connected node.
+    pub fn works_on_any_manager(&self) -> bool {
+        matches!(self, Self::Doctor(args) if args.name.as_deref() != Some("self"))
+    }
+}
+
 /// Runs an `orca network` subcommand.
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {

@@ -50,6 +50,22 @@ pub enum Command {
     Verify,
 }
 
+impl Command {
+    /// Returns whether the command concerns the cluster rather than the connected node.
+    pub fn works_on_any_manager(&self) -> bool {
+        match self {
+            Self::Ca(_)
+            | Self::JoinToken(_)
+            | Self::Update(_)
+            | Self::Upgrade(_)
+            | Self::UnlockKey(_)
+            | Self::Backup(_)
+            | Self::Verify => true,
+            Self::Init(_) | Self::Join(_) | Self::Leave(_) | Self::Unlock | Self::Restore(_) => false,
+        }
+    }
+}
+
 /// Runs an `orca swarm` subcommand.
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {

@@ -17,7 +17,7 @@ use crate::output::format::{self, Format, Listing, natural_key};
 pub struct ListArgs {
     /// List the named local volumes of all nodes, with their size and the services that use them
     #[arg(long)]
-    cluster: bool,
+    pub(super) cluster: bool,
     /// Provide filter values, such as dangling=true or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,

@@ -46,6 +46,18 @@ pub enum VolumeCommand {
     Import(backup::ImportArgs),
 }
 
+impl VolumeCommand {
+    /// Returns whether the command concerns the cluster rather than the connected node.
+    pub fn works_on_any_manager(&self) -> bool {
+        match self {
+            Self::Ls(args) => args.cluster,
+            Self::Rm(args) => args.cluster,
+            Self::Move(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Runs an `orca volume` subcommand.
 pub async fn run_volume(host: &DaemonTarget, command: VolumeCommand) -> Result<()> {
     match command {

@@ -14,7 +14,7 @@ pub struct RemoveArgs {
     force: bool,
     /// Make the cluster forget the volume, so that its services start without it; the files stay on the node
     #[arg(long)]
-    cluster: bool,
+    pub(super) cluster: bool,
     /// With --cluster, the node whose copy to forget, if several nodes have one
     #[arg(long, requires = "cluster")]
     node: Option<String>,
