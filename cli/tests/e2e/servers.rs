@@ -93,11 +93,7 @@ fn two_commands_serve_https_and_the_context_survives_a_manager() {
 
     assert_nodes(&servers, 3, 0);
     fs::write(servers.home().join("ca.crt"), orca(&servers, "route ca")).unwrap();
-    for guest in &servers.guests {
-        let request = format!("-fs -m 30 --cacert ca.crt --connect-to ::{}: https://shop.test/", guest.address());
-        let page = || on_laptop(&servers, "curl", &request).output().unwrap().stdout;
-        Wait::every_millis(200).until("the node serves the site", || page() == b"hello");
-    }
+    wait_for_site(&servers);
 
     // A repeat changes nothing, and gives a second laptop a context.
     let daemons = || servers.guests.each_ref().map(|guest| guest.run("systemctl show -p InvocationID orca"));
@@ -106,11 +102,49 @@ fn two_commands_serve_https_and_the_context_survives_a_manager() {
     orca(&servers, &format!("--config second {ADD}"));
     assert_eq!((daemons(), orca(&servers, "--config second node ls -q")), before);
 
+    upgrade_survives_a_reboot(&mut servers);
+    hung_manager_is_passed_over(&servers);
+
     servers.guests[0].cut_power();
     Wait::every_millis(200).for_secs(180).until("another manager answers", || {
         on_laptop(&servers, orca_binary(), "stack services shop").output().unwrap().status.success()
     });
     assert_fails(&servers, "volume ls", "10.77.0.1");
+}
+
+fn wait_for_site(servers: &Servers) {
+    for guest in &servers.guests {
+        let request = format!("-fs -m 30 --cacert ca.crt --connect-to ::{}: https://shop.test/", guest.address());
+        let page = || on_laptop(servers, "curl", &request).output().unwrap().stdout;
+        Wait::every_millis(200).until("the node serves the site", || page() == b"hello");
+    }
+}
+
+fn upgrade_survives_a_reboot(servers: &mut Servers) {
+    fs::write(servers.home().join("next"), [fs::read(orca_binary()).unwrap(), b"next".to_vec()].concat()).unwrap();
+    let output = on_laptop(servers, orca_binary(), "swarm upgrade next").output().unwrap();
+    let messages = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{messages}");
+    assert!(!messages.contains("cannot"), "{messages}");
+
+    servers.guests[2].shut_down();
+    servers.guests[2].power_on();
+    Wait::every_millis(200).for_secs(180).until("all nodes are up with the new binary", || {
+        let plan = on_laptop(servers, orca_binary(), "swarm upgrade --dry-run next").output().unwrap().stdout;
+        String::from_utf8_lossy(&plan).matches("skip").count() == 3
+    });
+    wait_for_site(servers);
+}
+
+fn hung_manager_is_passed_over(servers: &Servers) {
+    let first = &servers.guests[0];
+    first.run("kill -STOP $(systemctl show -P MainPID orca)");
+    Wait::every_millis(200).for_secs(180).until("another manager answers", || {
+        on_laptop(servers, orca_binary(), "swarm join-token worker").output().unwrap().status.success()
+    });
+
+    first.wait_for("! grep -qsa 'dial-stdi[o]' /proc/[0-9]*/cmdline");
+    first.run("kill -CONT $(systemctl show -P MainPID orca)");
 }
 
 #[test]

@@ -11,6 +11,9 @@ const MACHINES: [(&str, u16); 2] = [("x86_64", 62), ("aarch64", 183)];
 /// The file in a release directory that lists the checksums of the other files.
 const CHECKSUMS: &str = "SHA256SUMS";
 
+/// Text that every release contains: the name of the service through which it is upgraded.
+const SIGNATURE: &[u8] = b"orca.daemon.v1.Daemon";
+
 /// The most bytes that are read from a file or unpacked from a tarball.
 const SIZE_MAX: u64 = 1 << 30;
 
@@ -45,7 +48,8 @@ impl Source {
     /// Without a given path, it is the running executable if that fits, or else `PREFIX/lib/orca/orca-linux-ARCH`.
     ///
     /// # Errors
-    /// Fails if there is no such file, if it is for another system, or if it does not match `SHA256SUMS` next to it.
+    /// Fails if there is no such file, if it is not a whole Orca binary for that system, or if it does not
+    /// match `SHA256SUMS` next to it.
     pub fn find(&self, architecture: &str) -> Result<Binary, Error> {
         self.load(architecture).map_err(|reason| Error { architecture: architecture.to_owned(), reason })
     }
@@ -69,7 +73,10 @@ impl Source {
         }
 
         match architecture_of(&bytes) {
-            Some(found) if found == architecture => Ok(Binary { origin, bytes }),
+            Some(found) if found == architecture => {
+                check_contents(&origin, &bytes)?;
+                Ok(Binary { origin, bytes })
+            }
             found => Err(format!(
                 "{} is built for {}; give a release directory, which has every architecture",
                 origin.display(),
@@ -101,6 +108,25 @@ impl Source {
 pub fn architecture_of(executable: &[u8]) -> Option<&'static str> {
     let machine = executable.get(18..20).filter(|_| executable.starts_with(b"\x7fELF\x02\x01"))?;
     MACHINES.iter().find(|(_, number)| machine == number.to_le_bytes()).map(|(name, _)| *name)
+}
+
+/// Checks what can be checked without running the executable, which may be for another machine.
+fn check_contents(origin: &Path, executable: &[u8]) -> Result<(), String> {
+    if declared_size(executable).is_none_or(|size| size > executable.len() as u64) {
+        return Err(format!("{} is truncated; download or copy it again", origin.display()));
+    }
+    if memchr::memmem::find(executable, SIGNATURE).is_none() {
+        return Err(format!("{} is not Orca; give a binary or tarball of a release", origin.display()));
+    }
+    Ok(())
+}
+
+/// Returns the end of the section header table, which linkers put last. See `e_shoff` in elf(5).
+fn declared_size(executable: &[u8]) -> Option<u64> {
+    let offset = u64::from_le_bytes(executable.get(40..48)?.try_into().ok()?);
+    let entry_size = u16::from_le_bytes(executable.get(58..60)?.try_into().ok()?);
+    let entries = u16::from_le_bytes(executable.get(60..62)?.try_into().ok()?);
+    offset.checked_add(u64::from(entry_size) * u64::from(entries))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> String {
@@ -176,12 +202,13 @@ mod tests {
         let mut bytes = b"\x7fELF\x02\x01".to_vec();
         bytes.resize(64, 0);
         bytes[18] = 183;
+        bytes.extend(SIGNATURE);
         bytes
     }
 
     fn release() -> tempfile::TempDir {
         let mut header = tar::Header::new_gnu();
-        header.set_size(64);
+        header.set_size(arm_binary().len() as u64);
         let mut archive = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
         archive.append_data(&mut header, "orca-1.0.0/bin/orca", arm_binary().as_slice()).unwrap();
         let bytes = archive.into_inner().unwrap().finish().unwrap();
@@ -220,6 +247,17 @@ mod tests {
 
         std::fs::remove_file(dir.path().join(CHECKSUMS)).unwrap();
         assert!(find(dir.path(), "aarch64").unwrap_err().contains("has no checksum"));
+    }
+
+    #[test]
+    fn truncated_files_and_other_programs_are_refused() {
+        let whole = std::fs::read(std::env::current_exe().unwrap()).unwrap();
+        let check = |bytes: &[u8]| check_contents(Path::new("file"), bytes);
+
+        check(&whole).unwrap();
+        assert!(check(&whole[..whole.len() / 2]).unwrap_err().contains("truncated"));
+        assert!(check(&whole[..20]).unwrap_err().contains("truncated"));
+        assert!(check(&arm_binary()[..64]).unwrap_err().contains("not Orca"));
     }
 
     #[test]

@@ -121,7 +121,7 @@ async fn check_all(client: &Connection, nodes: Vec<Node>) -> Result<Vec<(Node, U
         match status {
             Ok(status) => ready.push((node, status)),
             Err(status) if status.code() == Code::PermissionDenied => return Err(status.into()),
-            Err(status) => problems.push(format!("{}: {}", node.description.hostname, status_message(&status))),
+            Err(status) => problems.push(format!("{}: {}", node.description.hostname, describe(status))),
         }
     }
     if problems.is_empty() { Ok(ready) } else { Err(Error::NotReady(problems)) }
@@ -141,7 +141,7 @@ pub async fn run(client: &Connection, steps: &[Step], mut report: impl FnMut(&No
     // Meanwhile, a node may have failed, or another client may have given it a different binary.
     for step in steps {
         let now = wait_until_ready(client, &step.node, READY_TIMEOUT).await;
-        if now.map_err(|status| step.stopped(status_message(&status)))?.digest != step.binary.digest {
+        if now.map_err(|status| step.stopped(describe(status)))?.digest != step.binary.digest {
             return Err(step.stopped("another upgrade has replaced its binary again".into()));
         }
     }
@@ -149,7 +149,7 @@ pub async fn run(client: &Connection, steps: &[Step], mut report: impl FnMut(&No
 }
 
 async fn upgrade(client: &Connection, step: &Step, mut report: impl FnMut(Phase)) -> Result<Phase, String> {
-    let before = wait_until_ready(client, &step.node, READY_TIMEOUT).await.map_err(|status| status_message(&status))?;
+    let before = wait_until_ready(client, &step.node, READY_TIMEOUT).await.map_err(describe)?;
     if before.digest == step.binary.digest {
         return Ok(Phase::Skipped);
     }
@@ -161,7 +161,7 @@ async fn upgrade(client: &Connection, step: &Step, mut report: impl FnMut(Phase)
     }
 
     let after = wait_until_ready(client, &step.node, RESTART_TIMEOUT).await.map_err(|status| {
-        format!("it has not rejoined the cluster ({}); see `journalctl -u orca` there", status_message(&status))
+        format!("it has not rejoined the cluster ({}); see `journalctl -u orca` there", describe(status))
     })?;
     outcome(&step.binary.digest, before.started_at, after, upload_error)
 }
@@ -176,7 +176,7 @@ fn outcome(digest: &str, started_at: i64, now: UpgradeStatus, upload_error: Opti
     }
 
     Err(match upload_error {
-        Some(status) => status_message(&status),
+        Some(status) => describe(status),
         None => format!("it was interrupted, and runs orca {}", now.release),
     })
 }
@@ -201,6 +201,12 @@ async fn upload(client: &Connection, step: &Step, report: &mut impl FnMut(Phase)
             Ok(()) = percentage.changed() => report(Phase::Uploading(*percentage.borrow())),
         }
     }
+}
+
+/// Describes a failed request for a message that already names the node.
+fn describe(mut status: Status) -> String {
+    status.metadata_mut().remove(api::tunnel::NODE_HEADER);
+    status_message(&status)
 }
 
 fn connect(client: &Connection, node: &Node) -> Result<Connection, Status> {

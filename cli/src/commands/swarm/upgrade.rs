@@ -27,7 +27,12 @@ pub struct Args {
 pub async fn upgrade(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     if !client.is_in_swarm().await? {
-        return Err(Error::Precondition("this node is not part of a cluster: use `orca daemon upgrade`".into()));
+        let remedy = if cfg!(feature = "daemon") {
+            "use `orca daemon upgrade FILE`"
+        } else {
+            "copy the new Linux binary to the server, and run `orca daemon upgrade FILE` there"
+        };
+        return Err(Error::Precondition(format!("this node is not part of a cluster: {remedy}")));
     }
 
     eprintln!("Checking the nodes");
