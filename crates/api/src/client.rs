@@ -2,13 +2,11 @@
 
 mod connection;
 mod lists;
-mod noise;
 pub mod retry;
 mod transport;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -146,41 +144,18 @@ pub fn ssh_destination(authority: &str) -> Option<Vec<String>> {
     Some(args)
 }
 
-/// Connects to a daemon.
+/// Connects to a local daemon.
 ///
 /// # Errors
 /// [`Error::NoSocket`], [`Error::Refused`], [`Error::Permission`], [`Error::Connect`] or [`Error::Transport`].
 pub async fn connect(endpoint: &Endpoint) -> Result<Channel, Error> {
     match endpoint {
         Endpoint::Unix(path) => connect_unix(path).await,
-        Endpoint::Ssh(args) => connect_ssh(args).await,
+        Endpoint::Ssh(args) => Err(Error::Remote { address: args.join(" "), reason: "ssh:// requires the CLI".into() }),
         Endpoint::Tcp { host, .. } => {
             Err(Error::Remote { address: host.clone(), reason: "tcp:// requires TLS certificates".into() })
         }
     }
-}
-
-/// Connects through `ssh`. Its prompts and error messages go to the terminal.
-async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
-    let own = args.to_vec();
-    let connector = tower::service_fn(move |_: Uri| {
-        let mut command = tokio::process::Command::new("ssh");
-        command.args(&own).stdin(Stdio::piped()).stdout(Stdio::piped());
-        async move {
-            let mut child = command.spawn()?;
-            let stdin = child.stdin.take();
-            let stdout = child.stdout.take();
-            let (Some(stdin), Some(stdout)) = (stdin, stdout) else {
-                return Err(std::io::Error::other("failed to open the stdin and stdout of ssh"));
-            };
-            // The Tokio runtime reaps the child after the connection closes.
-            Ok::<_, std::io::Error>(TokioIo::new(tokio::io::join(noise::WithoutNoise::new(stdout), stdin)))
-        }
-    });
-
-    let target = Target::from_static("http://orca.remote");
-    let connected = target.connect_with_connector(connector).await;
-    connected.map_err(|source| Error::Ssh { host: args.join(" "), source })
 }
 
 /// Connects to a daemon's Unix socket. If the connection breaks, the next call on the channel reconnects.

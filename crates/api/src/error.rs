@@ -45,16 +45,6 @@ pub enum Error {
     /// Connecting to the socket failed for another reason, such as a path that is too long.
     #[error("cannot connect to the daemon at {}: {source}", path.display())]
     Connect { path: PathBuf, source: std::io::Error },
-    /// `ssh` could not be started, or no daemon responded through it.
-    #[error(
-        "cannot reach a daemon through `ssh {host}`: {}; check that this command works and that orca is installed on the host",
-        root_cause(source)
-    )]
-    Ssh {
-        /// The arguments passed to `ssh`.
-        host: String,
-        source: tonic::transport::Error,
-    },
     /// A remote daemon is unreachable, or one side rejected the other's certificate.
     #[error("cannot connect to the daemon at {address}: {reason}")]
     Remote {
@@ -110,7 +100,6 @@ impl From<Error> for Status {
             Error::NoSocket { .. }
             | Error::Refused { .. }
             | Error::Connect { .. }
-            | Error::Ssh { .. }
             | Error::Remote { .. }
             | Error::Identity { .. }
             | Error::Transport { .. }
