@@ -57,6 +57,10 @@ impl From<migrate::Error> for Error {
     }
 }
 
+fn undo_error(error: migrate::Error) -> Error {
+    Error::Local { action: "switch back to Docker", reason: error.to_string() }
+}
+
 /// Runs `orca migrate`.
 pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<()> {
     let mut migration = open(host, &args).await?;
@@ -71,11 +75,15 @@ pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<
                 return Err(Error::Precondition("an earlier run was interrupted, and Orca may have writes that Docker lacks; see them and switch back with `orca migrate docker --undo`".into()));
             }
 
-            format::write("An earlier run was interrupted. Docker's containers are brought back first.\n")?;
-            undo(&mut migration, &args).await?;
-            if args.dry_run { Ok(()) } else { forward(host, &mut migration, &args).await }
+            start_over(host, &mut migration, &args).await
         }
         Phase::Starting => {
+            let changes = migration.outdated().await?;
+            if !changes.is_empty() {
+                changes.iter().for_each(|change| options::warn(change));
+                return start_over(host, &mut migration, &args).await;
+            }
+
             format::write("An earlier run was interrupted after it had copied everything.\n")?;
             if !is_approved(&Plan::default(), &args, "Start the remaining containers in Orca?")? {
                 return Ok(());
@@ -85,8 +93,9 @@ pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<
         }
         Phase::Done => {
             let plan = migration.plan_repeat().await?;
-            let has_news = !plan.rows.is_empty() || !plan.blockers.is_empty();
-            if has_news && is_approved(&plan, &args, "Write the stack files?")? {
+            if plan.rows.is_empty() && plan.blockers.is_empty() {
+                plan.notes.iter().for_each(|note| options::warn(note));
+            } else if is_approved(&plan, &args, "Write the stack files?")? {
                 migration.repeat(&plan, &args.stacks, &Steps::open()).await?;
             }
             format::write(MOVED)
@@ -100,8 +109,20 @@ async fn open(host: &DaemonTarget, args: &DockerArgs) -> Result<Migration> {
         _ => return Err(Error::Precondition("a migration reads Docker's files: run it as root on the host".into())),
     };
 
-    Client::connect_or_start(&DaemonTarget { dry_run: args.dry_run, ..host.clone() }).await?;
+    let connected = Client::connect_or_start(&DaemonTarget { dry_run: args.dry_run, ..host.clone() }).await;
+    if args.undo {
+        // The journal decides whether Orca's daemon is needed.
+        return Migration::open(args.from.clone(), socket).await.map_err(undo_error);
+    }
+
+    connected?;
     Ok(Migration::open(args.from.clone(), socket).await?)
+}
+
+async fn start_over(host: &DaemonTarget, migration: &mut Migration, args: &DockerArgs) -> Result<()> {
+    format::write("An earlier run was interrupted. Docker's containers are brought back first.\n")?;
+    undo(migration, args).await?;
+    if args.dry_run { Ok(()) } else { forward(host, migration, args).await }
 }
 
 async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerArgs) -> Result<()> {
@@ -129,11 +150,11 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
 }
 
 async fn undo(migration: &mut Migration, args: &DockerArgs) -> Result<()> {
-    if !is_approved(&migration.plan_undo().await?, args, "Switch back to Docker?")? {
+    if !is_approved(&migration.plan_undo().await.map_err(undo_error)?, args, "Switch back to Docker?")? {
         return Ok(());
     }
 
-    migration.undo(&Steps::open()).await?;
+    migration.undo(&Steps::open()).await.map_err(undo_error)?;
     format::write("The containers are in Docker. Orca keeps its copies of the images, volumes and settings.\n")
 }
 

@@ -129,6 +129,36 @@ impl Disks {
     }
 }
 
+/// A port on the host.
+pub struct Port<'a> {
+    pub address: &'a str,
+    pub number: u16,
+    pub protocol: &'a str,
+}
+
+impl<'a> Port<'a> {
+    /// Reads a map of bindings, without those that leave the choice of the port to the daemon.
+    pub fn list(map: &'a Value) -> Vec<Self> {
+        let mut ports = Vec::new();
+        for (port, bindings) in fields(map) {
+            let protocol = port.split_once('/').map_or("tcp", |it| it.1);
+            for binding in items(bindings) {
+                if let Ok(number @ 1..) = text(&binding["HostPort"]).parse::<u16>() {
+                    ports.push(Self { address: text(&binding["HostIp"]), number, protocol });
+                }
+            }
+        }
+        ports
+    }
+
+    pub fn overlaps(&self, other: &Port<'_>) -> bool {
+        let has_wildcard = [self.address, other.address].iter().any(|it| matches!(*it, "" | "0.0.0.0" | "::"));
+        self.number == other.number
+            && self.protocol == other.protocol
+            && (has_wildcard || self.address == other.address)
+    }
+}
+
 /// An inspected container.
 pub struct Container(pub Value);
 
@@ -139,6 +169,15 @@ impl Container {
 
     pub fn name(&self) -> &str {
         name(&self.0)
+    }
+
+    pub fn started_at(&self) -> &str {
+        text(&self.0["State"]["StartedAt"])
+    }
+
+    /// Returns the ports that are published now.
+    pub fn ports(&self) -> Vec<Port<'_>> {
+        Port::list(&self.0["NetworkSettings"]["Ports"])
     }
 
     pub fn host(&self) -> &Value {

@@ -31,6 +31,12 @@ pub enum Error {
         "{0}\nThe containers stay in Orca, because they may have accepted writes. Fix the cause and repeat the command, or switch back with `orca migrate docker --undo`."
     )]
     Incomplete(Box<Error>),
+    /// Both daemons may have written since the final pass.
+    #[error(
+        "both Docker and Orca may have new data:\n  {}\nTo keep Docker's, run `orca migrate docker --undo`. To keep Orca's, stop the containers in Docker and start them with `orca start`.",
+        .0.join("\n  ")
+    )]
+    Diverged(Vec<String>),
     /// Containers were started in Orca, and then failed.
     #[error(
         "these containers have moved, but failed after their start: {}; see `orca logs`, or switch back with `orca migrate docker --undo`",

@@ -8,17 +8,19 @@ use std::time::{Duration, UNIX_EPOCH};
 use image::fs_archive::exact::Writers;
 use sys::fs::Durability;
 
-use crate::document::{Disks, Inventory, name, text};
+use crate::document::{Container, Disks, Inventory, name, text};
 use crate::engine::Engine;
 use crate::error::{Error, Result, if_found};
-use crate::journal::{Journal, Phase};
-use crate::ownership::{self, VolumeCopy};
+use crate::journal::{Journal, Phase, VolumeCopy};
 use crate::plan::{Facts, Handover, Member, Plan};
 use crate::tree::TreeCopy;
-use crate::{Reporter, prepare, stacks, survey, switch};
+use crate::{Reporter, ownership, prepare, stacks, survey, switch};
 
 /// How long after their start the containers are checked.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// The extension of a link next to Orca's socket, through which the journal is found while the daemon is down.
+const ROOT_LINK: &str = "migration";
 
 /// The migration of this host. Only one process can have it open.
 pub struct Migration {
@@ -45,7 +47,10 @@ impl Migration {
     pub async fn open(docker: PathBuf, orca: PathBuf) -> Result<Self> {
         let docker = Engine { name: "Docker", socket: docker };
         let orca = Engine { name: "Orca", socket: orca };
-        let root = PathBuf::from(text(&orca.get("/info").await?["DockerRootDir"]));
+        let root = match orca.get("/info").await {
+            Ok(info) => PathBuf::from(text(&info["DockerRootDir"])),
+            Err(error) => orca.socket.with_extension(ROOT_LINK).read_link().map_err(|_| error)?,
+        };
         if Path::new(text(&docker.get("/info").await?["DockerRootDir"])) == root {
             let socket = docker.socket.display();
             return Err(Error::Precondition(format!("{socket} leads to Orca; name Docker's socket with --from")));
@@ -87,6 +92,7 @@ impl Migration {
 
         let mut plan = Plan::default();
         plan.blockers.extend(ownership::duplicates(&docker, &orca, &self.journal.members));
+        plan.notes.extend(ownership::outdated(&docker, &self.journal));
         plan.images = Plan::new(&facts).images;
         plan.images.iter_mut().for_each(|image| image.tags.clear());
         self.add_stacks(&mut plan, &docker).await?;
@@ -94,7 +100,7 @@ impl Migration {
         Ok(plan)
     }
 
-    /// Carries out [`plan_repeat`](Self::plan_repeat), with the directory `stacks`.
+    /// Applies [`plan_repeat`](Self::plan_repeat), with the directory `stacks`.
     ///
     /// # Errors
     /// Fails if a file cannot be written, or if a daemon cannot be reached.
@@ -204,6 +210,12 @@ impl Migration {
     pub async fn switch(&mut self, prepared: Prepared, reporter: &dyn Reporter) -> Result<()> {
         self.journal.members = prepared.members;
         self.journal.handovers = prepared.handovers;
+        self.record_starts().await?;
+        self.journal.reserve(&self.root)?;
+
+        let link = self.orca.socket.with_extension(ROOT_LINK);
+        let linked = sys::fs::remove_synced(&link).and_then(|()| std::os::unix::fs::symlink(&self.root, &link));
+        linked.map_err(|error| Error::file("create", &link, error))?;
         self.journal.save(&self.root, Phase::Stopped)?;
 
         let Err(cause) = self.try_switch(prepared.copies, reporter).await else { return self.finish().await };
@@ -214,6 +226,14 @@ impl Migration {
             Ok(()) => Error::Reverted(Box::new(cause)),
             Err(revert) => Error::NotReverted { cause: Box::new(cause), revert: Box::new(revert) },
         })
+    }
+
+    async fn record_starts(&mut self) -> Result<()> {
+        for member in &self.journal.members {
+            let container = Container(self.docker.inspect(&member.name).await?);
+            self.journal.starts.insert(member.name.clone(), container.started_at().to_owned());
+        }
+        Ok(())
     }
 
     /// Returns whether a moved container may have run in Orca.
@@ -233,11 +253,17 @@ impl Migration {
         let members = &self.journal.members;
         switch::allow_restarts(&self.docker, members, false).await?;
         switch::stop(&self.docker, members, reporter).await?;
+        // A restart policy may have started a container once more.
+        self.record_starts().await?;
 
         copies.iter_mut().try_for_each(|copy| prepare::update(copy, Writers::Stopped, reporter))?;
         for handover in &self.journal.handovers {
-            switch::hand_over(&self.docker, &self.orca, handover, members).await?;
+            switch::hand_over(&self.docker, &self.orca, handover, &self.journal.members).await?;
         }
+
+        // Up to here, a failure is reverted even if Orca's daemon cannot say that nothing has run.
+        switch::check_stopped(&self.docker, &self.journal.members).await?;
+        self.orca.get("/version").await?;
 
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         self.journal.switched_at = now;
@@ -247,8 +273,6 @@ impl Migration {
     }
 
     async fn start(&self, reporter: &dyn Reporter) -> Result<()> {
-        switch::check_stopped(&self.docker, &self.journal.members).await?;
-
         let mut errors = Vec::new();
         for level in self.journal.members.chunk_by(|a, b| a.level == b.level) {
             errors.extend(switch::start(&self.orca, level, reporter).await.iter().map(Error::to_string));
@@ -260,11 +284,31 @@ impl Migration {
         refuse(&errors)
     }
 
+    /// Returns what has changed in Docker since the final pass. If anything has, the migration must start over.
+    ///
+    /// # Errors
+    /// Fails if both daemons may have new data, or if one cannot be queried.
+    pub async fn outdated(&self) -> Result<Vec<String>> {
+        let changes = ownership::outdated(&survey::inventory(&self.docker).await?, &self.journal);
+        if changes.is_empty() {
+            return Ok(changes);
+        }
+
+        let orca = survey::inventory(&self.orca).await?;
+        if ownership::has_run(&orca, &self.journal.members) || ownership::has_writes(&orca, &self.journal) {
+            return Err(Error::Diverged(changes));
+        }
+        Ok(changes)
+    }
+
     /// Completes a migration that was interrupted in [`Phase::Starting`].
     ///
     /// # Errors
     /// Fails if a container does not start. Does not switch back, because the others may have run for a long time.
     pub async fn resume(&mut self, reporter: &dyn Reporter) -> Result<()> {
+        // The confirmation may have taken a long time.
+        refuse(&self.outdated().await?)?;
+        switch::check_stopped(&self.docker, &self.journal.members).await?;
         self.start(reporter).await?;
         self.finish().await
     }
@@ -292,8 +336,15 @@ impl Migration {
     pub async fn plan_undo(&self) -> Result<Plan> {
         let Journal { members, handovers, .. } = &self.journal;
         let has_moved = self.may_have_writes().await;
-        let orca = survey::inventory(&self.orca).await?;
         let mut plan = Plan::default();
+        let orca = match survey::inventory(&self.orca).await {
+            Err(Error::Connection { .. }) if !has_moved => {
+                plan.notes
+                    .push("Orca's daemon is down. Containers that you started there by hand may still run.".into());
+                Inventory::default()
+            }
+            result => result?,
+        };
 
         for container in &orca.containers {
             let title = container.name();
@@ -319,6 +370,7 @@ impl Migration {
         let docker = survey::inventory(&self.docker).await?;
         plan.blockers.extend(ownership::second_writers(&docker, &orca, members));
         if has_moved {
+            plan.blockers.extend(ownership::taken_ports(&docker, &orca, members));
             ownership::check_volumes(&mut plan, &docker, &orca, &self.journal);
         }
         Ok(plan)
@@ -341,7 +393,6 @@ impl Migration {
     }
 
     async fn revert(&mut self, reporter: &dyn Reporter) -> Result<()> {
-        // Skipping the write lets a final pass that has filled the disk be reverted.
         if matches!(self.phase(), Phase::Starting | Phase::Done) {
             self.journal.save(&self.root, Phase::Stopped)?;
         }
@@ -353,8 +404,7 @@ impl Migration {
             result => result?,
         }
 
-        // Docker may still be working on the stop request of an interrupted attempt, which would end a start.
-        if let Err(error) = switch::stop(&self.docker, members, reporter).await {
+        if let Err(error) = switch::finish_stops(&self.docker, &self.journal, reporter).await {
             reporter.warn(&error.to_string());
         }
 
@@ -372,11 +422,16 @@ impl Migration {
         if is_restored && errors.iter().all(|error| matches!(error, Error::Request { status: 404, .. })) {
             errors.iter().for_each(|error| reporter.warn(&error.to_string()));
             self.journal.release_volumes(UNIX_EPOCH.elapsed().unwrap_or_default());
-            let Journal { images, volumes, .. } = std::mem::take(&mut self.journal);
-            self.journal = Journal { images, volumes, ..Journal::default() };
-            return self.journal.save(&self.root, Phase::Copying);
+            // The containers are back, and a repeat leaves them alone.
+            if let Err(error) = self.journal.reset(&self.root) {
+                reporter.warn(&error.to_string());
+            }
+            return Ok(());
         }
-        Err(Error::Precondition(errors.iter().map(Error::to_string).collect::<Vec<_>>().join("\n")))
+
+        let mut messages: Vec<_> = errors.iter().map(Error::to_string).collect();
+        messages.dedup();
+        refuse(&messages)
     }
 }
 

@@ -1,43 +1,16 @@
 //! Checks that neither direction loses data or gives it two writers.
 
-use std::os::unix::fs::MetadataExt;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::document::{Container, Inventory, has_own_files, is_migrated, items, name, overlap, text};
-use crate::journal::Journal;
+use crate::document::{Container, Inventory, Port, has_own_files, is_migrated, items, name, overlap, text};
+use crate::journal::{Journal, VolumeCopy, identity};
 use crate::plan::{Member, Plan};
 use crate::switch::is_successor;
 use crate::tree;
-
-/// What the journal knows about a copied volume. It outlasts an undo.
-#[derive(Serialize, Deserialize)]
-pub struct VolumeCopy {
-    origin: Option<Identity>,
-    is_live: bool,
-    /// The Unix time after which changes are not the migration's. `None` while the volume is being copied.
-    pub released_at: Option<Duration>,
-}
-
-/// The inode and the birth time of a directory. In older versions of Docker, `CreatedAt` changes with the files.
-type Identity = (u64, Option<SystemTime>);
-
-impl VolumeCopy {
-    pub fn new(source: &Path, is_live: bool) -> Self {
-        Self { origin: identity(source), is_live, released_at: None }
-    }
-
-    fn is_written(&self, target: &Path) -> bool {
-        self.released_at.is_some_and(|since| tree::has_changed(target, since))
-    }
-}
-
-fn identity(directory: &Path) -> Option<Identity> {
-    directory.metadata().ok().map(|it| (it.ino(), it.created().ok()))
-}
 
 fn is_empty(directory: &Path) -> bool {
     directory.read_dir().is_ok_and(|mut entries| entries.next().is_none())
@@ -50,6 +23,22 @@ fn directory(volume: &Value) -> &Path {
 /// Returns whether a moved container has run in Orca, and may therefore have accepted writes.
 pub fn has_run(orca: &Inventory, members: &[Member]) -> bool {
     orca.containers.iter().any(|it| is_successor(it, members) && it.0["State"]["Status"] != "created")
+}
+
+/// Returns whether one of Orca's copies has changed since the final pass.
+pub fn has_writes(orca: &Inventory, journal: &Journal) -> bool {
+    journal.volumes.iter().any(|(title, copy)| orca.volume(title).is_some_and(|it| copy.is_written(directory(it))))
+}
+
+/// Returns a message for each container that has run in Docker, and each volume changed there, since the final pass.
+pub fn outdated(docker: &Inventory, journal: &Journal) -> Vec<String> {
+    let containers = docker.containers.iter().filter(|it| journal.has_restarted(it));
+    let containers = containers.map(|it| format!("Container {} has run", it.name()));
+
+    let copied = docker.volumes.iter().filter(|it| journal.volumes.contains_key(name(it)));
+    let volumes = copied.filter(|it| tree::has_changed(directory(it), journal.switched_at));
+    let changes = containers.chain(volumes.map(|it| format!("Volume {} has changed", name(it))));
+    changes.map(|it| format!("{it} in Docker since the final copy. Orca does NOT have these writes.")).collect()
 }
 
 /// Returns a blocker for each of Orca's volumes in which `plan` would overwrite data that Docker lacks.
@@ -126,6 +115,41 @@ pub fn second_writers(docker: &Inventory, orca: &Inventory, members: &[Member]) 
     found
 }
 
+/// Returns a blocker for each port that an undo needs in Docker, and does not free in Orca.
+pub fn taken_ports(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
+    let starting = members.iter().filter(|it| it.is_up()).filter_map(|it| docker.container(&it.name));
+    let mut found = Vec::new();
+    for container in starting.filter(|it| !it.is_up() && it.host()["NetworkMode"] != "host") {
+        for port in Port::list(&container.host()["PortBindings"]) {
+            let holds = |it: &Container| it.is_up() && it.ports().iter().any(|held| held.overlaps(&port));
+            if orca.containers.iter().any(|it| is_successor(it, members) && holds(it)) {
+                continue;
+            }
+
+            let holder = match orca.containers.iter().chain(&docker.containers).find(|it| holds(it)) {
+                Some(other) => format!("the container {}", other.name()),
+                None if is_bound(&port) => "the service or program".to_owned(),
+                None => continue,
+            };
+            let Port { number, protocol, .. } = port;
+            let title = container.name();
+            found
+                .push(format!("Docker's container {title} needs port {number}/{protocol}: stop {holder} that has it."));
+        }
+    }
+    found
+}
+
+fn is_bound(port: &Port<'_>) -> bool {
+    let address = (port.address.parse().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)), port.number);
+    let error = match port.protocol {
+        "tcp" => TcpListener::bind(address).err(),
+        "udp" => UdpSocket::bind(address).err(),
+        _ => None,
+    };
+    error.is_some_and(|it| it.kind() == ErrorKind::AddrInUse)
+}
+
 /// Returns a container with the name and the mounts of a service.
 fn future_task(spec: &Value) -> Container {
     let mounts: Value = items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"])
@@ -149,6 +173,8 @@ pub fn duplicates(docker: &Inventory, orca: &Inventory, members: &[Member]) -> V
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::document::MIGRATED;
     use crate::plan::{State, VolumeMove};
@@ -197,6 +223,23 @@ mod tests {
     }
 
     #[test]
+    fn port_that_stays_taken_blocks_an_undo() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let ports = json!({ "80/tcp": [{ "HostPort": listener.local_addr().unwrap().port().to_string() }] });
+        let stopped = Container(json!({ "Name": "db", "HostConfig": { "PortBindings": ports } }));
+        let docker = Inventory { containers: vec![stopped], ..Inventory::default() };
+        let blockers = |holder: &str| {
+            let mut orca = running(holder, "/srv");
+            orca.containers[0].0["NetworkSettings"] = json!({ "Ports": ports });
+            taken_ports(&docker, &orca, &members())
+        };
+
+        assert!(blockers("db").is_empty());
+        assert!(blockers("other")[0].contains("container other"));
+        assert!(taken_ports(&docker, &Inventory::default(), &members())[0].contains("program"));
+    }
+
+    #[test]
     fn lost_volume_blocks_an_undo() {
         let [source, recreated, target] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         std::fs::write(target.path().join("row"), "").unwrap();
@@ -235,6 +278,22 @@ mod tests {
             orca.containers[0].0["State"] = json!({ "Status": status });
             assert_eq!(has_run(&orca, &members()), expected);
         }
+    }
+
+    #[test]
+    fn run_or_write_in_docker_outdates_the_copy() {
+        let source = tempfile::tempdir().unwrap();
+        let mut docker = with_volume(source.path());
+        docker.containers.push(Container(json!({ "Name": "/db", "State": { "StartedAt": "first" } })));
+        let mut journal = journal(source.path(), 0);
+        journal.starts.insert("db".into(), "first".into());
+        journal.switched_at = Duration::from_secs(1 << 40);
+        assert!(outdated(&docker, &journal).is_empty());
+
+        docker.containers[0].0["State"]["StartedAt"] = json!("second");
+        assert_eq!(outdated(&docker, &journal).len(), 1);
+        journal.switched_at = Duration::from_secs(1);
+        assert_eq!(outdated(&docker, &journal).len(), 2);
     }
 
     #[test]

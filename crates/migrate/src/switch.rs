@@ -38,6 +38,18 @@ pub async fn stop(engine: &Engine, members: &[Member], reporter: &dyn Reporter) 
     Ok(())
 }
 
+/// Completes the stops of an interrupted attempt, which would otherwise end a start. Skips containers that are back.
+pub async fn finish_stops(docker: &Engine, journal: &Journal, reporter: &dyn Reporter) -> Result<()> {
+    let mut pending = Vec::new();
+    for member in &journal.members {
+        let container = Container(docker.inspect(&member.name).await?);
+        if container.is_up() && !journal.has_restarted(&container) {
+            pending.push(member.clone());
+        }
+    }
+    stop(docker, &pending, reporter).await
+}
+
 async fn stop_one(engine: &Engine, container: &str, reporter: &dyn Reporter) -> Result<()> {
     let title = format!("Container {container}");
     reporter.working(&title, &format!("Stopping in {}", engine.name));
@@ -124,8 +136,15 @@ pub async fn hand_back(docker: &Engine, handover: &Handover) -> Result<()> {
         None => drop(docker.post("/networks/create", &handover.network).await?),
     }
 
-    disconnect(docker, handover).await?;
-    connect(docker, handover).await
+    let mut pending = handover.clone();
+    for title in handover.endpoints.keys() {
+        let container = Container(docker.inspect(title).await?);
+        if container.is_up() && container.is_on(name(&handover.network)) {
+            pending.endpoints.remove(title);
+        }
+    }
+    disconnect(docker, &pending).await?;
+    connect(docker, &pending).await
 }
 
 async fn disconnect(engine: &Engine, handover: &Handover) -> Result<()> {

@@ -88,6 +88,27 @@ docker volume rm shop_db
 prints '' docker images -q postgres
 is_in_docker first
 
+# Orca's daemon dies before any start, and the command switches back without it.
+old run -d --name slow --stop-timeout 9999 busybox sleep 9999
+"${migrate[@]}" --yes --no-settings >reverted.log 2>&1 &
+migration=$!
+retry grep 'slow.*Stopping' reverted.log
+stop_daemon KILL
+old kill slow
+wait $migration && exit 1
+grep 'run in Docker again' reverted.log
+is_serving old first
+"${migrate[@]}" --undo --yes
+
+# A repeat removes what is left in Orca, and restarts nothing.
+started=$(old inspect -f '{{.State.StartedAt}}' shop-db-1)
+old rm -f slow
+start_daemon --config-file "$HOST_DIR/orca.json"
+retry docker ps
+"${migrate[@]}" --undo --yes
+prints "$started" old inspect -f '{{.State.StartedAt}}' shop-db-1
+is_in_docker first
+
 # A failed start discards nothing that the database has accepted. The runtime works only in Docker.
 stop_old
 jq --arg path "$(command -v runc)" '.runtimes.other.path = $path' "$OLD/daemon.json" >new.json && mv new.json "$OLD/daemon.json"

@@ -23,12 +23,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct UpgradeArgs {
     /// The new binary to run [default: the binary that runs this command]
     #[arg(value_name = "FILE")]
-    pub(super) file: Option<PathBuf>,
+    file: Option<PathBuf>,
 }
 
 /// Sends a new binary to a running daemon and waits for the result of the upgrade.
 pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     let path = args.file.as_deref().unwrap_or(Path::new("/proc/self/exe"));
+    replace_binary(host, path, success_message).await
+}
+
+/// Restarts a daemon with the binary at `path`. Prints the `message` for both releases and the lock state.
+pub(super) async fn replace_binary(
+    host: &DaemonTarget,
+    path: &Path,
+    message: fn(&str, &str, bool) -> String,
+) -> Result<()> {
     let binary = Source::open(path).await?;
     let mut client = Client::connect(host).await?;
     let before = client.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
@@ -44,14 +53,18 @@ pub async fn upgrade(host: &DaemonTarget, args: UpgradeArgs) -> Result<()> {
     }
 
     let is_locked = Client::connect(host).await?.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().locked;
-    format::write(&success_message(&before.release, &now.release, is_locked))
+    format::write(&message(&before.release, &now.release, is_locked))
 }
 
 /// Formats the message for a successful upgrade. If the manager is locked, adds a hint to unlock it, because a locked
 /// manager does no work.
 fn success_message(before: &str, now: &str, is_locked: bool) -> String {
-    let more = if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() };
-    format!("Upgraded from orca {before} to {now}.\n{more}")
+    format!("Upgraded from orca {before} to {now}.\n{}", unlock_hint(is_locked))
+}
+
+/// Returns the line that a locked manager adds to the message after a restart.
+pub(super) fn unlock_hint(is_locked: bool) -> String {
+    if is_locked { format!("{}\n", model::SWARM_LOCKED_MESSAGE) } else { String::new() }
 }
 
 /// Waits until the daemon responds with the same PID as `before` and a new start time. Responses with another PID come

@@ -6,7 +6,7 @@ use docker_types::convert::human::size;
 
 use super::selection::Selection;
 use super::{Facts, Plan, subnets};
-use crate::document::{Container, Inventory, MIGRATED, fields, is_migrated, items, name, text};
+use crate::document::{Container, Inventory, MIGRATED, Port, is_migrated, items, name, text};
 
 pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<String> {
     let mut found = BTreeSet::new();
@@ -63,21 +63,13 @@ fn clash(container: &Container, own: &Container) -> Option<String> {
         return Some(format!("Orca already has a container {title}: remove it."));
     }
 
-    let held = ports(own);
-    let overlap = |a: &str, b: &str| a == b || [a, b].iter().any(|address| matches!(*address, "0.0.0.0" | "::"));
-    let (_, port) =
-        ports(container).into_iter().find(|new| held.iter().any(|old| old.1 == new.1 && overlap(old.0, new.0)))?;
-    Some(format!("Orca's container {title} has port {port}, which {} needs: stop one of them.", container.name()))
-}
-
-/// Returns the host address and the `PORT/PROTOCOL` of each port that is published now.
-fn ports(container: &Container) -> Vec<(&str, String)> {
-    let mut ports = Vec::new();
-    for (port, bindings) in fields(&container.0["NetworkSettings"]["Ports"]) {
-        let protocol = port.rsplit('/').next().unwrap_or_default();
-        ports.extend(items(bindings).map(|it| (text(&it["HostIp"]), format!("{}/{protocol}", text(&it["HostPort"])))));
-    }
-    ports
+    let held = own.ports();
+    let Port { number, protocol, .. } =
+        container.ports().into_iter().find(|new| held.iter().any(|old| old.overlaps(new)))?;
+    Some(format!(
+        "Orca's container {title} has port {number}/{protocol}, which {} needs: stop one of them.",
+        container.name()
+    ))
 }
 
 fn taken_names(orca: &Inventory, selection: &Selection<'_>) -> Vec<String> {

@@ -145,6 +145,15 @@ impl Plan {
         plan
     }
 
+    /// Applies the daemon-wide `init` of Docker, which its containers do not report.
+    pub fn use_init_by_default(&mut self) {
+        for host in self.containers.iter_mut().map(|it| &mut it.request["HostConfig"]) {
+            if host["Init"].is_null() && text(&host["PidMode"]).is_empty() {
+                host["Init"] = Value::Bool(true);
+            }
+        }
+    }
+
     /// Returns whether both plans move the same data, from containers in the same states.
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let theirs = other.containers.iter().map(|it| &it.member);

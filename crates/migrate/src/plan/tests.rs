@@ -175,3 +175,14 @@ fn anonymous_volume_of_an_old_docker_stays_anonymous() {
         assert_eq!(plan(&docker).volumes[0].request["Labels"]["com.docker.volume.anonymous"].is_string(), expected);
     }
 }
+
+#[test]
+fn default_init_applies_only_where_docker_applies_it() {
+    for (host, expected) in
+        [(json!({}), true), (json!({ "Init": false }), false), (json!({ "PidMode": "host" }), false)]
+    {
+        let mut plan = plan(&docker(vec![container("db", host)]));
+        plan.use_init_by_default();
+        assert_eq!(plan.containers[0].request["HostConfig"]["Init"] == true, expected);
+    }
+}

@@ -13,7 +13,7 @@ use sys::fs::Durability;
 use super::document::{Document, nest};
 use super::{DOCKER_PATH, DaemonArgs, Flags, check_unapplied, command, given_flags, keys, path, read, validate};
 use crate::client::{Client, DaemonTarget};
-use crate::commands::daemon::upgrade::{UpgradeArgs, upgrade};
+use crate::commands::daemon::upgrade::{replace_binary, unlock_hint};
 use crate::error::{Error, Result};
 
 /// The flags for directories, addresses and listeners, which two daemons cannot share.
@@ -95,7 +95,9 @@ impl SettingsImport {
 /// Fails if the daemon does not come back.
 pub async fn restart_in_place(host: &DaemonTarget) -> Result<()> {
     let daemon = Client::connect(host).await?.daemon.get_daemon(GetDaemonRequest {}).await?.into_inner();
-    upgrade(host, UpgradeArgs { file: Some(format!("/proc/{}/exe", daemon.pid).into()) }).await
+    let binary = PathBuf::from(format!("/proc/{}/exe", daemon.pid));
+    replace_binary(host, &binary, |_, _, is_locked| format!("Restarted Orca's daemon.\n{}", unlock_hint(is_locked)))
+        .await
 }
 
 /// Returns the configuration file and the flags of the daemon whose directory in `/proc` is `process`.
@@ -121,6 +123,10 @@ fn merge(docker: Document, own: &mut Document, given: &Flags, plan: &mut Plan) -
         }
 
         let action = match entry.flag() {
+            None if name == "init" && entry.value == true => {
+                plan.use_init_by_default();
+                "apply to the moved containers; new ones need --init"
+            }
             None => "skip: it has no effect in Orca",
             Some(flag) if EXCLUSIVE_FLAGS.contains(&flag) => "skip: two daemons cannot share it",
             Some(flag) if given.contains_key(flag) || own.settings().any(|it| it.flag() == Some(flag)) => {
