@@ -125,9 +125,11 @@ impl RouteTable {
         let mut found = BTreeSet::new();
         for RouteStatus { url, service, maintenance, missing_auth_service, closed_routes, .. } in &self.routes {
             for name in closed_routes.iter() {
+                let (host, path) = name.split_once('/').unwrap_or((name.as_str(), ""));
                 found.insert(format!(
-                    "former route {name} stays closed, because service {service} would serve it without its \
-                     protection: declare the route, or open it by replacing that service's tasks"
+                    "route {name} stays closed, because service {service} would serve it without its protection or \
+                     maintenance: to open it, declare a route with host={host},path=/{path} on the service that \
+                     should serve it"
                 ));
             }
             if maintenance.is_some() {

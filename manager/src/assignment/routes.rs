@@ -28,7 +28,15 @@ pub(super) fn served(service: &Service) -> Vec<RouteSpec> {
             routes.push(for_nobody(named, route));
         }
     }
-    routes.extend(closed);
+
+    for route in closed {
+        match routes.iter_mut().find(|it| it.has_same_name(&route)) {
+            Some(own) if service.active_routes().any(|it| it.has_same_name(&route)) => *own = route,
+            // A candidate has declared the path again, with protection.
+            Some(_) => {}
+            None => routes.push(route),
+        }
+    }
     routes
 }
 

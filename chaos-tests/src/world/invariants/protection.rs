@@ -1,4 +1,4 @@
-//! Removing a service does not leave its protected path to an open route of the stack whose tasks are unchanged.
+//! Removing a service does not leave its protected path to an open route of the stack.
 
 use manager::state::Event;
 
@@ -15,14 +15,14 @@ impl Invariant for ProtectionLasts {
 
         for event in *touched {
             let Event::Service(id) = event else { continue };
-            let Some(old) = before.services.get(id).filter(|it| !it.removing && !it.retiring) else { continue };
+            let Some(old) = before.services.get(id).filter(|it| !it.removing) else { continue };
             if world.state().services.get(id).is_some_and(|it| !it.removing) {
                 continue;
             }
 
             for route in old.active_routes().filter(|route| route.is_protected()) {
                 let is_kept = staying().any(|it| {
-                    it.closed_routes.contains_key(&route.name())
+                    it.closed_routes.get(&route.name()) == Some(&u64::MAX)
                         || it.served_routes().iter().any(|other| other.has_same_name(route))
                 });
                 let mut siblings = staying().filter(|it| it.spec.owning_stack() == old.spec.owning_stack());

@@ -39,6 +39,16 @@ pub async fn run(daemon: &DaemonTarget, command: MaintenanceCommand) -> Result<(
 
     let ids = Vec::from_iter(selected.iter().map(|service| service.id));
     client::routes::set_maintenance(&client, &ids, maintenance).await?;
+
+    if selected.iter().all(|service| service.spec.name != name) {
+        let others = all.iter().filter(|it| !it.removing && !ids.contains(&it.id));
+        for other in others.filter(|it| it.active_routes().any(|route| model::host_covers(&route.host, &name))) {
+            let other = &other.spec.name;
+            eprintln!(
+                "WARNING: service {other} is unchanged, although its wildcard matches {name}: name it to change it"
+            );
+        }
+    }
     selected.iter().try_for_each(|service| format::write(&format!("{}\n", service.spec.name)))
 }
 

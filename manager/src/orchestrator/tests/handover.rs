@@ -318,7 +318,7 @@ fn protection_of_a_candidate_applies_immediately() {
 }
 
 #[test]
-fn protected_path_stays_closed_until_the_wider_route_has_new_tasks() {
+fn protected_path_stays_closed_until_it_is_declared_again() {
     for is_removed in [true, false] {
         let mut world = TestCluster::new(1);
         let web = with("web", &["a.test"]);
@@ -332,13 +332,41 @@ fn protected_path_stays_closed_until_the_wider_route_has_new_tasks() {
         }
         assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
 
-        deploy(&mut world, [ServiceSpec { force_update: 7, ..web }]);
-        assert_eq!(traffic(&world, "web"), ["a.test"]);
+        let failing = unplaceable(protect(web.clone(), "a.test/admin"));
+        for update in [ServiceSpec { force_update: 7, ..web }, failing] {
+            deploy(&mut world, [update]);
+            assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+        }
+
+        deploy(&mut world, [with("web", &["a.test", "a.test/admin"])]);
+        assert_eq!(allowed(&world, "a.test/admin"), None);
     }
 }
 
 #[test]
-fn maintenance_follows_a_path_that_is_split_off_or_had_no_service() {
+fn protected_path_of_a_candidate_is_closed_on_the_old_host() {
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up(stack([unplaceable(protect(with("web", &["b.test"]), "b.test/admin"))])).unwrap();
+    assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+    world.converge();
+    world.finish();
+    assert_eq!(traffic(&world, "web"), ["a.test"]);
+}
+
+#[test]
+fn maintenance_does_not_spread_to_a_service_with_other_routes() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [with("web", &["a.test"]), with("api", &["b.test"])]);
+    let services = vec![world.service("api").id];
+    world.apply([crate::state::Command::SetMaintenance { services, maintenance: Some(Default::default()) }]);
+
+    deploy(&mut world, [with("web", &["a.test", "b.test"])]);
+    assert!(world.service("web").maintenance.is_none());
+}
+
+#[test]
+fn maintenance_passes_only_to_the_successors_of_a_service() {
     for is_removed in [true, false] {
         let mut world = running(1, with("web", &["a.test"]));
         let services = vec![world.service("web").id];
@@ -349,7 +377,7 @@ fn maintenance_follows_a_path_that_is_split_off_or_had_no_service() {
 
         deploy(&mut world, [with("web", &["a.test"]), with("api", &["a.test/api"])]);
         assert!(world.service("web").maintenance.is_some());
-        assert!(world.service("api").maintenance.is_some());
+        assert_eq!(world.service("api").maintenance.is_some(), is_removed);
         assert!(world.state.vacant_routes.is_empty());
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{RevisionOutcome, RouteSpec, Service, ServiceId};
+use model::{RouteSpec, Service, ServiceId};
 
 use super::Draft;
 use crate::state::routes::all_routes;
@@ -13,7 +13,10 @@ use crate::state::{Event, State, VacantRoute};
 
 /// The most closed routes of a service, and the most vacant routes of a stack.
 const KEPT_MAX: usize = 256;
-const VACANCY: Duration = Duration::from_secs(24 * 3600);
+/// How long Docker's CLI may take between removing a renamed service and creating its successor.
+const VACANCY: Duration = Duration::from_secs(300);
+/// The opening version of a route that only a declaration opens.
+const NEVER: u64 = u64::MAX;
 
 /// The served routes, by `HOST[/PATH]`.
 type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
@@ -23,7 +26,9 @@ impl Draft<'_> {
     pub(super) fn keep_protection(&mut self, before: &State) {
         let routes = |state: &State, id: &ServiceId| {
             let service = state.services.get(id).filter(|it| !it.removing);
-            service.map(|it| (it.served_routes(), it.spec.routes.clone())).unwrap_or_default()
+            service
+                .map(|it| (it.served_routes(), it.spec.routes.clone(), it.active_routes().count()))
+                .unwrap_or_default()
         };
         let rerouted = Vec::from_iter(self.events.iter().filter_map(|event| match event {
             Event::Service(id) if routes(before, id) != routes(&self.state, id) => Some(*id),
@@ -43,6 +48,9 @@ impl Draft<'_> {
             }
             self.record_vacant_routes(&old, &new);
             self.close_routes(before, &old, &new);
+            for service in after.routed_services().filter(|it| it.has_candidate()) {
+                self.close_old_hosts(service, &new);
+            }
         }
         self.open_routes(before);
     }
@@ -58,8 +66,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Starts the maintenance of a service that gains requests which were in maintenance.
+    /// Starts the maintenance of a renamed service: one whose first routes replace a route of its stack.
     fn pass_on_maintenance(&mut self, was: Option<&Service>, service: &Service, old: &Table<'_>) {
+        if was.is_some_and(Service::is_routed) {
+            return;
+        }
+
         let claimed = |it: &Service| BTreeSet::from_iter(all_routes(it).map(RouteSpec::name));
         let active = |it: &Service| BTreeSet::from_iter(it.active_routes().map(RouteSpec::name));
         let mut gained = &claimed(service) - &was.map(claimed).unwrap_or_default();
@@ -67,8 +79,10 @@ impl Draft<'_> {
 
         let stack = service.spec.owning_stack();
         let order_of = |name: String| match old.get(&name) {
-            Some((holder, _)) => {
-                Some(holder.maintenance.clone().filter(|it| !it.by_deployer || holder.spec.owning_stack() == stack))
+            Some((holder, route)) => {
+                let staying = self.state.services.get(&holder.id).filter(|it| !it.removing && !it.retiring);
+                let is_kept = staying.is_some_and(|it| it.spec.routes.iter().any(|own| own.has_same_name(route)));
+                Some(holder.maintenance.clone().filter(|_| !is_kept && holder.spec.owning_stack() == stack))
             }
             None => {
                 let vacant = self.state.vacant_routes.get(&name).filter(|it| it.stack.as_deref() == stack);
@@ -121,7 +135,12 @@ impl Draft<'_> {
         }
         ended.extend(old.iter().map(|(name, (holder, route))| (name, *holder, Some(route))));
 
-        for (name, holder, route) in ended.into_iter().filter(|(name, ..)| !new.contains_key(*name)) {
+        // A candidate may still fail, so its declaration does not end a closure.
+        ended.retain(|(name, _, route)| {
+            new.get(*name).is_none_or(|(it, _)| route.is_none() && it.active_routes().all(|own| own.name() != **name))
+        });
+
+        for (name, holder, route) in ended {
             let Some((heir, wider)) = matching_names(name).iter().find_map(|it| new.get(it)) else { continue };
             let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
             let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
@@ -130,8 +149,8 @@ impl Draft<'_> {
 
             let names = closed.entry(heir.id).or_default();
             if would_open && may_close && names.len() < KEPT_MAX {
-                let known = heir.closed_routes.get(name).copied();
-                names.insert(name.clone(), known.unwrap_or_else(|| opening_version(before, holder, heir)));
+                let version = if holder.id == heir.id { heir.spec_version } else { NEVER };
+                names.insert(name.clone(), heir.closed_routes.get(name).copied().unwrap_or(version));
             }
         }
 
@@ -140,7 +159,31 @@ impl Draft<'_> {
         }
     }
 
-    /// Opens the closed routes of the services whose tasks have been replaced.
+    /// Closes the paths that a candidate protects on the hosts that it drops, because those also reach its tasks.
+    fn close_old_hosts(&mut self, service: &Service, new: &Table<'_>) {
+        let declared = &service.spec.routes;
+        let active = BTreeSet::from_iter(service.active_routes().map(|it| &it.host));
+        let dropped = &active - &BTreeSet::from_iter(declared.iter().map(|it| &it.host));
+        let forwarding = || declared.iter().filter(|it| it.redirect.is_none());
+        let public = BTreeSet::from_iter(forwarding().filter(|it| !it.is_protected()).map(|it| &it.path));
+
+        let protected = forwarding().filter(|it| !public.contains(&it.path));
+        let added = protected.filter(|it| !service.serving_spec().routes.contains(it));
+        let pairs = added.flat_map(|route| dropped.iter().map(move |host| (format!("{host}{}", route.path), route)));
+        let exposed = pairs.take(KEPT_MAX).filter(|(name, route)| {
+            let serving = matching_names(name).iter().find_map(|it| new.get(it));
+            serving
+                .is_some_and(|(it, old)| it.id == service.id && old.redirect.is_none() && loses_protection(route, old))
+        });
+
+        self.amend_service(service.id, |it| {
+            for (name, _) in exposed.take(KEPT_MAX.saturating_sub(it.closed_routes.len())) {
+                it.closed_routes.entry(name).or_insert(0);
+            }
+        });
+    }
+
+    /// Opens the routes that a service has dropped itself, once its tasks have been replaced.
     fn open_routes(&mut self, before: &State) {
         let changed = BTreeSet::from_iter(self.events.iter().filter_map(|event| match event {
             Event::Service(id) => Some(*id),
@@ -178,14 +221,4 @@ fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
     !route.allow.is_empty() && route.allow != wider.allow
         || route.basic_auth.is_some() && route.basic_auth != wider.basic_auth
         || route.options.forward_auth.is_some() && route.options.forward_auth != wider.options.forward_auth
-}
-
-/// Returns the first spec version of `heir` that was deployed without the route of `holder`.
-fn opening_version(before: &State, holder: &Service, heir: &Service) -> u64 {
-    let has_failed = heir.previous.as_ref().is_some_and(|it| it.outcome == RevisionOutcome::Rejected);
-    let is_new = before.services.get(&heir.id).is_none_or(|old| old.spec_version < heir.spec_version);
-    let is_in_release = holder.spec.owning_stack() == heir.spec.owning_stack()
-        && (is_new || heir.has_candidate() || holder.retiring && !has_failed);
-
-    if holder.id == heir.id || is_in_release { heir.spec_version } else { heir.spec_version.saturating_add(1) }
 }
