@@ -6,6 +6,7 @@ use super::placement::running;
 use super::revisions::wait_briefly;
 use crate::assignment::assignments;
 use crate::assignment::test_agents::TestAgents;
+use crate::state::Command;
 use crate::test_fixture::{NET, TestCluster, network, node, on, port, rolling, stack};
 
 /// Returns a service with `traffic`: port numbers and route names.
@@ -86,6 +87,28 @@ fn retiring_service_loses_a_route_that_has_moved() {
         assert_eq!(active("web"), ["b.test"], "{count} replicas");
         assert_eq!(active("next"), ["a.test"], "{count} replicas");
     }
+}
+
+#[test]
+fn renamed_service_stays_reachable_until_its_task_has_stopped() {
+    let mut world = running(1, with("web", &["a.test"]));
+    world.up_with(stack([with("next", &["a.test"])]), |apply| apply.remove_orphans = true).unwrap();
+
+    // The leader proposes both steps in one entry.
+    let next = world.service("next");
+    let take_over = Command::TakeOverTraffic { service: next.id, expected_version: next.meta.version };
+    let mut draft = world.clone();
+    draft.apply([take_over.clone()]);
+    let web = draft.service("web");
+    world.apply([take_over, Command::WithdrawService { service: web.id, expected_version: web.meta.version }]);
+
+    assert_eq!(traffic(&world, "web"), [""; 0]);
+    assert_eq!(traffic(&world, "next"), ["a.test"]);
+    let targets = assignments(&world.state, node(1)).endpoints[&web.id].route_targets();
+    assert_eq!(Vec::from_iter(targets), [80], "a node that is behind still sends requests to the old task");
+
+    world.finish();
+    assert!(!world.state.services.contains_key(&web.id));
 }
 
 #[test]

@@ -42,8 +42,11 @@ impl Draft<'_> {
             let now = self.now;
 
             self.forget_vacant_routes(|_, it| it.expires_at <= now);
-            for service in rerouted.iter().filter_map(|id| after.services.get(id)).filter(|it| !it.removing) {
-                self.pass_on_maintenance(before.services.get(&service.id), service, &old);
+            for service in rerouted.iter().filter_map(|id| after.services.get(id)) {
+                if !service.removing {
+                    self.pass_on_maintenance(before.services.get(&service.id), service, &old);
+                }
+                // One entry usually both moves the routes of a retiring service and starts its removal.
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
             self.record_vacant_routes(&old, &new);
@@ -97,7 +100,7 @@ impl Draft<'_> {
     }
 
     fn keep_former_routes(&mut self, was: Option<&Service>, service: &Service) {
-        if !service.retiring || service.active_routes().any(|route| route.redirect.is_none()) {
+        if !service.retiring || !service.removing && service.active_routes().any(|route| route.redirect.is_none()) {
             self.amend_service(service.id, |it| it.former_routes.clear());
         } else if service.former_routes.is_empty() {
             self.amend_service(service.id, |it| it.former_routes = was.map(Service::served_routes).unwrap_or_default());
@@ -167,7 +170,8 @@ impl Draft<'_> {
         let forwarding = || declared.iter().filter(|it| it.redirect.is_none());
         let public = BTreeSet::from_iter(forwarding().filter(|it| !it.is_protected()).map(|it| &it.path));
 
-        let protected = forwarding().filter(|it| !public.contains(&it.path));
+        // A whole host keeps the rules that it had, or a failed release would take the site down.
+        let protected = forwarding().filter(|it| !it.path.is_empty() && !public.contains(&it.path));
         let added = protected.filter(|it| !service.serving_spec().routes.contains(it));
         let pairs = added.flat_map(|route| dropped.iter().map(move |host| (format!("{host}{}", route.path), route)));
         let exposed = pairs.take(KEPT_MAX).filter(|(name, route)| {
