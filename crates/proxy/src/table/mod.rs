@@ -110,10 +110,20 @@ impl Table {
         self.host(&self.edge.default_host)
     }
 
-    /// Returns the current version of a route that may belong to an earlier table.
+    /// Returns the current version of a route that may belong to an earlier table. If another service has taken it
+    /// over, its rules must be those that the request has already passed.
     pub fn current_route(&self, route: &Route) -> Option<&Arc<Route>> {
+        let has_same_rules = |other: &Route| {
+            other.spec == route.spec
+                && other.auth_service == route.auth_service
+                && other.identity_fields == route.identity_fields
+                && other.maintenance == route.maintenance
+        };
+
         let mut routes = self.hosts.get(&route.spec.host)?.routes.iter();
-        routes.find(|other| other.spec.path == route.spec.path && other.service == route.service)
+        routes.find(|other| {
+            other.spec.path == route.spec.path && (other.service == route.service || has_same_rules(other))
+        })
     }
 
     /// Returns the route to the authentication service of `route`.
@@ -164,5 +174,35 @@ impl Host {
 impl Route {
     fn is_restricted(&self) -> bool {
         self.spec.is_protected() || self.rate_limiter.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::RouteState;
+    use model::proxy::{ProxyConfig, RoutedService};
+
+    use super::*;
+
+    fn table(name: &str, options: &str, maintenance: Option<Maintenance>) -> Table {
+        let services = vec![RoutedService {
+            id: ServiceId::from_random(1),
+            name: name.into(),
+            routes: vec![format!("host=a.test,target=80{options}").parse().unwrap()],
+            route_state: RouteState { maintenance, ..RouteState::default() },
+            backends: Vec::new(),
+            canary: None,
+        }];
+        Table::build(&ProxyConfig { services, ..ProxyConfig::default() }, &Table::default()).0
+    }
+
+    #[test]
+    fn request_follows_its_route_to_another_service_only_under_the_same_rules() {
+        let before = table("old", "", None);
+        let route = &before.hosts["a.test"].routes[0];
+
+        assert!(table("new", "", None).current_route(route).is_some());
+        assert!(table("new", ",allow=203.0.113.7", None).current_route(route).is_none());
+        assert!(table("new", "", Some(Maintenance::default())).current_route(route).is_none());
     }
 }
