@@ -367,6 +367,18 @@ fn protected_path_stays_closed_until_it_is_declared_again() {
 }
 
 #[test]
+fn protected_path_stays_closed_if_the_wider_route_is_served_only_later() {
+    let admin = protect(with("admin", &[]), "a.test/admin");
+    let mut world = running(1, admin.clone());
+    world.up(stack([admin, with("web", &["a.test"])])).unwrap();
+    assert!(!world.service("web").is_routed());
+
+    withdraw(&mut world, "admin");
+    assert!(world.service("web").is_routed());
+    assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+}
+
+#[test]
 fn protected_path_of_a_candidate_is_closed_on_the_old_host() {
     let mut world = running(1, with("web", &["a.test"]));
     world.up(stack([unplaceable(protect(with("web", &["b.test"]), "b.test/admin"))])).unwrap();

@@ -50,7 +50,7 @@ impl Draft<'_> {
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
             self.record_vacant_routes(&old, &new);
-            self.close_routes(before, &old, &new);
+            self.close_routes(before, &old, &new, &claims(&after));
             for service in after.routed_services().filter(|it| it.has_candidate()) {
                 self.close_old_hosts(service, &new);
             }
@@ -129,7 +129,7 @@ impl Draft<'_> {
     }
 
     /// Records each restricted route that has ended in the service that would get its requests.
-    fn close_routes(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>) {
+    fn close_routes(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>, claimed: &Table<'_>) {
         let mut closed: BTreeMap<ServiceId, BTreeMap<String, u64>> = BTreeMap::new();
         let mut ended: Vec<(&String, &Service, Option<&RouteSpec>)> = Vec::new();
         for holder in before.routed_services().filter(|it| !it.closed_routes.is_empty()) {
@@ -144,7 +144,10 @@ impl Draft<'_> {
         });
 
         for (name, holder, route) in ended {
-            let Some((heir, wider)) = matching_names(name).iter().find_map(|it| new.get(it)) else { continue };
+            let matching = matching_names(name);
+            let found = [new, claimed].into_iter().find_map(|table| matching.iter().find_map(|it| table.get(it)));
+            let Some((heir, wider)) = found else { continue };
+
             let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
             let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
             // A deployer must not leave anything closed in another stack.
@@ -210,6 +213,12 @@ impl Draft<'_> {
 fn table(state: &State) -> Table<'_> {
     let services = state.routed_services().filter(|it| !it.removing);
     services.flat_map(|it| it.served_routes().into_iter().map(move |route| (route.name(), (it, route)))).collect()
+}
+
+/// Like [`table`], for the declared routes. Some are served only later, when their tasks are ready.
+fn claims(state: &State) -> Table<'_> {
+    let services = state.routed_services().filter(|it| !it.removing);
+    services.flat_map(|it| it.spec.routes.iter().map(move |route| (route.name(), (it, route.clone())))).collect()
 }
 
 /// Returns the names of the routes that could serve the requests of `name`, in the order that the proxy prefers.
