@@ -183,7 +183,6 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
 
     project.env_contents = std::mem::take(&mut loader.env_contents);
-    project.is_stack = options.is_stack;
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();
     if options.is_stack {

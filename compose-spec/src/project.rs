@@ -48,8 +48,8 @@ pub struct Project {
     pub extensions: Map,
     /// Separator in generated names: `-`, or `_` for compatibility with Compose V1.
     pub separator: char,
-    /// Whether the files were loaded as a stack.
-    pub(crate) is_stack: bool,
+    /// Whether generated image names must be those that a stack owns. A deployer can build no others (ADR 96).
+    pub needs_owned_images: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub(crate) env_contents: BTreeMap<(String, String), String>,
     pub(crate) sources: SourceFiles,
@@ -107,7 +107,7 @@ impl Project {
             models,
             extensions: top,
             separator: '-',
-            is_stack: false,
+            needs_owned_images: false,
             env_contents: BTreeMap::new(),
             sources,
         }
@@ -182,12 +182,12 @@ impl Project {
         sorted(self.services().map(|service| self.image_name(service)).chain(steps))
     }
 
-    /// Returns the service's `image`, or the generated name `<project>-<service>`. A stack generates
-    /// `<stack>_<service>`, which is a name that it owns (ADR 96).
+    /// Returns the service's `image`, or the generated name `<project>-<service>`. For a deployer, that is
+    /// `<stack>_<service>`.
     pub fn image_name(&self, service: Service) -> String {
         match service.image() {
             Some(image) => image.to_owned(),
-            None if self.is_stack => format!("{}_{}", self.name, service.name).to_lowercase(),
+            None if self.needs_owned_images => format!("{}_{}", self.name, service.name).to_lowercase(),
             None => self.scoped_name(&[service.name]),
         }
     }

@@ -12,7 +12,7 @@ use crate::cluster::{start, with_busybox};
 const STACK: &str = "
 services:
   migrate:
-    image: shop_web
+    image: shop-web
     command: grep -v bad /app/version
     network_mode: none
     deploy: {mode: replicated-job, restart_policy: {condition: none}}
@@ -77,7 +77,7 @@ fn only_a_changed_source_that_builds_makes_a_release() {
 
     let state = || {
         let releases = first.ok(&["stack", "history", "shop"]).lines().count();
-        let tagged = first.ok(&["image", "inspect", "--format", "{{.Id}}", "shop_web"]);
+        let tagged = first.ok(&["image", "inspect", "--format", "{{.Id}}", "shop-web"]);
         (releases, tagged, image(first), first.ok(&["service", "ps", "-q", "shop_migrate"]))
     };
     let before = state();
@@ -111,7 +111,7 @@ fn deploy_around(host: &Host, version: &str, meanwhile: impl FnOnce()) -> std::p
     let stack = STACK.replace("context: .", &format!("context: {}", directory.path().display()));
     // With this name, the search for a lost image does not wait for Docker Hub.
     let name = "image: registry.orca/shop/web";
-    let stack = stack.replace("image: shop_web", name).replace("build:", &format!("{name}\n    build:"));
+    let stack = stack.replace("image: shop-web", name).replace("build:", &format!("{name}\n    build:"));
 
     let mut command = host.orca_command(&["stack", "deploy", "shop", "--build", "-c", "-"]);
     command.env("TOKEN", "hunter2").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -54,7 +54,8 @@ pub async fn build_request(
     image_options: ImageOptions,
     with_registry_auth: bool,
 ) -> Result<(ApplyStackRequest, Project, BuiltImages)> {
-    let loaded = files.as_stack().load(&[])?;
+    let mut loaded = files.as_stack().load(&[])?;
+    loaded.project.needs_owned_images = !client::is_admin(client).await;
     let mut stack = loaded.cluster_stack(image_options.build)?;
     let keep_replicas = loaded.kept_replicas()?;
     compose::stack::apply_defaults(&mut stack, &loaded.project, name);
