@@ -144,12 +144,15 @@ impl Service {
     }
 
     /// Returns the active routes with the protection that a candidate adds, because its tasks already get requests.
+    /// After a failed release, a route that was already protected has only its old rules, so that its users get in.
     pub fn served_routes(&self) -> Vec<RouteSpec> {
         let mut routes = Vec::from_iter(self.active_routes().cloned());
+        let has_failed = self.is_paused() && !self.canary().is_some_and(|it| it.phase.is_observed());
         let protected = self.spec.routes.iter().filter(|route| self.has_candidate() && route.is_protected());
 
         for new in protected.filter(|route| !self.incoming.routes.contains(route)) {
             match routes.iter_mut().find(|route| route.has_same_name(new)) {
+                Some(route) if has_failed && route.is_protected() => {}
                 Some(route) => route.add_protection(new),
                 None => routes.push(new.clone()),
             }

@@ -341,6 +341,23 @@ fn protection_of_a_candidate_applies_immediately() {
 }
 
 #[test]
+fn failed_release_does_not_lock_out_the_users_of_a_protected_route() {
+    let mut web = protect(rolling("web", |_| ()), "a.test");
+    let mut world = running(1, web.clone());
+    let mut agents = TestAgents::new([node(1)].into_iter());
+    web.routes[0].allow = vec!["192.0.2.0/24".parse().unwrap()];
+
+    world.up(stack([unplaceable(web)])).unwrap();
+    agents.sync(&world.state);
+    assert_eq!(allowed(&world, "a.test").as_deref(), Some("192.0.2.0/24"));
+
+    world.finish();
+    agents.sync(&world.state);
+    assert!(world.service("web").is_paused());
+    assert_eq!(allowed(&world, "a.test").as_deref(), Some("10.0.0.0/8"));
+}
+
+#[test]
 fn protected_path_stays_closed_until_it_is_declared_again() {
     for is_removed in [true, false] {
         let mut world = TestCluster::new(1);
