@@ -114,6 +114,22 @@ fn workers_join_run_tasks_and_leave() {
     cluster.wait_for("host1 runs all tasks", || task_nodes(first).len() == 6);
 }
 
+#[test]
+fn name_of_a_cluster_network_wins_over_a_prefix_of_several_local_ids() {
+    let mut cluster = start(1);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+
+    // An ID starts with one of 36 characters.
+    let mut seen = std::collections::BTreeSet::new();
+    let create = |number| host.ok(&["network", "create", "--config-only", &format!("local{number}")]);
+    let prefix = (0..37).map(|number| create(number)[..1].to_owned()).find(|it| !seen.insert(it.clone())).unwrap();
+    assert!(host.fails(&["network", "inspect", &prefix]).contains("ambiguous"));
+
+    host.ok(&["network", "create", "-d", "overlay", &prefix]);
+    assert_eq!(host.ok(&["network", "inspect", "-f", "{{.Driver}}", &prefix]), "overlay\n");
+}
+
 /// Asserts that the settings passed to `swarm init` are in effect.
 fn assert_init_settings_apply(cluster: &Cluster) {
     let first = cluster.host(1);

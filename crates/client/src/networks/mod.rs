@@ -46,7 +46,8 @@ pub async fn find(client: &mut Connection, text: &str, warn: Warn) -> Result<Net
     let is_exact_match = |network: &Network| id(network) == text || name(network) == text;
     let mut on_node = match found.map(Response::into_inner) {
         Ok(network) if network.stack.is_none() && is_exact_match(&network) => return Ok(network),
-        Err(status) if status.code() != Code::NotFound => return Err(status),
+        // A prefix of several IDs on the node may still be the name of a cluster network.
+        Err(status) if ![Code::NotFound, Code::InvalidArgument].contains(&status.code()) => return Err(status),
         found => found,
     };
 
@@ -59,6 +60,9 @@ pub async fn find(client: &mut Connection, text: &str, warn: Warn) -> Result<Net
     let all = || on_node.iter().chain(&others);
     if let Some(network) = all().find(|network| is_exact_match(network)) {
         return Ok(network.clone());
+    }
+    if on_node.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
+        return on_node;
     }
 
     match all().filter(|network| !text.is_empty() && id(network).starts_with(text)).collect::<Vec<_>>()[..] {
