@@ -109,14 +109,15 @@ async fn open(host: &DaemonTarget, args: &DockerArgs) -> Result<Migration> {
         _ => return Err(Error::Precondition("a migration reads Docker's files: run it as root on the host".into())),
     };
 
+    let on_wait = || eprintln!("Waiting for Orca's daemon, which is recovering an interrupted run...");
     let connected = Client::connect_or_start(&DaemonTarget { dry_run: args.dry_run, ..host.clone() }).await;
     if args.undo {
         // The journal decides whether Orca's daemon is needed.
-        return Migration::open(args.from.clone(), socket).await.map_err(undo_error);
+        return Migration::open(args.from.clone(), socket, on_wait).await.map_err(undo_error);
     }
 
     connected?;
-    Ok(Migration::open(args.from.clone(), socket).await?)
+    Ok(Migration::open(args.from.clone(), socket, on_wait).await?)
 }
 
 async fn start_over(host: &DaemonTarget, migration: &mut Migration, args: &DockerArgs) -> Result<()> {

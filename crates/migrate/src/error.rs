@@ -31,6 +31,9 @@ pub enum Error {
         "{0}\nThe containers stay in Orca, because they may have accepted writes. Fix the cause and repeat the command, or switch back with `orca migrate docker --undo`."
     )]
     Incomplete(Box<Error>),
+    /// An attempt of Orca's daemon to recover a switch failed.
+    #[error("{cause} (attempts left: {left}); to continue by hand, repeat the `orca migrate docker` command")]
+    NotRecovered { cause: Box<Error>, left: u32 },
     /// Both daemons may have written since the final pass.
     #[error(
         "both Docker and Orca may have new data:\n  {}\nTo keep Docker's, run `orca migrate docker --undo`. To keep Orca's, stop the containers in Docker and start them with `orca start`.",

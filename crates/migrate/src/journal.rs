@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ const FILE: &str = "migration.json";
 
 /// Holds the space for the journal's writes on a full disk.
 const RESERVE: &str = "migration.reserve";
-const RESERVED_WRITES: usize = 16;
+const RESERVED_WRITES: usize = 24;
 /// What a write may need in addition to the journal's length.
 const WRITE_OVERHEAD: usize = 64 << 10;
 
@@ -78,6 +78,12 @@ pub struct Journal {
     pub starts: BTreeMap<String, String>,
     /// The Unix time at which the copies were complete. Zero as long as no start request can have reached Orca.
     pub switched_at: Duration,
+    /// The absolute path at which the last command reached Docker.
+    pub docker_socket: PathBuf,
+    /// How many more times Orca's daemon may try to recover the switch.
+    pub attempts_left: u32,
+    /// The IDs of the containers that have run in Orca, and whose removal the user has confirmed.
+    pub discarded: Vec<String>,
 }
 
 impl Journal {
@@ -89,6 +95,11 @@ impl Journal {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(Error::file("read", &path, error)),
         }
+    }
+
+    /// Returns whether Orca's daemon should take over if no command is running.
+    pub fn needs_recovery(&self) -> bool {
+        matches!(self.phase, Phase::Stopped | Phase::Starting) && self.attempts_left > 0
     }
 
     /// Records that changes to the volumes after the Unix time `since` are not the migration's.

@@ -5,6 +5,7 @@
 //! - `survey` lists what a daemon has, and `plan` decides what moves and in which order
 //! - `request` converts inspected objects to create requests, and `stacks` converts a swarm to stack files
 //! - `migration` runs the phases that `journal` records, with the steps in `prepare`, `tree` and `switch`
+//! - `migration::recovery` takes over in Orca's daemon when a command dies, and `lock` keeps the two apart
 //!
 //! Copying files blocks the calling thread, so a migration must not share its runtime with other work.
 #![forbid(unsafe_code)]
@@ -14,6 +15,7 @@ mod document;
 mod engine;
 mod error;
 mod journal;
+mod lock;
 mod migration;
 mod ownership;
 mod plan;
@@ -26,6 +28,7 @@ mod tree;
 
 pub use error::{Error, Result};
 pub use journal::Phase;
+pub use migration::recovery::watch;
 pub use migration::{Migration, Prepared};
 pub use plan::Plan;
 

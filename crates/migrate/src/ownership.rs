@@ -22,7 +22,18 @@ fn directory(volume: &Value) -> &Path {
 
 /// Returns whether a moved container has run in Orca, and may therefore have accepted writes.
 pub fn has_run(orca: &Inventory, members: &[Member]) -> bool {
-    orca.containers.iter().any(|it| is_successor(it, members) && it.0["State"]["Status"] != "created")
+    started(orca, members).next().is_some()
+}
+
+/// Returns the moved containers that have run in Orca.
+pub fn started<'a>(orca: &'a Inventory, members: &'a [Member]) -> impl Iterator<Item = &'a Container> {
+    orca.containers.iter().filter(move |it| is_successor(it, members) && it.0["State"]["Status"] != "created")
+}
+
+/// Returns a blocker for each container that has run in Orca, unless the user has confirmed its removal.
+pub fn unconfirmed(orca: &Inventory, journal: &Journal) -> Vec<String> {
+    let kept = started(orca, &journal.members).filter(|it| !journal.discarded.iter().any(|id| id == it.id()));
+    kept.map(|it| format!("Container {} has run in Orca, and may have writes that Docker lacks.", it.name())).collect()
 }
 
 /// Returns whether one of Orca's copies has changed since the final pass.
@@ -195,6 +206,16 @@ mod tests {
         let mount = json!({ "Type": "bind", "Source": source, "RW": true });
         let container = Container(json!({ "Name": title, "State": { "Running": true }, "Mounts": [mount] }));
         Inventory { containers: vec![container], ..Inventory::default() }
+    }
+
+    #[test]
+    fn recovery_removes_only_confirmed_containers() {
+        let journal = Journal { members: members(), discarded: vec!["old".into()], ..Journal::default() };
+        for (id, status, blockers) in [("old", "running", 0), ("new", "created", 0), ("new", "exited", 1)] {
+            let container = Container(json!({ "Id": id, "Name": "db", "State": { "Status": status } }));
+            let orca = Inventory { containers: vec![container], ..Inventory::default() };
+            assert_eq!(unconfirmed(&orca, &journal).len(), blockers, "{id} {status}");
+        }
     }
 
     fn with_volume(path: &Path) -> Inventory {

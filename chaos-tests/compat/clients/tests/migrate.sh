@@ -36,7 +36,7 @@ services:
     stop_signal: SIGINT
     restart: always
     environment: {PASSWORD: hunter2}
-    healthcheck: {test: pg_isready -h 127.0.0.1, interval: 1s, retries: 100}
+    healthcheck: {test: "test ! -e /var/lib/postgresql/data/hold && pg_isready -h 127.0.0.1", interval: 1s, retries: 100}
     volumes: ["db:/var/lib/postgresql/data"]
   web:
     image: busybox
@@ -122,16 +122,67 @@ old rm -f broken
 is_in_docker first
 discard_copies
 
-# The command is killed while a container refuses to stop, and is then repeated.
+# run_until PATTERN [FLAG...]: starts the command, and returns when it has printed the pattern.
+run_until() {
+  : >killed.log
+  "${migrate[@]}" --yes "${@:2}" >>killed.log 2>&1 &
+  migration=$!
+  retry grep "$1" killed.log
+}
+kill_command() {
+  kill -KILL $migration
+  wait $migration || true
+}
+reaches() { retry prints "$1" jq -r .phase "$HOST_DIR/data/migration.json"; }
+
+# The command and both daemons end, as in a reboot. Orca's starts first, and brings Docker's containers back.
 old run -d --name slow --stop-timeout 9999 busybox sleep 9999
-"${migrate[@]}" --yes >killed.log 2>&1 &
-retry grep 'slow.*Stopping' killed.log
-rejects 'another migration' "${migrate[@]}" --yes
-kill -KILL $!
-wait $! || true
+run_until 'slow.*Stopping'
+stop_daemon KILL
+kill_command
 old rm -f slow
+stop_old
+start_daemon --config-file "$HOST_DIR/orca.json"
+retry grep 'cannot recover.*cannot talk to Docker' "$HOST_DIR/daemon.log"
+start_old
+reaches Copying
+is_in_docker first
+
+# The command is killed while it waits for the database in Orca, and the daemon starts the rest.
+old exec shop-db-1 touch /var/lib/postgresql/data/hold
+run_until 'shop-db-1.*Starting in Orca'
+has_rows docker first
+kill_command
+has_state shop-web-1 '{{.State.Status}}' created
+docker exec shop-db-1 rm /var/lib/postgresql/data/hold
+reaches Done
+is_serving docker first
+prints temporary running old
+
+# An undo is killed while a container that counts as moved refuses to stop in Orca, and the daemon completes it.
+rm "$OLD/data/volumes/shop_db/_data/hold"
+docker run -d --name slow -l orca.migrated-from=true --stop-timeout 9999 busybox sleep 9999
+run_until 'slow.*Stopping in Orca' --undo
+kill_command
+prints temporary running old
+docker kill slow
+reaches Copying
+is_in_docker first
+discard_copies
+
+# The command is killed while a container refuses to stop, and is repeated while the daemon recovers.
+old run -d --name slow --stop-timeout 9999 busybox sleep 9999
+run_until 'slow.*Stopping'
+rejects 'another migration' "${migrate[@]}" --yes
 sql old "INSERT INTO orders VALUES ('second')"
-"${migrate[@]}" --yes
+kill_command
+retry grep 'slow.*Stopping in Docker' "$HOST_DIR/daemon.log"
+run_until 'Waiting for Orca'
+# The command must not make its plan while the container is being removed.
+kill -STOP $migration
+old rm -f slow
+kill -CONT $migration
+wait $migration
 
 is_serving docker 'first second'
 prints temporary running old

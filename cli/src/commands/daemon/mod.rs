@@ -4,6 +4,7 @@ mod config;
 mod host_setup;
 mod install;
 mod metrics;
+mod migration;
 mod networks;
 pub mod probe;
 mod registries;
@@ -315,6 +316,7 @@ fn dispatch(args: DaemonArgs) -> Result<()> {
         daemon::late_disk::remember(&loaded.config.data_dir, record);
     }
 
+    migration::watch(&loaded.config);
     match daemon::run(loaded.config, source).map_err(|error| Error::Server(error.into()))? {
         0 => Ok(()),
         code => Err(Error::Exit(code)),

@@ -1,6 +1,8 @@
 //! The phases of a migration.
 
-use std::fs::{DirBuilder, File};
+pub mod recovery;
+
+use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,6 +14,7 @@ use crate::document::{Container, Disks, Inventory, name, text};
 use crate::engine::Engine;
 use crate::error::{Error, Result, if_found};
 use crate::journal::{Journal, Phase, VolumeCopy};
+use crate::lock::Lock;
 use crate::plan::{Facts, Handover, Member, Plan};
 use crate::tree::TreeCopy;
 use crate::{Reporter, ownership, prepare, stacks, survey, switch};
@@ -29,7 +32,7 @@ pub struct Migration {
     /// Orca's data directory.
     root: PathBuf,
     journal: Journal,
-    _lock: File,
+    _lock: Lock,
 }
 
 /// A migration that lacks only the final pass.
@@ -41,24 +44,21 @@ pub struct Prepared {
 
 impl Migration {
     /// Connects to the sockets of both daemons, and reads how far an earlier attempt got.
+    /// If Orca's daemon is recovering that attempt, calls `on_wait` and waits.
     ///
     /// # Errors
     /// Fails if a daemon cannot be reached, or if another migration is running.
-    pub async fn open(docker: PathBuf, orca: PathBuf) -> Result<Self> {
+    pub async fn open(docker: PathBuf, orca: PathBuf, on_wait: impl FnOnce()) -> Result<Self> {
+        let docker = sys::path::absolute(&docker).map_err(|error| Error::file("find", &docker, error))?;
         let docker = Engine { name: "Docker", socket: docker };
         let orca = Engine { name: "Orca", socket: orca };
         let root = match orca.get("/info").await {
             Ok(info) => PathBuf::from(text(&info["DockerRootDir"])),
             Err(error) => orca.socket.with_extension(ROOT_LINK).read_link().map_err(|_| error)?,
         };
-        if Path::new(text(&docker.get("/info").await?["DockerRootDir"])) == root {
-            let socket = docker.socket.display();
-            return Err(Error::Precondition(format!("{socket} leads to Orca; name Docker's socket with --from")));
-        }
+        check_docker(&docker, &root).await?;
 
-        let path = root.join("migration.lock");
-        let lock = File::create(&path).map_err(|error| Error::file("create", &path, error))?;
-        lock.try_lock().map_err(|_| Error::Precondition("another migration is running; wait for it to end".into()))?;
+        let lock = Lock::for_command(&root, on_wait).await?;
         Ok(Self { docker, orca, journal: Journal::read(&root)?, root, _lock: lock })
     }
 
@@ -211,6 +211,7 @@ impl Migration {
         self.journal.members = prepared.members;
         self.journal.handovers = prepared.handovers;
         self.record_starts().await?;
+        self.allow_recovery();
         self.journal.reserve(&self.root)?;
 
         let link = self.orca.socket.with_extension(ROOT_LINK);
@@ -220,6 +221,7 @@ impl Migration {
 
         let Err(cause) = self.try_switch(prepared.copies, reporter).await else { return self.finish().await };
         if self.has_run().await {
+            self.leave_to_user(reporter).await;
             return Err(Error::Incomplete(Box::new(cause)));
         }
         Err(match self.revert(reporter).await {
@@ -308,9 +310,19 @@ impl Migration {
     pub async fn resume(&mut self, reporter: &dyn Reporter) -> Result<()> {
         // The confirmation may have taken a long time.
         refuse(&self.outdated().await?)?;
-        switch::check_stopped(&self.docker, &self.journal.members).await?;
-        self.start(reporter).await?;
+        self.allow_recovery();
+        self.save_or_warn(reporter);
+
+        if let Err(error) = self.start_remaining(reporter).await {
+            self.leave_to_user(reporter).await;
+            return Err(error);
+        }
         self.finish().await
+    }
+
+    async fn start_remaining(&self, reporter: &dyn Reporter) -> Result<()> {
+        switch::check_stopped(&self.docker, &self.journal.members).await?;
+        self.start(reporter).await
     }
 
     async fn finish(&mut self) -> Result<()> {
@@ -383,11 +395,19 @@ impl Migration {
     pub async fn undo(&mut self, reporter: &dyn Reporter) -> Result<()> {
         // The confirmation may have taken a long time.
         refuse(&self.plan_undo().await?.blockers)?;
+        self.allow_recovery();
+
         if self.has_run().await {
+            let orca = survey::inventory(&self.orca).await?;
+            self.journal.discarded =
+                ownership::started(&orca, &self.journal.members).map(|it| it.id().to_owned()).collect();
+
             // If a container was started by hand on an unfinished copy, any file in it may be new.
             self.journal.release_volumes(Duration::ZERO);
             self.journal.switched_at = UNIX_EPOCH.elapsed().unwrap_or_default();
             self.journal.save(&self.root, Phase::Stopped)?;
+        } else if self.phase() == Phase::Stopped {
+            self.save_or_warn(reporter);
         }
         self.revert(reporter).await
     }
@@ -433,6 +453,15 @@ impl Migration {
         messages.dedup();
         refuse(&messages)
     }
+}
+
+/// Fails unless `docker` answers, and is not Orca's daemon with the data directory `root`.
+async fn check_docker(docker: &Engine, root: &Path) -> Result<()> {
+    if Path::new(text(&docker.get("/info").await?["DockerRootDir"])) == root {
+        let socket = docker.socket.display();
+        return Err(Error::Precondition(format!("{socket} leads to Orca; name Docker's socket with --from")));
+    }
+    Ok(())
 }
 
 /// Fails if there are any `problems`.
