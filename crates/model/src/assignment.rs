@@ -227,7 +227,7 @@ pub struct Backend {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_canary: bool,
     /// Whether the HTTP proxy must skip a serving backend. A container with its own endpoint keeps its DNS records
-    /// while it is unhealthy, paused or stopping.
+    /// while it is unhealthy, paused or stopping. See also [`crate::Service::withholds_requests`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unready: bool,
 }

@@ -84,6 +84,14 @@ pub struct Service {
     /// The protected routes that have ended, and whose requests this service would get. Each `HOST[/PATH]` stays closed
     /// until all tasks have this `spec_version` or a later one.
     pub closed_routes: BTreeMap<String, u64>,
+    /// For each protected or closed `HOST[/PATH]` whose release has not worked, a digest of the revision that served
+    /// its requests before. A closed path also opens for that revision.
+    pub served_before: BTreeMap<String, String>,
+    /// The `spec_version` of the latest candidate that added protection, or 0 once it serves.
+    /// See [`Self::withholds_requests`].
+    pub guarded_version: u64,
+    /// Whether such a candidate has failed, and the serving revision has all requests again, with its own rules.
+    pub has_old_rules: bool,
     /// The routes that a retiring service had before it lost the last one with a target.
     pub former_routes: Vec<crate::RouteSpec>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
@@ -138,6 +146,9 @@ impl Service {
             outgoing: crate::Traffic::default(),
             maintenance: None,
             closed_routes: BTreeMap::new(),
+            served_before: BTreeMap::new(),
+            guarded_version: 0,
+            has_old_rules: false,
             former_routes: Vec::new(),
             is_candidate: false,
             started_version: 0,

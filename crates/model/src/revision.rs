@@ -143,21 +143,28 @@ impl Service {
         own.chain(self.outgoing.routes.iter().filter(|kept| !declared.iter().any(|route| route.has_same_name(kept))))
     }
 
-    /// Returns the active routes with the protection that a candidate adds, because its tasks already get requests.
-    /// After a failed release, a route that was already protected has only its old rules, so that its users get in.
+    /// Returns the active routes with the protection that a candidate adds, while its tasks get requests.
     pub fn served_routes(&self) -> Vec<RouteSpec> {
         let mut routes = Vec::from_iter(self.active_routes().cloned());
-        let has_failed = self.is_paused() && !self.canary().is_some_and(|it| it.phase.is_observed());
-        let protected = self.spec.routes.iter().filter(|route| self.has_candidate() && route.is_protected());
+        let gets_requests = self.has_candidate() && !self.has_old_rules;
+        let protected = self.spec.routes.iter().filter(|route| gets_requests && route.is_protected());
 
         for new in protected.filter(|route| !self.incoming.routes.contains(route)) {
             match routes.iter_mut().find(|route| route.has_same_name(new)) {
-                Some(route) if has_failed && route.is_protected() => {}
                 Some(route) => route.add_protection(new),
                 None => routes.push(new.clone()),
             }
         }
         routes
+    }
+
+    /// Returns whether the proxies must avoid the tasks of `spec_version`, because they belong to a candidate whose
+    /// protection no longer applies.
+    pub fn withholds_requests(&self, spec_version: u64) -> bool {
+        let is_protected = self.spec_version == self.guarded_version && !self.has_old_rules;
+        // Earlier candidates may have left tasks, and a rollback's candidate is older than the serving revision.
+        let guarded = self.serving_version().min(self.guarded_version)..=self.guarded_version;
+        !is_protected && spec_version != self.serving_version() && guarded.contains(&spec_version)
     }
 
     /// Returns the names of the services that authenticate the requests of the served routes.

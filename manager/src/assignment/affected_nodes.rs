@@ -192,7 +192,8 @@ impl AffectedNodes {
 
         let rollout = |it: &Service| {
             let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
-            (it.spec_version, it.is_candidate, it.update.as_ref().map(|update| update.state), canary, it.quarantine)
+            let state = it.update.as_ref().map(|update| update.state);
+            (it.spec_version, it.is_candidate, state, canary, it.quarantine, it.guarded_version, it.has_old_rules)
         };
         let has_new_grants = new.is_some_and(|it| super::granted_ports(before, it) != super::granted_ports(after, it));
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) || has_new_grants {

@@ -17,8 +17,9 @@ pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndp
     }
 
     let version_of = |backend: &model::Backend| state.tasks.get(&backend.task).map(|task| task.spec_version);
-    let serving =
-        |version| endpoint.backends.iter().filter(|it| it.is_serving && version_of(it) == Some(version)).count();
+    let serving = |version| {
+        endpoint.backends.iter().filter(|it| it.is_serving && !it.is_unready && version_of(it) == Some(version)).count()
+    };
     let old_tasks = serving(old.spec_version);
     let new_tasks = serving(service.spec_version);
     let stays = old_tasks > new_tasks || old_tasks == new_tasks && service.is_paused() && service.has_candidate();

@@ -69,7 +69,10 @@ pub(super) fn is_balanced_everywhere(service: &Service) -> bool {
 /// Computes [`model::Backend::is_unready`]. It is false without routes, so that health changes cause no updates.
 pub(super) fn is_unready(state: &State, task: &Task) -> bool {
     let is_ready = task.status.is_serving() && task.desired <= TaskState::Running && !task.intent.stopped;
-    task.spec.has_own_endpoint && !is_ready && state.services.get(&task.service).is_some_and(Service::is_routed)
+    state.services.get(&task.service).is_some_and(|service| {
+        (task.spec.has_own_endpoint && !is_ready || service.withholds_requests(task.spec_version))
+            && service.is_routed()
+    })
 }
 
 /// Returns the credentials that `node` gets for those `hosts` that have a route.

@@ -115,8 +115,9 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
 fn changes_only_closed_routes(before: &State, after: &State, event: Event) -> bool {
     let Event::Service(id) = event else { return false };
     before.services.get(&id).zip(after.services.get(&id)).is_some_and(|(old, new)| {
-        old.closed_routes != new.closed_routes
-            && *new == model::Service { closed_routes: new.closed_routes.clone(), ..old.clone() }
+        let closed_routes = new.closed_routes.clone();
+        let served_before = new.served_before.clone();
+        old != new && *new == model::Service { closed_routes, served_before, ..old.clone() }
     })
 }
 

@@ -90,7 +90,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(scale_down::ScaleDown),
         Box::new(hosts::HostOwnership),
         Box::new(maintenance::MaintenanceLasts),
-        Box::new(protection::ProtectionLasts),
+        Box::new(protection::ProtectionLasts::default()),
         Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),

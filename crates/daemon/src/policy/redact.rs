@@ -122,6 +122,8 @@ impl Redact for types::Service {
                 .for_each(|status| drop_private(&mut status.message, &status.public_message));
         }
         self.spec.iter_mut().chain(&mut self.former).for_each(|spec| spec.redact(reader));
+        // A digest would confirm a guess of the environment.
+        self.served_before.clear();
         self.previous.iter_mut().for_each(|previous| previous.redact(reader));
     }
 }

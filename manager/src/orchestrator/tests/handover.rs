@@ -358,6 +358,90 @@ fn failed_release_does_not_lock_out_the_users_of_a_protected_route() {
 }
 
 #[test]
+fn failed_candidate_gets_requests_only_with_its_protection() {
+    let accepting = |world: &TestCluster| {
+        let assigned = assignments(&world.state, node(1));
+        let backends = assigned.endpoints[&world.service("web").id].backends.iter().filter(|it| it.accepts_requests());
+        Vec::from_iter(backends.map(|it| world.state.tasks[&it.task].spec_version))
+    };
+
+    for (open, name) in [(&[][..], "a.test"), (&["a.test"][..], "a.test/admin")] {
+        let web = |names: &[&str]| {
+            let mut spec = ServiceSpec { mode: crate::test_fixture::replicas(2), ..with("web", names) };
+            spec.update_config_mut().unwrap().delay = std::time::Duration::from_secs(60);
+            spec
+        };
+        let mut world = running(1, web(&["a.test"]));
+        let mut agents = TestAgents::new([node(1)].into_iter());
+        let release = stack([ServiceSpec { force_update: 1, ..protect(web(open), name) }]);
+        world.up(release.clone()).unwrap();
+        world.converge();
+        wait_briefly(&mut world);
+        agents.sync(&world.state);
+        assert!(accepting(&world).contains(&2));
+
+        let service = world.service("web").clone();
+        let status = model::UpdateStatus { state: model::UpdateState::Paused, ..service.update.unwrap() };
+        world.apply([Command::SetUpdate { service: service.id, status, expected_version: service.meta.version }]);
+        agents.sync(&world.state);
+        assert_eq!(allowed(&world, name), None);
+        assert_eq!(accepting(&world), [1]);
+
+        let mut reverted = world.clone();
+        reverted.up(stack([web(&["a.test"])])).unwrap();
+        assert_eq!(accepting(&reverted), [1]);
+
+        world.up(release).unwrap();
+        agents.sync(&world.state);
+        assert_eq!(allowed(&world, name).as_deref(), Some("10.0.0.0/8"));
+        assert!(accepting(&world).contains(&2));
+    }
+}
+
+#[test]
+fn undoing_a_failed_release_opens_the_path_for_the_revision_that_served_it() {
+    let web = with("web", &["a.test"]);
+    let admin = protect(with("admin", &[]), "a.test/admin");
+    let mut next = web.clone();
+    next.container.image = "next".into();
+
+    for failed in [
+        [web.clone(), unplaceable(admin.clone())],
+        [next.clone(), unplaceable(admin.clone())],
+        [unplaceable(next.clone()), admin],
+    ] {
+        let mut world = running(1, web.clone());
+        deploy(&mut world, failed);
+
+        let mut updated = world.clone();
+        deploy(&mut updated, [next.clone()]);
+        assert_eq!(allowed(&updated, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+
+        deploy(&mut world, [web.clone()]);
+        assert_eq!(allowed(&world, "a.test/admin"), None);
+    }
+}
+
+#[test]
+fn path_stays_closed_if_its_release_has_worked_or_the_wider_route_had_not() {
+    for has_worked in [true, false] {
+        let web = with("web", &["a.test"]);
+        let admin = protect(with("admin", &[]), "a.test/admin");
+        let mut world = TestCluster::new(1);
+        world.up(stack([web.clone()])).unwrap();
+        if has_worked {
+            world.finish();
+        }
+
+        deploy(&mut world, [web, if has_worked { admin } else { unplaceable(admin) }]);
+        world.update("admin", |spec| spec.mode = crate::test_fixture::replicas(0));
+        world.finish();
+        withdraw(&mut world, "admin");
+        assert_eq!(allowed(&world, "a.test/admin").as_deref(), Some("0.0.0.0/32"));
+    }
+}
+
+#[test]
 fn protected_path_stays_closed_until_it_is_declared_again() {
     for is_removed in [true, false] {
         let mut world = TestCluster::new(1);

@@ -5,18 +5,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{RouteSpec, Service, ServiceId};
+use model::{RouteSpec, Service, ServiceId, ServiceSpec};
+use prost::Message;
 
 use super::Draft;
 use crate::state::routes::all_routes;
-use crate::state::{Event, State, VacantRoute};
+use crate::state::{Event, State, VacantRoute, codec};
 
 /// The most closed routes of a service, and the most vacant routes of a stack.
 const KEPT_MAX: usize = 256;
-/// How long Docker's CLI may take between removing a renamed service and creating its successor.
+/// How long Docker's CLI may take between two services of one deployment.
 const VACANCY: Duration = Duration::from_secs(300);
-/// The opening version of a route that only a declaration opens.
+/// The opening version of a route that no update opens.
 const NEVER: u64 = u64::MAX;
+/// The opening version of a route that is closed only to protect the tasks of a candidate.
+const AFTER_CANDIDATE: u64 = 0;
 
 /// The served routes, by `HOST[/PATH]`.
 type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
@@ -24,10 +27,14 @@ type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
 impl Draft<'_> {
     /// Call this once, after the commands of an entry.
     pub(super) fn keep_protection(&mut self, before: &State) {
+        for id in self.changed_services(before) {
+            self.guard_candidate(id);
+        }
+
         let routes = |state: &State, id: &ServiceId| {
             let service = state.services.get(id).filter(|it| !it.removing);
             service
-                .map(|it| (it.served_routes(), it.spec.routes.clone(), it.active_routes().count()))
+                .map(|it| (it.served_routes(), it.spec.routes.clone(), it.active_routes().count(), it.has_old_rules))
                 .unwrap_or_default()
         };
         let rerouted = Vec::from_iter(self.events.iter().filter_map(|event| match event {
@@ -54,7 +61,9 @@ impl Draft<'_> {
             for service in after.routed_services().filter(|it| it.has_candidate()) {
                 self.close_old_hosts(service, &new);
             }
+            self.record_served_before(before, &old, &new);
         }
+        self.forget_served_before();
         self.open_routes(before);
     }
 
@@ -148,6 +157,12 @@ impl Draft<'_> {
             let found = [new, claimed].into_iter().find_map(|table| matching.iter().find_map(|it| table.get(it)));
             let Some((heir, wider)) = found else { continue };
 
+            // Only the failed candidate had this route, and its tasks get no more requests.
+            let is_undone = route.is_some_and(|route| holder.active_routes().all(|own| !own.has_same_name(route)));
+            if is_undone && holder.id == heir.id && heir.has_old_rules {
+                continue;
+            }
+
             let leaves_maintenance = holder.maintenance.is_some() && heir.maintenance.is_none();
             let would_open = leaves_maintenance || route.is_none_or(|route| loses_protection(route, wider));
             // A deployer must not leave anything closed in another stack.
@@ -167,6 +182,11 @@ impl Draft<'_> {
 
     /// Closes the paths that a candidate protects on the hosts that it drops, because those also reach its tasks.
     fn close_old_hosts(&mut self, service: &Service, new: &Table<'_>) {
+        if service.has_old_rules {
+            self.amend_service(service.id, |it| it.closed_routes.retain(|_, opening| *opening != AFTER_CANDIDATE));
+            return;
+        }
+
         let declared = &service.spec.routes;
         let active = BTreeSet::from_iter(service.active_routes().map(|it| &it.host));
         let dropped = &active - &BTreeSet::from_iter(declared.iter().map(|it| &it.host));
@@ -185,29 +205,154 @@ impl Draft<'_> {
 
         self.amend_service(service.id, |it| {
             for (name, _) in exposed.take(KEPT_MAX.saturating_sub(it.closed_routes.len())) {
-                it.closed_routes.entry(name).or_insert(0);
+                it.closed_routes.entry(name).or_insert(AFTER_CANDIDATE);
             }
         });
     }
 
-    /// Opens the routes that a service has dropped itself, once its tasks have been replaced.
-    fn open_routes(&mut self, before: &State) {
-        let changed = BTreeSet::from_iter(self.events.iter().filter_map(|event| match event {
-            Event::Service(id) => Some(*id),
-            Event::Task(id) => before.tasks.get(id).map(|task| task.service),
-            _ => None,
-        }));
+    /// Records who served each newly protected path. The record follows the path while it is protected or closed.
+    fn record_served_before(&mut self, before: &State, old: &Table<'_>, new: &Table<'_>) {
+        let mut known = BTreeMap::from_iter(before.routed_services().flat_map(|it| it.served_before.clone()));
+        known.retain(|name, _| new.contains_key(name) || old.get(name).is_none_or(|(it, _)| it.maintenance.is_none()));
 
-        for id in changed {
-            let Some(service) = self.state.services.get(&id).filter(|it| !it.has_candidate()) else { continue };
-            let version = service.spec_version;
-            let is_due = service.closed_routes.values().any(|opening| *opening <= version)
-                && self.state.tasks_of(id).all(|task| !task.is_live() || task.spec_version == version);
-            if is_due {
-                self.amend_service(id, |it| it.closed_routes.retain(|_, opening| *opening > version));
+        for (name, (holder, _)) in new.iter().filter(|(name, (_, it))| it.is_protected() && !old.contains_key(*name)) {
+            let matching = matching_names(name);
+            let Some((other, wider)) = matching.iter().find_map(|it| old.get(it)) else { continue };
+            let was_closed = matching.iter().any(|it| other.closed_routes.contains_key(it));
+            if other.id != holder.id && !was_closed && self.is_proven(before, other) {
+                known.insert(name.clone(), revision_digest(other, wider));
+            }
+        }
+
+        let after = self.state.clone();
+        let ids = BTreeSet::from_iter(before.routed_services().chain(after.routed_services()).map(|it| it.id));
+        for service in ids.iter().filter_map(|id| after.services.get(id)) {
+            let protected = service.served_routes().into_iter().filter(|it| it.is_protected() && !service.removing);
+            let names = protected.map(|it| it.name()).chain(service.closed_routes.keys().cloned());
+            let own = BTreeMap::from_iter(names.filter_map(|name| known.get(&name).map(|it| (name, it.clone()))));
+            if own != service.served_before {
+                self.amend_service(service.id, |it| it.served_before = own);
             }
         }
     }
+
+    /// Returns whether the serving revision comes from an earlier deployment that worked. Docker's CLI records no
+    /// releases, so there only the age of a task shows that.
+    fn is_proven(&self, before: &State, service: &Service) -> bool {
+        let serving = service.serving_spec();
+        let releases = serving.owning_stack().and_then(|stack| self.state.releases.get(stack));
+        let mut released = releases.into_iter().flatten().filter(|it| it.converged).flat_map(|it| &it.services);
+        let mut tasks = before.tasks_of(service.id).filter(|it| it.spec_version == service.serving_version());
+
+        released.any(|it| it.name == serving.name && it.container == serving.container && it.routes == serving.routes)
+            || tasks.any(|it| it.status.is_serving() && it.meta.created_at.plus(VACANCY) <= self.now)
+    }
+
+    /// Makes the protection of a path permanent once its release has worked.
+    fn forget_served_before(&mut self) {
+        let waiting = self.state.routed_services().filter(|it| !it.served_before.is_empty());
+        for id in Vec::from_iter(waiting.filter(|it| has_released(&self.state, it)).map(|it| it.id)) {
+            self.amend_service(id, |it| {
+                for route in &it.spec.routes {
+                    it.served_before.remove(&route.name());
+                }
+            });
+        }
+    }
+
+    /// Returns the services that the entry has changed, or whose tasks it has changed.
+    fn changed_services(&self, before: &State) -> BTreeSet<ServiceId> {
+        BTreeSet::from_iter(self.events.iter().filter_map(|event| match event {
+            Event::Service(id) => Some(*id),
+            Event::Task(id) => before.tasks.get(id).map(|task| task.service),
+            _ => None,
+        }))
+    }
+
+    /// Decides whether the protection that a candidate adds applies, or its tasks get no requests.
+    fn guard_candidate(&mut self, id: ServiceId) {
+        let Some(service) = self.state.services.get(&id) else { return };
+        let is_guarded = adds_protection(service);
+        let version = if is_guarded {
+            service.spec_version
+        } else if service.guarded_version == service.serving_version() {
+            0
+        } else if service.has_candidate() {
+            // A version can be used again once its tasks are gone.
+            service.guarded_version.min(service.spec_version.saturating_sub(1))
+        } else {
+            service.guarded_version
+        };
+
+        let has_failed = service.is_paused() && !service.canary().is_some_and(|it| it.phase.is_observed());
+        let has_old_rules = is_guarded
+            && has_failed
+            && self.state.tasks_of(id).any(|it| it.is_live() && it.spec_version == service.serving_version());
+
+        if version != service.guarded_version || has_old_rules != service.has_old_rules {
+            self.amend_service(id, |it| {
+                it.guarded_version = version;
+                it.has_old_rules = has_old_rules;
+            });
+        }
+    }
+
+    /// Opens the routes that a service has dropped itself or has served before, once no other revision has tasks.
+    fn open_routes(&mut self, before: &State) {
+        for id in self.changed_services(before) {
+            let Some(service) = self.state.services.get(&id).filter(|it| !it.has_candidate()) else { continue };
+            let version = service.spec_version;
+            let closed = service.closed_routes.iter();
+            let due = closed.filter(|(name, opening)| **opening <= version || has_served_before(service, name));
+            let due = Vec::from_iter(due.map(|(name, _)| name.clone()));
+
+            if !due.is_empty() && self.state.tasks_of(id).all(|task| !task.is_live() || task.spec_version == version) {
+                self.amend_service(id, |it| {
+                    for name in &due {
+                        it.closed_routes.remove(name);
+                        it.served_before.remove(name);
+                    }
+                });
+            }
+        }
+    }
+}
+
+/// Returns whether the service has a candidate with protection that the routes of its serving revision lack.
+fn adds_protection(service: &Service) -> bool {
+    let Some(serving) = service.serving().filter(|it| !it.spec.routes.is_empty()) else { return false };
+    let mut protected = service.spec.routes.iter().filter(|it| it.is_protected());
+    protected.any(|new| serving.spec.routes.iter().all(|old| !old.has_same_name(new) || loses_protection(new, old)))
+}
+
+/// Returns whether the service works as declared, and the rest of its release has succeeded.
+fn has_released(state: &State, service: &Service) -> bool {
+    let has_succeeded =
+        |stack: &str| !state.services_of_stack(stack).any(Service::has_candidate) && state.has_converged(stack);
+    let works = service.spec.routes.iter().all(|it| it.redirect.is_some())
+        || state.tasks_of(service.id).any(|it| it.status.is_serving());
+
+    works && !service.retiring && !service.has_candidate() && service.spec.owning_stack().is_none_or(has_succeeded)
+}
+
+/// Returns whether the service would serve the closed path `name` as it did before that was protected.
+fn has_served_before(service: &Service, name: &str) -> bool {
+    service.served_before.get(name).is_some_and(|digest| {
+        let wider = matching_names(name).iter().find_map(|it| service.active_routes().find(|own| own.name() == *it));
+        wider.is_some_and(|route| revision_digest(service, route) == *digest)
+    })
+}
+
+/// Identifies what answers the requests of `route`. A version would not do, because a rollback may assign a new one.
+fn revision_digest(service: &Service, route: &RouteSpec) -> String {
+    let content = ServiceSpec {
+        name: service.spec.name.clone(),
+        container: service.serving_spec().container.clone(),
+        routes: vec![route.clone()],
+        ..ServiceSpec::default()
+    };
+    let encoded = api::types::ServiceSpec::from(content).encode_to_vec();
+    codec::digest_of(&encoded).map(|byte| format!("{byte:02x}")).concat()
 }
 
 fn table(state: &State) -> Table<'_> {
