@@ -22,8 +22,7 @@ pub fn refresh_own_backends(
         backend.is_serving &= status.is_serving();
 
         // The routes may lack the protection that the task of a failed release needs.
-        let is_withheld = endpoint.backends.iter().any(|it| it.task == task.id && it.is_unready);
-        backend.is_unready = is_withheld && !task.spec.has_own_endpoint;
+        backend.is_unready = endpoint.route_state.withheld_versions.contains(&task.spec_version);
 
         // Only the managers know whether an admin has adopted the hostname that a deployer chose.
         if task.spec.container.labels.contains_key(CONFINED_LABEL) && endpoint.confined_to().is_none() {

@@ -52,12 +52,14 @@ pub(super) fn is_proxied(service: &Service) -> bool {
     service.is_routed() || standby_routes(service).next().is_some()
 }
 
-/// Returns the service's maintenance, and the authentication services that its routes may use.
+/// Returns the service's maintenance, its withheld versions, and the authentication services that its routes may use.
 pub(super) fn route_state(state: &State, service: &Service) -> RouteState {
     let resolve = |name: &String| Some((name.clone(), state.auth_service(service, name)?.id));
+    let versions = service.serving_version().min(service.guarded_version).max(1)..=service.guarded_version;
     RouteState {
         maintenance: service.maintenance.clone(),
         auth_services: service.auth_service_names().iter().filter_map(resolve).collect(),
+        withheld_versions: versions.filter(|it| service.withholds_requests(*it) && service.is_routed()).collect(),
     }
 }
 

@@ -34,7 +34,11 @@ messages! {
 
     Maintenance as "maintenance" { allow: List<Text>, by_deployer }
 
-    RouteState as "route_state" { maintenance: Optional<Message>, auth_services: Map<Same, Text> }
+    RouteState as "route_state" {
+        maintenance: Optional<Message>,
+        auth_services: Map<Same, Text>,
+        withheld_versions: List<Same>,
+    }
 }
 
 impl From<model::RouteSpec> for types::RouteSpec {

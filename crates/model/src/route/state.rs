@@ -1,6 +1,6 @@
 //! What the proxies need to know about a service's routes beyond their specs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +16,9 @@ pub struct RouteState {
     /// The services that the routes may ask, keyed by [`ForwardAuth::service`](super::ForwardAuth::service). A route
     /// whose service is missing denies every request.
     pub auth_services: BTreeMap<String, ServiceId>,
+    /// The spec versions whose tasks get no requests. A node that restarts without managers finds its own backends.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub withheld_versions: BTreeSet<u64>,
 }
 
 impl RouteState {

@@ -386,6 +386,8 @@ fn failed_candidate_gets_requests_only_with_its_protection() {
         agents.sync(&world.state);
         assert_eq!(allowed(&world, name), None);
         assert_eq!(accepting(&world), [1]);
+        let assigned = assignments(&world.state, node(1));
+        assert!(assigned.endpoints[&service.id].route_state.withheld_versions.iter().eq(&[2]));
 
         let mut reverted = world.clone();
         reverted.up(stack([web(&["a.test"])])).unwrap();

@@ -33,6 +33,7 @@ prop_compose! {
         let services = services.into_iter().map(|(name, bits)| (name, model::ServiceId::from_random(bits)));
         model::RouteState {
             maintenance: allow.map(|allow| model::Maintenance { by_deployer: allow.is_empty(), allow }),
+            withheld_versions: (1..).take(services.len()).collect(),
             auth_services: services.collect(),
         }
     }
