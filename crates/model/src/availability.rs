@@ -16,9 +16,13 @@ impl ServiceSpec {
 
     /// Returns the order of updates and rollbacks that specify none (ADR 109).
     pub fn default_order(&self) -> UpdateOrder {
+        self.order_for(!self.routes.is_empty())
+    }
+
+    fn order_for(&self, has_routes: bool) -> UpdateOrder {
         // Versions that must not overlap in an update must not overlap in a rollback either.
         let may_overlap = self.update_config().is_some_and(|update| update.order != UpdateOrder::StopFirst);
-        if may_overlap && !self.routes.is_empty() && !self.conflicts_with_replacement() {
+        if may_overlap && has_routes && !self.conflicts_with_replacement() {
             UpdateOrder::StartFirst
         } else {
             UpdateOrder::StopFirst
@@ -85,7 +89,10 @@ impl Service {
     /// otherwise those of updates.
     pub fn active_config(&self) -> UpdateConfig {
         let is_rollback = self.update.as_ref().is_some_and(|it| it.state.is_rollback() && !it.state.is_finished());
-        let config = if is_rollback { self.spec.rollback } else { self.spec.update_config() }.unwrap_or_default();
+        let mut config = if is_rollback { self.spec.rollback } else { self.spec.update_config() }.unwrap_or_default();
+        if config.order == UpdateOrder::Auto && !self.outgoing.routes.is_empty() {
+            config.order = self.spec.order_for(true);
+        }
         UpdateConfig { order: self.spec.effective_order(config), ..config }
     }
 

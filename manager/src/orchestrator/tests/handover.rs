@@ -529,3 +529,11 @@ fn renamed_auth_service_stays_reachable_until_the_release_succeeds() {
     let id = world.state.auth_service(world.service("web"), "sso").unwrap().id;
     assert_eq!(assignments(&world.state, node(1)).endpoints[&id].route_targets(), [80].into());
 }
+
+#[test]
+fn service_that_hands_over_its_only_route_starts_first() {
+    let mut world = running(1, with("web", &["a.test"]));
+    let web = rolling("web", |update| update.order = model::UpdateOrder::Auto);
+    world.up(stack([web, with("next", &["a.test"])])).unwrap();
+    assert_eq!(world.service("web").active_config().order, model::UpdateOrder::StartFirst);
+}
