@@ -205,6 +205,7 @@ impl DirtySet {
                         && old.quarantine == new.quarantine
                         && old.spec == new.spec
                         && old.previous == new.previous
+                        && old.interim_routes == new.interim_routes
                         && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)
                 }
                 _ => false,

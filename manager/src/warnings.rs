@@ -25,6 +25,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(missing_auth_service(after, old, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings
@@ -37,6 +38,20 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
+}
+
+/// Warns if an update or a rollback names an authentication service that a protected route cannot switch to.
+fn missing_auth_service(state: &State, old: &Service, new: &Service) -> Option<String> {
+    let was_protected =
+        |route: &&model::RouteSpec| old.active_routes().any(|it| it.has_same_name(route) && it.is_protected());
+    let mut declared = new.spec.routes.iter().filter(was_protected).filter_map(|it| it.options.forward_auth.as_ref());
+    let name = &declared.find(|auth| state.auth_service(new, &auth.service).is_none())?.service;
+
+    Some(format!(
+        "service {} cannot use forward_auth service {name}, which is missing, has no route or is not shared; its \
+         routes keep their current authentication until you deploy that service",
+        new.spec.name
+    ))
 }
 
 /// Warns if the host cannot forward the service's published ports to any of its networks.

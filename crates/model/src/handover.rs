@@ -16,6 +16,15 @@ impl Traffic {
     }
 }
 
+/// What decides the protection of an outgoing route (ADR 111).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldRoute {
+    /// The revision that declared the route's rules.
+    pub spec_version: u64,
+    /// The route that will get the requests. It stays if its service is rolled back.
+    pub destination: Option<RouteSpec>,
+}
+
 impl Service {
     /// Returns whether the service will take over traffic once it works.
     pub fn awaits_traffic(&self) -> bool {

@@ -92,7 +92,12 @@ pub struct Service {
     pub guarded_version: u64,
     /// Whether such a candidate has failed, and the serving revision has all requests again, with its own rules.
     pub has_old_rules: bool,
-    /// The routes that a retiring service had before it lost the last one with a target.
+    /// The outgoing routes, by `HOST[/PATH]`.
+    pub held_routes: BTreeMap<String, crate::HeldRoute>,
+    /// The routes that are served with other access rules than declared, until a handover has ended or an
+    /// authentication service works.
+    pub interim_routes: Vec<crate::RouteSpec>,
+    /// The routes that a retiring or authenticating service had before it lost the last one with a target.
     pub former_routes: Vec<crate::RouteSpec>,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     pub create_only: bool,
@@ -149,6 +154,8 @@ impl Service {
             served_before: BTreeMap::new(),
             guarded_version: 0,
             has_old_rules: false,
+            held_routes: BTreeMap::new(),
+            interim_routes: Vec::new(),
             former_routes: Vec::new(),
             is_candidate: false,
             started_version: 0,

@@ -144,7 +144,7 @@ impl Service {
     }
 
     /// Returns the active routes with the protection that a candidate adds, while its tasks get requests.
-    pub fn served_routes(&self) -> Vec<RouteSpec> {
+    pub fn guarded_routes(&self) -> Vec<RouteSpec> {
         let mut routes = Vec::from_iter(self.active_routes().cloned());
         let gets_requests = self.has_candidate() && !self.has_old_rules;
         let protected = self.spec.routes.iter().filter(|route| gets_requests && route.is_protected());
@@ -156,6 +156,12 @@ impl Service {
             }
         }
         routes
+    }
+
+    /// Returns the routes with the access rules that the proxies apply.
+    pub fn served_routes(&self) -> Vec<RouteSpec> {
+        let interim = |route: &RouteSpec| self.interim_routes.iter().find(|it| it.has_same_name(route)).cloned();
+        self.guarded_routes().into_iter().map(|route| interim(&route).unwrap_or(route)).collect()
     }
 
     /// Returns whether the proxies must avoid the tasks of `spec_version`, because they belong to a candidate whose
@@ -170,7 +176,8 @@ impl Service {
     /// Returns the names of the services that authenticate the requests of the served routes.
     pub fn auth_service_names(&self) -> std::collections::BTreeSet<String> {
         // The managers ask every routed service after each change, so avoid copying its routes.
-        if self.active_routes().chain(&self.spec.routes).all(|route| route.options.forward_auth.is_none()) {
+        let mut routes = self.active_routes().chain(&self.spec.routes).chain(&self.interim_routes);
+        if routes.all(|route| route.options.forward_auth.is_none()) {
             return Default::default();
         }
         self.served_routes().into_iter().filter_map(|route| Some(route.options.forward_auth?.service)).collect()

@@ -359,7 +359,7 @@ impl AffectedNodes {
             before.secrets.diff(&after.secrets).map(old_and_new).flat_map(|(old, new)| old.into_iter().chain(new));
         let names: BTreeSet<&str> = secrets.map(|secret| secret.spec.name.as_str()).collect();
         if !names.is_empty() {
-            let claimed = after.routed_services().flat_map(|service| service.claimed_routes());
+            let claimed = after.routed_services().flat_map(|it| it.claimed_routes().chain(&it.interim_routes));
             for route in claimed.filter(|route| route.secrets().any(|name| names.contains(name.as_str()))) {
                 self.add_host(&route.host);
             }

@@ -97,8 +97,8 @@ fn plain_http_credentials(state: &State, host: &str) -> HostCredentials {
     let HostCredentials { certificate: _, challenge, mut htpasswd, public_files } = state.host_credentials(host);
     let challenge = challenge.filter(|challenge| matches!(challenge, AcmeChallenge::Http { .. }));
 
-    let plain = state.routes_of_host(host).filter(|(_, route)| !route.requires_https());
-    let needed: BTreeSet<&String> = plain.filter_map(|(_, route)| route.basic_auth.as_ref()).collect();
+    let plain = state.rules_of_host(host).filter(|route| !route.requires_https());
+    let needed: BTreeSet<&String> = plain.filter_map(|route| route.basic_auth.as_ref()).collect();
     htpasswd.retain(|name, _| needed.contains(name));
 
     HostCredentials { certificate: None, challenge, htpasswd, public_files }
@@ -183,8 +183,13 @@ mod tests {
         for count in [1, 0] {
             let routes = vec![RouteSpec { target: 80, ..RouteSpec::named("sso.test") }; count];
             let assigned = after(&mut world, |world| world.update("sso", |spec| spec.routes = routes));
-            assert_eq!(assigned.endpoints[&id].route_state.auth_services.len(), count);
+            assert_eq!(assigned.endpoints[&id].route_state.auth_services.len(), 1);
         }
+
+        let sso = world.service("sso");
+        let remove = crate::state::Command::WithdrawService { service: sso.id, expected_version: sso.meta.version };
+        let assigned = after(&mut world, |world| drop(world.apply([remove])));
+        assert!(assigned.endpoints[&id].route_state.auth_services.is_empty());
     }
 
     #[test]

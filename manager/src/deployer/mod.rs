@@ -98,7 +98,7 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
     commands.iter_mut().try_for_each(|command| admit_command(state, scope, command))?;
     let outcome = next_state(state, &Entry::new(now, commands.to_vec()));
     let Some((after, mut events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
-    events.retain(|event| !changes_only_closed_routes(state, &after, *event));
+    events.retain(|event| !changes_only_derived_routes(state, &after, *event));
     let change = Change { scope, before: state, after: &after };
     events.iter().try_for_each(|event| change.check(*event))?;
     if commands.iter().all(is_removal) {
@@ -112,12 +112,16 @@ pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timest
 }
 
 /// The managers close and open routes in whichever service would get their requests.
-fn changes_only_closed_routes(before: &State, after: &State, event: Event) -> bool {
+/// An authentication service and its users also affect each other across stacks.
+fn changes_only_derived_routes(before: &State, after: &State, event: Event) -> bool {
     let Event::Service(id) = event else { return false };
     before.services.get(&id).zip(after.services.get(&id)).is_some_and(|(old, new)| {
         let closed_routes = new.closed_routes.clone();
         let served_before = new.served_before.clone();
-        old != new && *new == model::Service { closed_routes, served_before, ..old.clone() }
+        let interim_routes = new.interim_routes.clone();
+        let former_routes = new.former_routes.clone();
+        old != new
+            && *new == model::Service { closed_routes, served_before, interim_routes, former_routes, ..old.clone() }
     })
 }
 

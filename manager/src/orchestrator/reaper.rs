@@ -110,7 +110,8 @@ pub fn reap_unused(state: &State, plan: &mut Plan) {
     }
 
     let of_routes = state.service_specs().chain(state.release_specs()).flat_map(|spec| spec.route_secrets());
-    let outgoing = state.routed_services().flat_map(|it| &it.outgoing.routes).flat_map(|route| route.secrets());
+    let held = state.routed_services().flat_map(|it| it.outgoing.routes.iter().chain(&it.interim_routes));
+    let outgoing = held.flat_map(|route| route.secrets());
     used.secrets.extend(of_routes.chain(outgoing).filter_map(|name| Some(state.secret_named(name)?.id)));
 
     // Tasks may still use an older spec. There are many tasks, so scan them only if something appears to be

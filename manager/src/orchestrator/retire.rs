@@ -18,7 +18,9 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
 
     if service.retiring {
         let is_ready = |other: &Service| !other.awaits_traffic() && works(state, other, |_| true);
-        let has_succeeded = members.all(is_ready) && state.has_converged(&member.stack);
+        let needs_it = |other: &Service| !other.interim_routes.is_empty() && state.authenticates_with(other, service);
+        let has_succeeded =
+            members.all(|other| is_ready(other) && !needs_it(other)) && state.has_converged(&member.stack);
         let mut successors = state.services_of_stack(&member.stack).filter(|other| state.is_successor(other, service));
         let wastes_room = !works(state, service, |_| true) && takes_needed_room(state, service);
         if has_succeeded || successors.any(|other| is_prepared(state, other)) || wastes_room {

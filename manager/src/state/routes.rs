@@ -53,6 +53,17 @@ impl State {
     ///
     /// The rule applies whenever the name is resolved, because the service may appear or change after the deployment.
     pub fn auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
+        self.permitted_auth_service(user, name)
+            .filter(|found| found.active_routes().chain(standby_routes(found)).any(|route| route.redirect.is_none()))
+    }
+
+    /// Returns whether a served route of `user` authenticates with `service`.
+    pub(crate) fn authenticates_with(&self, user: &Service, service: &Service) -> bool {
+        let selects = |name: &String| self.permitted_auth_service(user, name).is_some_and(|it| it.id == service.id);
+        !user.removing && user.auth_service_names().iter().any(selects)
+    }
+
+    fn permitted_auth_service(&self, user: &Service, name: &str) -> Option<&Service> {
         let stack = user.spec.owning_stack();
         let sibling = stack.and_then(|stack| self.service_of_stack(stack, name));
         let found = sibling.or_else(|| self.service_named(name))?;
@@ -60,9 +71,7 @@ impl State {
         // A service without a stack belongs to an admin.
         let is_allowed = stack
             .is_none_or(|stack| found.spec.owning_stack() == Some(stack) || is_shared_with(&found.spec.labels, stack));
-        let is_reachable =
-            !found.removing && found.active_routes().chain(standby_routes(found)).any(|route| route.redirect.is_none());
-        (is_allowed && is_reachable).then_some(found)
+        (is_allowed && !found.removing).then_some(found)
     }
 
     /// Returns whether any route exists, so that the proxy needs its ports.
@@ -88,6 +97,12 @@ impl State {
     /// Returns the services that have a route whose host is exactly `host`.
     fn services_of_host<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
         self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the routes of `host` whose passwords the proxies may need.
+    pub(crate) fn rules_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a RouteSpec> {
+        let routes = self.services_of_host(host).flat_map(|it| all_routes(it).chain(&it.interim_routes));
+        routes.filter(move |route| route.host == host)
     }
 
     /// Returns the routes whose host is exactly `host`, each with its service. A candidate may repeat a route.

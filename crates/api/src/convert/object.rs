@@ -81,6 +81,8 @@ impl From<model::Service> for types::Service {
             guarded_version,
             has_old_rules,
             former_routes,
+            held_routes,
+            interim_routes,
             is_candidate,
             started_version,
             revised_at,
@@ -112,6 +114,8 @@ impl From<model::Service> for types::Service {
             guarded_version,
             has_old_rules,
             former_routes: former_routes.into_iter().map(Into::into).collect(),
+            held_routes: held_routes.into_iter().map(|(name, held)| (name, held.into())).collect(),
+            interim_routes: interim_routes.into_iter().map(Into::into).collect(),
             is_candidate,
             started_version,
             revised_at: revised_at.0,
@@ -150,6 +154,8 @@ impl TryFrom<types::Service> for model::Service {
             guarded_version,
             has_old_rules,
             former_routes,
+            held_routes,
+            interim_routes,
             is_candidate,
             started_version,
             revised_at,
@@ -181,6 +187,11 @@ impl TryFrom<types::Service> for model::Service {
             served_before,
             guarded_version,
             has_old_rules,
+            held_routes: held_routes
+                .into_iter()
+                .map(|(name, held)| model::HeldRoute::try_from(held).map(|held| (name, held)))
+                .collect::<Result<_, _>>()?,
+            interim_routes: interim_routes.into_iter().map(model::RouteSpec::try_from).collect::<Result<_, _>>()?,
             former_routes: former_routes.into_iter().map(model::RouteSpec::try_from).collect::<Result<_, _>>()?,
             is_candidate,
             started_version,

@@ -32,6 +32,8 @@ messages! {
 
     ForwardAuth as "forward_auth" { service, path }
 
+    HeldRoute as "held_route" { spec_version, destination: Optional<Message> }
+
     Maintenance as "maintenance" { allow: List<Text>, by_deployer }
 
     RouteState as "route_state" {

@@ -75,6 +75,9 @@ impl Explainer<'_> {
         if let Some(traffic) = describe_traffic(&service.outgoing) {
             lines.push(format!("The service keeps {traffic} until a successor works."));
         }
+        for name in service.interim_routes.iter().map(model::RouteSpec::name) {
+            lines.push(format!("Route {name} has interim access rules until its successor or forward_auth works."));
+        }
 
         let id = service.id.to_string();
         if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {

@@ -137,7 +137,7 @@ impl RouteSpec {
 
     /// Applies the protection of `new`, and removes none. An authentication service stays, because its successor may
     /// not run yet.
-    pub(crate) fn add_protection(&mut self, new: &Self) {
+    pub fn add_protection(&mut self, new: &Self) {
         if !new.allow.is_empty() {
             self.allow.clone_from(&new.allow);
         }

@@ -10,7 +10,7 @@ use crate::state::Command;
 use crate::test_fixture::{NET, TestCluster, network, node, on, port, rolling, stack};
 
 /// Returns a service with `traffic`: port numbers and route names.
-fn with(key: &str, traffic: &[&str]) -> ServiceSpec {
+pub(super) fn with(key: &str, traffic: &[&str]) -> ServiceSpec {
     let mut spec = rolling(key, |update| {
         update.failure_action = FailureAction::Rollback;
         update.order = model::UpdateOrder::StopFirst;
@@ -24,7 +24,7 @@ fn with(key: &str, traffic: &[&str]) -> ServiceSpec {
     spec
 }
 
-fn unplaceable(mut spec: ServiceSpec) -> ServiceSpec {
+pub(super) fn unplaceable(mut spec: ServiceSpec) -> ServiceSpec {
     spec.force_update += 1;
     spec.placement.constraints.push("node.labels.typo==1".parse().unwrap());
     spec
@@ -38,7 +38,7 @@ fn traffic(world: &TestCluster, key: &str) -> Vec<String> {
     own.flat_map(|it| &it.routes).filter(|route| route.host != "(standby)").map(RouteSpec::name).chain(ports).collect()
 }
 
-fn deploy(world: &mut TestCluster, services: impl IntoIterator<Item = ServiceSpec>) {
+pub(super) fn deploy(world: &mut TestCluster, services: impl IntoIterator<Item = ServiceSpec>) {
     let mut agents = TestAgents::new([node(1)].into_iter());
     world.up_with(stack(services), |apply| apply.remove_orphans = true).unwrap();
     world.converge();

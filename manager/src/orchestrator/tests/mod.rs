@@ -9,6 +9,7 @@ mod eviction;
 mod fallback;
 mod global;
 mod handover;
+mod interim_rules;
 mod jobs;
 mod one_off;
 mod orphans;

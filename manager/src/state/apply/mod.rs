@@ -9,6 +9,7 @@ mod conflicts;
 mod error;
 mod grants;
 mod handover;
+mod interim_rules;
 mod ipam;
 mod maintenance;
 mod moves;

@@ -27,8 +27,14 @@ type Table<'a> = BTreeMap<String, (&'a Service, RouteSpec)>;
 impl Draft<'_> {
     /// Call this once, after the commands of an entry.
     pub(super) fn keep_protection(&mut self, before: &State) {
-        for id in self.changed_services(before) {
+        let waiting =
+            self.state.routed_services().filter(|it| !it.outgoing.routes.is_empty() || !it.interim_routes.is_empty());
+        let mut ids = self.changed_services(before);
+        ids.extend(waiting.map(|it| it.id));
+        for id in ids {
+            self.record_held_routes(before, id);
             self.guard_candidate(id);
+            self.choose_interim_rules(before, id);
         }
 
         let routes = |state: &State, id: &ServiceId| {
@@ -56,6 +62,9 @@ impl Draft<'_> {
                 // One entry usually both moves the routes of a retiring service and starts its removal.
                 self.keep_former_routes(before.services.get(&service.id), service);
             }
+            for service in after.routed_services().filter(|it| !it.former_routes.is_empty()) {
+                self.keep_former_routes(before.services.get(&service.id), service);
+            }
             self.record_vacant_routes(&old, &new);
             self.close_routes(before, &old, &new, &claims(&after));
             for service in after.routed_services().filter(|it| it.has_candidate()) {
@@ -68,7 +77,7 @@ impl Draft<'_> {
     }
 
     /// Changes a service but not its version, so that a client's concurrent update stays valid.
-    fn amend_service(&mut self, id: ServiceId, change: impl FnOnce(&mut Service)) {
+    pub(super) fn amend_service(&mut self, id: ServiceId, change: impl FnOnce(&mut Service)) {
         let Some(mut service) = self.state.services.get(&id).cloned() else { return };
         change(&mut service);
 
@@ -109,7 +118,10 @@ impl Draft<'_> {
     }
 
     fn keep_former_routes(&mut self, was: Option<&Service>, service: &Service) {
-        if !service.retiring || !service.removing && service.active_routes().any(|route| route.redirect.is_none()) {
+        let has_target = !service.removing && service.active_routes().any(|route| route.redirect.is_none());
+        let is_asked = || self.state.routed_services().any(|user| self.state.authenticates_with(user, service));
+
+        if has_target || !(service.retiring || is_asked()) {
             self.amend_service(service.id, |it| it.former_routes.clear());
         } else if service.former_routes.is_empty() {
             self.amend_service(service.id, |it| it.former_routes = was.map(Service::served_routes).unwrap_or_default());
@@ -272,7 +284,7 @@ impl Draft<'_> {
     /// Decides whether the protection that a candidate adds applies, or its tasks get no requests.
     fn guard_candidate(&mut self, id: ServiceId) {
         let Some(service) = self.state.services.get(&id) else { return };
-        let is_guarded = adds_protection(service);
+        let is_guarded = adds_protection(service) || super::interim_rules::inherits_protection(service);
         let version = if is_guarded {
             service.spec_version
         } else if service.guarded_version == service.serving_version() {
@@ -367,7 +379,7 @@ fn claims(state: &State) -> Table<'_> {
 }
 
 /// Returns the names of the routes that could serve the requests of `name`, in the order that the proxy prefers.
-fn matching_names(name: &str) -> Vec<String> {
+pub(super) fn matching_names(name: &str) -> Vec<String> {
     let host = name.split('/').next().unwrap_or(name);
     let wildcard = name.split_once('.').filter(|_| host.contains('.')).map(|(_, rest)| format!("*.{rest}"));
     let parent = |name: &String| name.rsplit_once('/').map(|(parent, _)| parent.to_owned());
@@ -375,7 +387,7 @@ fn matching_names(name: &str) -> Vec<String> {
     [Some(name.to_owned()), wildcard].into_iter().flat_map(|first| std::iter::successors(first, parent)).collect()
 }
 
-fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
+pub(super) fn loses_protection(route: &RouteSpec, wider: &RouteSpec) -> bool {
     !route.allow.is_empty() && route.allow != wider.allow
         || route.basic_auth.is_some() && route.basic_auth != wider.basic_auth
         || route.options.forward_auth.is_some() && route.options.forward_auth != wider.options.forward_auth

@@ -99,7 +99,9 @@ macro_rules! contents {
                     let mut files = spec.container.$all.iter();
                     files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
                 };
-                let by_route = |it: &model::Service| is_route_secret(it.claimed_routes(), $kind, &object.spec.name);
+                let by_route = |it: &model::Service| {
+                    is_route_secret(it.claimed_routes().chain(&it.interim_routes), $kind, &object.spec.name)
+                };
                 let services = self.state.services.values();
                 let services = services.filter(|it| !it.removing && (uses(&it.spec) || by_route(it)));
                 services.map(|service| service.spec.name.clone()).collect()

@@ -28,7 +28,7 @@ impl State {
 
     /// Returns the secret material with which proxies serve `host`.
     pub fn host_credentials(&self, host: &str) -> HostCredentials {
-        let names = BTreeSet::from_iter(self.routes_of_host(host).filter_map(|(_, route)| route.basic_auth.as_ref()));
+        let names = BTreeSet::from_iter(self.rules_of_host(host).filter_map(|route| route.basic_auth.as_ref()));
         let files = names.into_iter().filter_map(|name| self.secret_named(name));
         let htpasswd = files.map(|secret| (secret.spec.name.clone(), secret.spec.data.clone())).collect();
         let (certificate, challenge) = match (self.tls_route(host).map(|it| &it.tls), self.certificates.hosts.get(host))

@@ -104,6 +104,10 @@ prop_compose! {
             served_before: spec.routes.iter().map(|route| (route.name(), spec.name.clone())).collect(),
             guarded_version: spec_version,
             has_old_rules: retiring,
+            held_routes: spec.routes.iter()
+                .map(|it| (it.name(), model::HeldRoute { spec_version, destination: retiring.then(|| it.clone()) }))
+                .collect(),
+            interim_routes: spec.routes.clone(),
             former: retiring.then(|| Box::new(spec.clone())),
             granted_nodes: spec.placement.constraints.clone(),
             runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),

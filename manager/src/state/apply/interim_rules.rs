@@ -1,0 +1,138 @@
+//! Chooses the access rules of routes that wait for a handover or for an authentication service (ADR 111).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{HeldRoute, RouteSpec, Service, ServiceId};
+
+use super::Draft;
+use super::protection::{loses_protection, matching_names};
+use crate::state::State;
+
+impl Draft<'_> {
+    /// Records which revision declared each outgoing route, and where its requests will go.
+    pub(super) fn record_held_routes(&mut self, before: &State, id: ServiceId) {
+        let Some(service) = self.state.services.get(&id) else { return };
+        if service.outgoing.routes.is_empty() && service.held_routes.is_empty() {
+            return;
+        }
+
+        let staying = members(&self.state, service).into_iter().filter(|it| !it.retiring);
+        let declared = BTreeMap::from_iter(staying.flat_map(|it| &it.spec.routes).map(|it| (it.name(), it)));
+        let was = before.services.get(&id).unwrap_or(service);
+
+        let mut held = BTreeMap::new();
+        for route in &service.outgoing.routes {
+            let name = route.name();
+            let spec_version =
+                if was.serving_spec().routes.contains(route) { was.serving_version() } else { was.spec_version };
+            let mut record =
+                service.held_routes.get(&name).cloned().unwrap_or(HeldRoute { spec_version, destination: None });
+
+            // A wider open route may match only because the destination has been rolled back.
+            let found = matching_names(&name).iter().find_map(|it| declared.get(it).copied());
+            if let Some(found) = found.filter(|it| it.has_same_name(route) || it.is_protected()) {
+                record.destination = Some(found.clone());
+            }
+            held.insert(name, record);
+        }
+        self.amend_service(id, |it| it.held_routes = held);
+    }
+
+    /// Computes [`Service::interim_routes`].
+    pub(super) fn choose_interim_rules(&mut self, before: &State, id: ServiceId) {
+        let Some(service) = self.state.services.get(&id) else { return };
+        if service.held_routes.is_empty()
+            && service.interim_routes.is_empty()
+            && service.auth_service_names().is_empty()
+        {
+            return;
+        }
+
+        let versions = reachable_versions(&self.state, service);
+        let mut old_rules = None;
+        let mut interim = Vec::new();
+        for declared in service.guarded_routes() {
+            let mut route = declared.clone();
+            let name = route.name();
+            if let Some(held) = service.held_routes.get(&name)
+                && let Some(destination) = &held.destination
+                && versions.iter().any(|version| *version != held.spec_version)
+            {
+                inherit(&mut route, destination);
+            }
+
+            if auth_name(&route).is_some_and(|auth| !auth_works(&self.state, service, auth))
+                && let Some(old) = old_rules.get_or_insert_with(|| usable_rules(before, service)).get(&name)
+                && auth_name(old) != auth_name(&route)
+            {
+                keep_rules(&mut route, old);
+            }
+
+            if route != declared {
+                interim.push(route);
+            }
+        }
+        self.amend_service(id, |it| it.interim_routes = interim);
+    }
+}
+
+/// Returns whether the service's candidate needs protection that an outgoing route of its serving revision lacks.
+pub(super) fn inherits_protection(service: &Service) -> bool {
+    let gains = |route: &RouteSpec| {
+        let held = service.held_routes.get(&route.name()).filter(|it| it.spec_version == service.serving_version());
+        held.and_then(|it| it.destination.as_ref()).is_some_and(|it| loses_protection(it, route))
+    };
+    service.has_candidate() && service.outgoing.routes.iter().any(gains)
+}
+
+/// Returns `service` and the rest of its stack, as they are in `state`.
+fn members<'a>(state: &'a State, service: &'a Service) -> Vec<&'a Service> {
+    match &service.spec.stack {
+        Some(member) => state.services_of_stack(&member.stack).filter(|it| !it.removing).collect(),
+        None => state.services.get(&service.id).into_iter().collect(),
+    }
+}
+
+/// Returns the spec versions whose tasks get requests, or will once they run.
+fn reachable_versions(state: &State, service: &Service) -> BTreeSet<u64> {
+    let live = state.tasks_of(service.id).filter(|it| it.is_live()).map(|it| it.spec_version);
+    let versions = live.chain([service.spec_version, service.serving_version()]);
+    versions.filter(|it| !service.withholds_requests(*it)).collect()
+}
+
+/// Returns the protected routes of the service's stack by name, except those whose authentication service is gone.
+fn usable_rules(state: &State, service: &Service) -> BTreeMap<String, RouteSpec> {
+    let is_usable = |route: &RouteSpec| {
+        route.is_protected() && auth_name(route).is_none_or(|name| state.auth_service(service, name).is_some())
+    };
+    let routes = members(state, service).into_iter().flat_map(Service::served_routes);
+    routes.filter(is_usable).map(|it| (it.name(), it)).collect()
+}
+
+fn auth_name(route: &RouteSpec) -> Option<&str> {
+    route.options.forward_auth.as_ref().map(|auth| auth.service.as_str())
+}
+
+/// Returns whether the authentication service `name` has its own routes, and a ready task that is no candidate.
+fn auth_works(state: &State, user: &Service, name: &str) -> bool {
+    state.auth_service(user, name).filter(|auth| !auth.awaits_traffic()).is_some_and(|auth| {
+        let version = auth.serving_version();
+        state.tasks_of(auth.id).any(|it| it.is_live() && it.status.is_serving() && it.spec_version == version)
+    })
+}
+
+fn inherit(route: &mut RouteSpec, destination: &RouteSpec) {
+    if destination.options.forward_auth.is_some() {
+        route.options.forward_auth = None;
+    }
+    route.add_protection(destination);
+}
+
+/// Undoes a change of the authentication service, and restores the rules that it was to replace. The new identity
+/// headers stay listed, so that a client cannot send them.
+fn keep_rules(route: &mut RouteSpec, old: &RouteSpec) {
+    route.options.forward_auth = None;
+    let new = route.clone();
+    route.add_protection(old);
+    route.add_protection(&new);
+}
