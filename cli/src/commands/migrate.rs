@@ -7,7 +7,6 @@ use api::client::Endpoint;
 use clap::{Args, Subcommand};
 use compose::StepStatus;
 use migrate::{Migration, Phase, Plan, Reporter};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::daemon::{DOCKER_PATH, SettingsImport, restart_in_place};
 use crate::client::{Client, DaemonTarget};
@@ -88,7 +87,7 @@ pub async fn run(host: &DaemonTarget, Command::Docker(args): Command) -> Result<
             if !is_approved(&Plan::default(), &args, "Start the remaining containers in Orca?")? {
                 return Ok(());
             }
-            migration.resume(&Steps::open()).await?;
+            uninterrupted(async |steps| migration.resume(steps).await).await?;
             format::write(MOVED)
         }
         Phase::Done => {
@@ -141,12 +140,7 @@ async fn forward(host: &DaemonTarget, migration: &mut Migration, args: &DockerAr
     }
     let prepared = migration.prepare(&plan, &args.stacks, &Steps::open()).await?;
 
-    // From here on, Ctrl-C or a lost SSH session would leave the containers stopped. The handlers stay installed.
-    eprintln!("Switching. This step ignores Ctrl-C.");
-    for kind in [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::terminate()] {
-        drop(signal(kind));
-    }
-    migration.switch(prepared, &Steps::open()).await?;
+    uninterrupted(async |steps| migration.switch(prepared, steps).await).await?;
     format::write(MOVED)
 }
 
@@ -155,8 +149,26 @@ async fn undo(migration: &mut Migration, args: &DockerArgs) -> Result<()> {
         return Ok(());
     }
 
-    migration.undo(&Steps::open()).await.map_err(undo_error)?;
+    uninterrupted(async |steps| migration.undo(steps).await).await.map_err(undo_error)?;
     format::write("The containers are in Docker. Orca keeps its copies of the images, volumes and settings.\n")
+}
+
+/// Runs a step during which Ctrl-C or a lost SSH session would leave the containers stopped. Signals work again
+/// afterwards, because a prompt and a long copy may follow.
+async fn uninterrupted<T>(step: impl AsyncFnOnce(&Steps) -> T) -> T {
+    eprintln!("Switching. This step ignores Ctrl-C.");
+    let previous = [libc::SIGINT, libc::SIGHUP, libc::SIGTERM].map(|signal| {
+        // SAFETY: `SIG_IGN` installs no handler.
+        (signal, unsafe { libc::signal(signal, libc::SIG_IGN) })
+    });
+
+    let result = step(&Steps::open()).await;
+
+    for (signal, handler) in previous {
+        // SAFETY: This was the signal's handler, and this command installs none with `SA_SIGINFO` for these signals.
+        unsafe { libc::signal(signal, handler) };
+    }
+    result
 }
 
 /// Prints a plan, and returns whether to carry it out. Fails if it has blockers or the user declines.
@@ -196,5 +208,19 @@ impl Reporter for Steps {
 
     fn warn(&self, message: &str) {
         options::warn(message);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn switch_survives_signals() {
+        for signal in [libc::SIGINT, libc::SIGHUP, libc::SIGTERM] {
+            // SAFETY: `raise` has no preconditions.
+            let status = uninterrupted(async |_| unsafe { libc::raise(signal) }).await;
+            assert_eq!(status, 0);
+        }
     }
 }

@@ -8,7 +8,7 @@ use model::compose_label::PROJECT;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::document::{Container, MIGRATED, is_migrated, name, text};
+use crate::document::{Container, Inventory, MIGRATED, is_migrated, name, text};
 use crate::engine::Engine;
 use crate::error::{Error, Result, if_found};
 use crate::journal::Journal;
@@ -18,6 +18,10 @@ use crate::{Reporter, request, survey};
 /// How long dependents wait for a container to become healthy. They are started in any case.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a rejected start is repeated. A log collector, for example, needs time before it listens.
+const RETRY_TIME: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Turns the restart policies of Docker's containers off, or restores them. With `always`, even a stopped container
 /// starts whenever dockerd does.
@@ -53,7 +57,7 @@ pub async fn finish_stops(docker: &Engine, journal: &Journal, reporter: &dyn Rep
 async fn stop_one(engine: &Engine, container: &str, reporter: &dyn Reporter) -> Result<()> {
     let title = format!("Container {container}");
     reporter.working(&title, &format!("Stopping in {}", engine.name));
-    if_found(engine.act(container, "stop").await)?;
+    if_found(engine.stop(container).await)?;
     reporter.done(&title, &format!("Stopped in {}", engine.name));
     Ok(())
 }
@@ -72,7 +76,7 @@ async fn start_one(engine: &Engine, member: &Member, reporter: &dyn Reporter) ->
 
     let title = format!("Container {container}");
     reporter.working(&title, &format!("Starting in {}", engine.name));
-    engine.act(container, "start").await?;
+    retry(RETRY_TIME, || engine.act(container, "start")).await?;
 
     if member.state == State::Paused {
         engine.act(container, "pause").await?;
@@ -81,6 +85,19 @@ async fn start_one(engine: &Engine, member: &Member, reporter: &dyn Reporter) ->
     }
     reporter.done(&title, &format!("Started in {}", engine.name));
     Ok(())
+}
+
+/// Repeats a request for up to `limit` while the daemon rejects it, unless its object does not exist.
+async fn retry<F: Future<Output = Result<()>>>(limit: Duration, mut request: impl FnMut() -> F) -> Result<()> {
+    let deadline = Instant::now() + limit;
+    loop {
+        match request().await {
+            Err(Error::Request { status, .. }) if status != 404 && Instant::now() < deadline => {
+                sleep(RETRY_INTERVAL).await
+            }
+            result => return result,
+        }
+    }
 }
 
 async fn becomes_healthy(engine: &Engine, container: &str) -> Result<bool> {
@@ -183,7 +200,7 @@ fn has_project(members: &[Member], project: Option<&str>) -> bool {
 pub async fn clear(orca: &Engine, journal: &Journal, reporter: &dyn Reporter) -> Result<()> {
     let members = &journal.members;
     let mut inventory = survey::inventory(orca).await?;
-    let (mut removed, kept): (Vec<_>, Vec<_>) = inventory.containers.iter().partition(|it| is_successor(it, members));
+    let mut removed: Vec<_> = inventory.containers.iter().filter(|it| is_successor(it, members)).collect();
 
     removed
         .sort_by_key(|own| Reverse(members.iter().find(|it| it.name == own.name()).map_or(usize::MAX, |it| it.level)));
@@ -194,14 +211,33 @@ pub async fn clear(orca: &Engine, journal: &Journal, reporter: &dyn Reporter) ->
         orca.delete(&format!("/containers/{}?force=1", container.id())).await?;
     }
 
-    let is_ours = |network: &Value| is_migrated(network) || has_project(members, network["Labels"][PROJECT].as_str());
     inventory.networks.sort_by_key(|network| network["ConfigOnly"] == true);
-    for network in &inventory.networks {
-        let title = name(network);
-        let is_dockers = journal.handovers.iter().any(|it| name(&it.network) == title);
-        if is_dockers || (is_ours(network) && !kept.iter().any(|it| it.is_on(title))) {
-            orca.delete(&format!("/networks/{title}")).await?;
-        }
+    for network in inventory.networks.iter().filter(|it| is_cleared(it, &inventory, journal)) {
+        orca.delete(&format!("/networks/{}", name(network))).await?;
     }
     Ok(())
+}
+
+/// Returns whether [`clear`] removes one of Orca's networks.
+pub fn is_cleared(network: &Value, orca: &Inventory, journal: &Journal) -> bool {
+    let title = name(network);
+    let is_dockers = journal.handovers.iter().any(|it| name(&it.network) == title);
+    let is_ours = is_migrated(network) || has_project(&journal.members, network["Labels"][PROJECT].as_str());
+    let is_used = orca.containers.iter().any(|it| it.is_on(title) && !is_successor(it, &journal.members));
+    is_dockers || (is_ours && !is_used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn rejected_start_is_repeated_for_a_limited_time() {
+        for (status, seconds, is_started) in [(500, 3600, true), (500, 0, false), (404, 3600, false)] {
+            let mut error =
+                Some(Error::Request { engine: "Orca", request: String::new(), status, message: String::new() });
+            let start = || std::future::ready(error.take().map_or(Ok(()), Err));
+            assert_eq!(retry(Duration::from_secs(seconds), start).await.is_ok(), is_started);
+        }
+    }
 }

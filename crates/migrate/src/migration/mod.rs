@@ -77,6 +77,7 @@ impl Migration {
         let disks = survey::disks(&docker, &orca)?;
         let mut plan = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
         plan.blockers.extend(ownership::overwritten(&plan, &orca, &self.journal));
+        plan.blockers.extend(ownership::check_files(&docker, &orca, &plan.members()));
         self.add_stacks(&mut plan, &docker).await?;
         Ok(plan)
     }
@@ -159,6 +160,7 @@ impl Migration {
         let now = Plan::new(&Facts { docker: &docker, orca: &orca, disks: &disks, copied: &self.journal.images });
 
         refuse(&ownership::overwritten(&now, &orca, &self.journal))?;
+        refuse(&ownership::check_files(&docker, &orca, &now.members()))?;
         if now.needs_restart {
             return Err(Error::Precondition("Orca's default network overlaps a network of Docker; nothing was stopped, so restart Orca with a free subnet in --bip and repeat the command".into()));
         }
@@ -380,7 +382,8 @@ impl Migration {
         }
 
         let docker = survey::inventory(&self.docker).await?;
-        plan.blockers.extend(ownership::second_writers(&docker, &orca, members));
+        plan.blockers.extend(ownership::check_files(&docker, &orca, members));
+        plan.blockers.extend(ownership::lost_subnets(&docker, &orca, &self.journal));
         if has_moved {
             plan.blockers.extend(ownership::taken_ports(&docker, &orca, members));
             ownership::check_volumes(&mut plan, &docker, &orca, &self.journal);

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use docker_types::convert::human::size;
+use serde_json::Value;
 
 use super::selection::Selection;
-use super::{Facts, Plan, subnets};
+use super::{Facts, Handover, Plan, subnets};
 use crate::document::{Container, Inventory, MIGRATED, Port, is_migrated, items, name, text};
 
 pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<String> {
@@ -36,7 +37,8 @@ pub fn find(facts: &Facts<'_>, selection: &Selection<'_>, plan: &Plan) -> Vec<St
     }
 
     found.extend(taken_names(facts.orca, selection));
-    found.extend(taken_subnets(facts.orca, plan));
+    let staying = facts.orca.networks.iter().filter(|it| !is_migrated(it) && name(it) != "bridge");
+    found.extend(taken_subnets("Orca", staying, &plan.handovers));
     found.into_iter().collect()
 }
 
@@ -85,15 +87,19 @@ fn taken_names(orca: &Inventory, selection: &Selection<'_>) -> Vec<String> {
     found
 }
 
-fn taken_subnets(orca: &Inventory, plan: &Plan) -> Vec<String> {
+/// Returns a blocker for each network that stays in `engine`, and overlaps one that changes its daemon.
+pub fn taken_subnets<'a>(
+    engine: &str,
+    staying: impl Iterator<Item = &'a Value>,
+    handovers: &[Handover],
+) -> Vec<String> {
+    let wanted: Vec<_> = handovers.iter().flat_map(|handover| subnets(&handover.network)).collect();
     let mut found = Vec::new();
-    for wanted in plan.handovers.iter().flat_map(|handover| subnets(&handover.network)) {
-        let holders = orca.networks.iter().filter(|it| {
-            !is_migrated(it) && name(it) != "bridge" && subnets(it).iter().any(|own| own.overlaps(&wanted))
-        });
-        found.extend(
-            holders.map(|it| format!("Orca's network {} overlaps {wanted}: give it another subnet.", name(it))),
-        );
+    for network in staying {
+        let title = name(network);
+        for subnet in wanted.iter().filter(|it| subnets(network).iter().any(|own| own.overlaps(it))) {
+            found.push(format!("{engine}'s network {title} overlaps {subnet}: remove it, or give it another subnet."));
+        }
     }
     found
 }

@@ -13,6 +13,7 @@ use model::IpSubnet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::conflicts::taken_subnets;
 use self::selection::Selection;
 use crate::document::{Container, Disks, Inventory, fields, has_own_files, is_migrated, items, name, overlap, text};
 use crate::request;
@@ -158,6 +159,10 @@ impl Plan {
     pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
         let theirs = other.containers.iter().map(|it| &it.member);
         self.volumes == other.volumes && self.containers.iter().map(|it| &it.member).eq(theirs)
+    }
+
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.containers.iter().map(|it| it.member.clone()).collect()
     }
 
     pub(crate) fn row(&mut self, kind: &str, name: &str, action: String) {

@@ -107,8 +107,7 @@ impl<'a> Selection<'a> {
             }
         }
 
-        let is_stateless = self.containers.iter().map(|it| it.mounts().all(|mount| mount["RW"] != true));
-        let mut levels: Vec<usize> = is_stateless.map(usize::from).collect();
+        let mut levels: Vec<usize> = self.containers.iter().copied().map(lowest_level).collect();
         // The number of rounds is limited, because labels can describe a cycle.
         for _ in &self.containers {
             for &(from, to) in &edges {
@@ -120,6 +119,15 @@ impl<'a> Selection<'a> {
         ordered.sort_by_key(|(level, _)| *level);
         ordered
     }
+}
+
+/// Puts the clients of a log collector last, because it may be another container and they cannot start without it.
+fn lowest_level(container: &Container) -> usize {
+    let is_stateless = container.mounts().all(|mount| mount["RW"] != true);
+    let log = &container.host()["LogConfig"];
+    let needs_collector = log["Type"] == "fluentd"
+        || ["syslog-address", "gelf-address"].into_iter().any(|key| text(&log["Config"][key]).starts_with("tcp"));
+    usize::from(is_stateless) + 2 * usize::from(needs_collector)
 }
 
 fn is_movable(network: &Value) -> bool {

@@ -186,3 +186,12 @@ fn default_init_applies_only_where_docker_applies_it() {
         assert_eq!(plan.containers[0].request["HostConfig"]["Init"] == true, expected);
     }
 }
+
+#[test]
+fn log_collector_starts_before_its_clients() {
+    let mut log = container("log", json!({}));
+    log.0["Mounts"] = json!([]);
+    let plan = plan(&docker(vec![container("db", json!({ "LogConfig": { "Type": "fluentd" } })), log]));
+
+    assert_eq!(plan.containers[1].member.name, "db");
+}

@@ -1,5 +1,7 @@
 //! Checks that neither direction loses data or gives it two writers.
 
+mod binds;
+
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -8,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::document::{Container, Inventory, Port, has_own_files, is_migrated, items, name, overlap, text};
 use crate::journal::{Journal, VolumeCopy, identity};
-use crate::plan::{Member, Plan};
-use crate::switch::is_successor;
+use crate::plan::{Member, Plan, taken_subnets};
+use crate::switch::{is_cleared, is_successor};
 use crate::tree;
 
 fn is_empty(directory: &Path) -> bool {
@@ -71,16 +73,27 @@ pub fn overwritten(plan: &Plan, orca: &Inventory, journal: &Journal) -> Vec<Stri
     found
 }
 
+/// Returns whether one of Orca's volumes, copied or not, has writes that Docker lacks.
+fn is_written(volume: &Value, orca: &Inventory, journal: &Journal) -> bool {
+    let own = directory(volume);
+    if let Some(copy) = journal.volumes.get(name(volume)) {
+        return copy.released_at.is_none() || copy.is_written(own);
+    }
+
+    let is_used = started(orca, &journal.members).any(|it| orca.uses_volume(it, name(volume)));
+    !is_empty(own) && (is_used || tree::has_changed(own, journal.switched_at))
+}
+
 /// Adds to the plan of an undo what Docker's volumes lack.
 pub fn check_volumes(plan: &mut Plan, docker: &Inventory, orca: &Inventory, journal: &Journal) {
+    for title in orca.volumes.iter().filter(|it| has_own_files(it) && is_written(it, orca, journal)).map(name) {
+        plan.notes.push(format!(
+            "Volume {title} was written to since the migration. Docker will NOT have these writes; they stay in Orca's volume."
+        ));
+    }
+
     for (title, copy) in &journal.volumes {
         let own = orca.volume(title).filter(|it| has_own_files(it)).map(directory);
-        if own.is_some_and(|own| copy.released_at.is_none() || copy.is_written(own)) {
-            plan.notes.push(format!(
-                "Volume {title} was written to since the migration. Docker will NOT have these writes; they stay in Orca's volume."
-            ));
-        }
-
         let source = docker.volume(title).map(directory);
         if source.and_then(identity) == copy.origin {
             continue;
@@ -95,27 +108,48 @@ pub fn check_volumes(plan: &mut Plan, docker: &Inventory, orca: &Inventory, jour
     }
 }
 
-/// Returns Docker's containers that run after an undo, or after the next boot.
-fn returning<'a>(docker: &'a Inventory, members: &'a [Member]) -> impl Iterator<Item = &'a Container> {
+/// Returns Docker's containers that run after a switch, or after the next boot.
+pub fn returning<'a>(docker: &'a Inventory, members: &'a [Member]) -> impl Iterator<Item = &'a Container> {
     let active = members.iter().filter(|it| it.is_up() || it.restart_policy["Name"] == "always");
     active.filter_map(|member| docker.containers.iter().find(|it| it.name() == member.name))
 }
 
-/// Returns a blocker for each container and service that stays in Orca, and can write what Docker's will write.
-pub fn second_writers(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
+/// Returns what makes a switch unsafe for the files of `members`. Both directions call this before anything stops.
+pub fn check_files(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
+    [binds::check(docker, orca, members), second_writers(docker, orca, members)].concat()
+}
+
+/// Returns a blocker for each network of either daemon that keeps a subnet which an undo must give back.
+pub fn lost_subnets(docker: &Inventory, orca: &Inventory, journal: &Journal) -> Vec<String> {
+    let handovers = &journal.handovers;
+    let own = orca.networks.iter().filter(|it| !is_cleared(it, orca, journal));
+    let bridges = docker.networks.iter().filter(|it| it["Driver"] == "bridge");
+    let others = bridges.filter(|other| handovers.iter().all(|it| name(&it.network) != name(other)));
+    [taken_subnets("Orca", own, handovers), taken_subnets("Docker", others, handovers)].concat()
+}
+
+/// Returns a blocker for each writer that stays in either daemon, and shares files with a container that switches.
+fn second_writers(docker: &Inventory, orca: &Inventory, members: &[Member]) -> Vec<String> {
     let staying = orca.containers.iter().filter(|it| it.is_active() && !is_successor(it, members));
     // A service can start a task here at any time.
     let scaled = orca.services.iter().map(|it| &it["Spec"]).filter(|it| it["Mode"]["Replicated"]["Replicas"] != 0);
     let tasks: Vec<Container> = scaled.map(future_task).collect();
 
+    let switching: Vec<&str> = returning(docker, members).map(Container::name).collect();
+    let others = docker.containers.iter().filter(|it| it.is_active() && !switching.contains(&it.name()));
+    let writers = staying
+        .map(|it| ("Orca's container", orca, it))
+        .chain(tasks.iter().map(|it| ("Orca's service", orca, it)))
+        .chain(others.map(|it| ("Docker's container", docker, it)));
+
     let mut found = Vec::new();
-    for (kind, own) in staying.map(|it| ("container", it)).chain(tasks.iter().map(|it| ("service", it))) {
-        let held = orca.written_by(own);
+    for (kind, host, own) in writers {
+        let held = host.written_by(own);
         for other in returning(docker, members) {
             let wanted = docker.written_by(other);
             if let Some(path) = wanted.iter().find(|path| is_data(path) && held.iter().any(|it| overlap(it, path))) {
                 found.push(format!(
-                    "Orca's {kind} {} can write to {}, as will Docker's container {}: remove it from Orca.",
+                    "{kind} {} can write to {}, as will container {}: stop the former and keep it from restarting.",
                     own.name(),
                     path.display(),
                     other.name()
@@ -170,7 +204,7 @@ fn future_task(spec: &Value) -> Container {
 }
 
 /// Returns false for sockets, devices and system files, which unrelated containers often mount without `ro`.
-fn is_data(path: &Path) -> bool {
+pub fn is_data(path: &Path) -> bool {
     const SYSTEM: [&str; 5] = ["/proc", "/sys", "/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
     !SYSTEM.iter().any(|it| path.starts_with(it)) && path.metadata().ok().is_none_or(|it| it.is_dir() || it.is_file())
 }
@@ -188,7 +222,7 @@ mod tests {
 
     use super::*;
     use crate::document::MIGRATED;
-    use crate::plan::{State, VolumeMove};
+    use crate::plan::{Handover, State, VolumeMove};
 
     fn members() -> Vec<Member> {
         vec![Member {
@@ -241,6 +275,58 @@ mod tests {
         let task = json!({ "ContainerSpec": { "Mounts": [{ "Type": "bind", "Source": "/srv/db/wal" }] } });
         orca.services.push(json!({ "Spec": { "TaskTemplate": task } }));
         assert_eq!(count(&orca), 2);
+    }
+
+    #[test]
+    fn other_writer_in_docker_blocks() {
+        let mut docker = running("db", "/srv/db");
+        docker.containers.extend(running("twin", "/srv/db").containers);
+        assert!(second_writers(&docker, &Inventory::default(), &members())[0].contains("Docker's container twin"));
+
+        docker.containers[1].0["State"]["Running"] = json!(false);
+        assert!(second_writers(&docker, &Inventory::default(), &members()).is_empty());
+    }
+
+    #[test]
+    fn missing_or_replaced_bind_source_blocks_both_directions() {
+        let [source, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let path = source.path().to_str().unwrap();
+        for (seen, count) in [(source.path(), 0), (other.path(), 1)] {
+            let mut host = running("db", path);
+            host.containers[0].0["State"]["Pid"] = json!(std::process::id());
+            host.containers[0].0["Mounts"][0]["Destination"] = json!(seen);
+            assert_eq!(check_files(&host, &Inventory::default(), &members()).len(), count);
+            assert_eq!(check_files(&running("db", path), &host, &members()).len(), count);
+        }
+
+        let gone = running("db", "/no/such/source");
+        assert!(check_files(&gone, &running("db", path), &members())[0].contains("not available"));
+    }
+
+    #[test]
+    fn subnet_under_another_name_blocks_an_undo() {
+        let ipam = json!({ "Config": [{ "Subnet": "10.55.0.0/24" }] });
+        let network = |title: &str| json!({ "Name": title, "Driver": "bridge", "IPAM": ipam });
+        let handover = Handover { network: network("app"), endpoints: [].into() };
+        let journal = Journal { handovers: vec![handover], ..Journal::default() };
+
+        for (title, count) in [("app", 0), ("shop", 2)] {
+            let host = Inventory { networks: vec![network(title)], ..Inventory::default() };
+            assert_eq!(lost_subnets(&host, &host, &journal).len(), count);
+        }
+    }
+
+    #[test]
+    fn undo_names_a_written_volume_that_was_not_copied() {
+        let target = tempfile::tempdir().unwrap();
+        std::fs::write(target.path().join("row"), "").unwrap();
+
+        for (seconds, count) in [(1, 1), (1 << 40, 0)] {
+            let journal = Journal { switched_at: Duration::from_secs(seconds), ..Journal::default() };
+            let mut plan = Plan::default();
+            check_volumes(&mut plan, &Inventory::default(), &with_volume(target.path()), &journal);
+            assert_eq!(plan.notes.len(), count);
+        }
     }
 
     #[test]
