@@ -2,7 +2,7 @@
 //! is a compile error.
 
 use crate::changed_keys::changed_keys;
-use crate::{LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
+use crate::{LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec, VolumePolicy};
 
 /// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl ServiceSpec {
             min_available: "deploy.x-orca-min-available",
             depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
-            container, network, placement, balancing, verbatim
+            container, network, placement, balancing, verbatim, volume_policies
         );
 
         // The image label only repeats the image.
@@ -41,6 +41,8 @@ impl ServiceSpec {
         }
 
         words.extend(self.container.changed_keys(&after.container));
+        words.extend(policies(self, after, crate::BACKUP_ATTRIBUTE, |policy| policy.backup.as_ref()));
+        words.extend(policies(self, after, crate::STANDBY_ATTRIBUTE, |policy| policy.standby.as_ref()));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
         words.extend(changed_keys!(
@@ -61,6 +63,18 @@ impl ServiceSpec {
         }
         found
     }
+}
+
+/// Returns `key` if this `part` of any volume's policy differs.
+fn policies<T: PartialEq>(
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+    key: &'static str,
+    part: fn(&VolumePolicy) -> Option<&T>,
+) -> Option<&'static str> {
+    let [old, new] = [&before.volume_policies, &after.volume_policies];
+    let mut names = old.keys().chain(new.keys());
+    names.any(|name| old.get(name).and_then(part) != new.get(name).and_then(part)).then_some(key)
 }
 
 fn network(before: &NetworkMode, after: &NetworkMode) -> Option<&'static str> {

@@ -103,6 +103,7 @@ pub mod user;
 mod volume;
 mod volume_access;
 mod volume_move;
+mod volume_policy;
 
 pub use address::*;
 pub use address_reservation::*;
@@ -156,3 +157,4 @@ pub use update_config::*;
 pub use volume::*;
 pub use volume_access::*;
 pub use volume_move::*;
+pub use volume_policy::*;

@@ -92,15 +92,18 @@ impl Service {
     }
 
     /// Returns the service as if its candidate had not been deployed, or `None` if it has no candidate. The settings
-    /// that say how many tasks run, when they run and how they are replaced are always the newest.
+    /// that say how many tasks run, when they run, how they are replaced and how their volumes are protected are
+    /// always the newest.
     pub fn without_candidate(&self) -> Option<Self> {
         let serving = self.serving()?;
+        let policies = self.volume_policies().filter(|(name, _)| serving.spec.mounts_volume(name));
         let spec = ServiceSpec {
             mode: self.spec.mode,
             placement: self.placement_for(serving.spec_version).clone(),
             schedule: self.spec.schedule.clone(),
             kind: self.spec.kind,
             min_available: self.spec.min_available,
+            volume_policies: policies.map(|(name, policy)| (name.clone(), policy.clone())).collect(),
             ..serving.spec.clone()
         };
 

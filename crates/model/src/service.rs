@@ -48,6 +48,9 @@ pub struct ServiceSpec {
     /// HTTP routes through the proxy. Changing them does not recreate containers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<crate::RouteSpec>,
+    /// The backups and standby copies of the mounted volumes, by their names as in the mounts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_policies: BTreeMap<String, crate::VolumePolicy>,
     /// How clients reach the tasks by name and on published ports.
     pub endpoint_mode: EndpointMode,
     /// The policy that selects a task for a new connection.

@@ -12,7 +12,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     #[rustfmt::skip]
     let ServiceSpec {
         // These are checked against the state.
-        name: _, stack: _, ports: _, routes: _, container_name: _, endpoint_mode: _,
+        name: _, stack: _, ports: _, routes: _, container_name: _, endpoint_mode: _, volume_policies: _,
         // These affect only the stack's own tasks. Only Compose projects use the container prefix.
         mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
         min_available: _,

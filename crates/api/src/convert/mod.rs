@@ -32,6 +32,7 @@ mod service;
 mod table;
 mod task;
 mod volume;
+mod volume_policy;
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -145,6 +146,7 @@ enums! {
     EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }
     OverlapPolicy { Skip, Queue, Replace }
+    Failover { Manual, Auto }
     RunState { Queued, Running, Succeeded, Failed, TimedOut, Cancelled, Missed }
     NodeState { Unknown, Ready, Down }
     NodeRole { Worker, Manager }

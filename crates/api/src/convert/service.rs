@@ -18,6 +18,7 @@ messages! {
         network: Required,
         ports: List<Message>,
         routes: List<Message>,
+        volume_policies: Map<Same, Message>,
         endpoint_mode: Enum,
         balancing: OmitDefault,
         depends_on: Map<Same, Message>,

@@ -193,6 +193,7 @@ pub fn service_spec() -> ServiceSpec {
         kind: ServiceKind::Project,
         rollback: None,
         min_available: None,
+        volume_policies: Default::default(),
         force_update: 0,
         balancing: Default::default(),
         routes: Vec::new(),

@@ -100,11 +100,18 @@ fn hide_container_values(spec: &mut types::ContainerSpec) {
     }
 }
 
+/// A command that dumps a database often contains its password.
+fn hide_backup_commands(policy: &mut types::BackupPolicy) {
+    let commands = policy.hooks.iter_mut().flat_map(|hooks| [&mut hooks.before, &mut hooks.after]);
+    commands.filter(|command| !command.is_empty()).for_each(hide);
+}
+
 impl Redact for types::ServiceSpec {
     fn redact(&mut self, reader: &Principal) {
         if !owns_service(reader, self) {
             self.container.iter_mut().for_each(hide_container_values);
             self.verbatim.clear();
+            self.volume_policies.values_mut().filter_map(|it| it.backup.as_mut()).for_each(hide_backup_commands);
         }
     }
 }

@@ -100,7 +100,14 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     }));
 
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
-    let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
+    let hooks = Some(message!(types::BackupHooks { before: CANARY.into(), after: CANARY.into() }));
+    let policy = message!(types::VolumePolicy { backup: Some(message!(types::BackupPolicy { hooks })) });
+    let spec = Some(message!(types::ServiceSpec {
+        stack,
+        container: container.clone(),
+        volume_policies: BTreeMap::from([("data".to_owned(), policy)]),
+        verbatim: CANARY.into()
+    }));
     let release = message!(types::Release { services: Vec::from_iter(spec.clone()) });
     let previous = Some(message!(types::Revision { spec: spec.clone() }));
     let probe = CANARY.to_owned();

@@ -35,7 +35,7 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
         take: name, labels, mode, endpoint_mode, kind, force_update;
         custom: placement, rollback, ports, network, container, singleton;
         keep: stack, schedule, container_name, container_prefix, routes, balancing, depends_on, step_of, min_available,
-            verbatim;
+            volume_policies, verbatim;
     );
     merge_fields!(Placement, stored.placement, unchanged.placement, given.placement;
         take: constraints, preferences, max_replicas, platforms;
@@ -50,6 +50,7 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
     stored.ports = list(stored.ports, &unchanged.ports, given.ports, |port| (port.published, port.target));
     stored.network = network(stored.network, &unchanged.network, given.network);
     stored.container = container(stored.container, &unchanged.container, given.container);
+    stored.drop_unused_volume_policies();
     stored
 }
 

@@ -45,6 +45,19 @@ fn orca_spec() -> model::ServiceSpec {
 }
 
 #[test]
+fn volume_policy_lasts_as_long_as_its_mount() {
+    let mut stored = orca_spec();
+    stored.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));
+
+    let mut given = read(&stored);
+    given["TaskTemplate"]["ContainerSpec"]["Image"] = json!("web:2");
+    assert_eq!(submit(given.clone(), Some(&stored)).unwrap().volume_policies, stored.volume_policies);
+
+    given["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
+    assert!(submit(given, Some(&stored)).unwrap().volume_policies.is_empty());
+}
+
+#[test]
 fn schedule_label_makes_a_job_that_is_not_retried() {
     let given = json!({
         "Labels": {"io.orca.schedule": "@daily"},

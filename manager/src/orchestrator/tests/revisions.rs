@@ -570,3 +570,23 @@ fn unchanged_update_sets_the_former_spec_and_keeps_the_tasks_and_the_rollback_ta
     assert_eq!(world.service("web").spec, first);
     assert_eq!(world.service("web").former_spec(), Some(&left.spec));
 }
+
+#[test]
+fn new_volume_policy_replaces_no_task() {
+    for mut spec in [web(1, UpdateOrder::StopFirst), crate::test_fixture::service("web")] {
+        let source =
+            MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
+        spec.container.mounts.push(Mount { target: "/data".into(), read_only: false, source });
+        let mut world = TestCluster::new(1);
+        world.up(stack([spec.clone()])).unwrap();
+        world.finish();
+        let tasks = world.live("web");
+
+        spec.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));
+        world.up(stack([spec])).unwrap();
+        world.finish();
+
+        assert_eq!(world.service("web").volume_policies().count(), 1);
+        assert_eq!(world.live("web"), tasks);
+    }
+}

@@ -9,6 +9,7 @@ mod route;
 mod schedule;
 mod security;
 mod service;
+mod volume_policy;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

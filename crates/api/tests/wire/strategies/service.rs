@@ -181,13 +181,14 @@ prop_compose! {
         network in network_mode(),
         (ports, routes) in (few(port_spec()), few(super::route::route_spec())),
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
-        depends_on in btree_map(text(), dependency(), 0..3),
+        (depends_on, volume_policies) in
+            (btree_map(text(), dependency(), 0..3), super::volume_policy::volume_policies()),
         (placement, step_of, verbatim) in (placement(), maybe(text()), text()),
         (update, rollback, force_update, singleton) in
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
-            schedule, routes, min_available,
+            schedule, routes, min_available, volume_policies,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim,
             kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
