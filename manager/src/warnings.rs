@@ -25,6 +25,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
+                warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
                 warnings.extend(missing_auth_service(after, old, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
@@ -52,6 +53,21 @@ fn missing_auth_service(state: &State, old: &Service, new: &Service) -> Option<S
          routes keep their current authentication until you deploy that service",
         new.spec.name
     ))
+}
+
+/// Warns about the backups and standby copies that a change turns off, which is easy to miss in a rollback or a rename.
+fn dropped_volume_policies(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (volume, before) in &old.volume_policies {
+        let after = new.volume_policies.get(volume);
+        if before.backup.is_some() && after.is_none_or(|it| it.backup.is_none()) {
+            warnings.push(format!("service {} no longer schedules backups of volume {volume}", new.name));
+        }
+        if before.standby.is_some() && after.is_none_or(|it| it.standby.is_none()) {
+            warnings.push(format!("service {} no longer keeps a standby copy of volume {volume}", new.name));
+        }
+    }
+    warnings
 }
 
 /// Warns if the host cannot forward the service's published ports to any of its networks.
@@ -196,6 +212,17 @@ mod tests {
                 None => assert_eq!(overlap(&db), None),
             }
         }
+    }
+
+    #[test]
+    fn only_turning_backups_off_warns() {
+        let plain = rolling("db", |_| ());
+        let mut saved = plain.clone();
+        saved.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));
+
+        assert_eq!(dropped_volume_policies(&saved, &plain).len(), 1);
+        assert!(dropped_volume_policies(&saved, &saved).is_empty());
+        assert!(dropped_volume_policies(&plain, &saved).is_empty());
     }
 
     #[test]

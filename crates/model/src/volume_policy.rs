@@ -2,11 +2,17 @@
 //!
 //! A policy is part of each service that mounts the volume, outside its container, so a change replaces no task.
 
+mod check;
+mod settings;
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Schedule, Service};
+pub use settings::VolumeSettings;
 
 /// The key of a top-level volume that holds a [`BackupPolicy`].
 pub const BACKUP_ATTRIBUTE: &str = "x-orca-backup";
@@ -157,7 +163,6 @@ impl crate::ServiceSpec {
 
     /// Returns whether the container mounts the volume with this unexpanded name.
     pub fn mounts_volume(&self, name: &str) -> bool {
-        let mut sources = self.container.mounts.iter().map(|mount| &mount.source);
-        sources.any(|it| matches!(it, crate::MountSource::Volume { name: Some(own), .. } if own == name))
+        self.volume_mounts().any(|(own, _)| own == name)
     }
 }

@@ -36,6 +36,7 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), Status> {
     if let Some(schedule) = &spec.schedule {
         schedule.validate().map_err(|error| invalid(error.to_string()))?;
     }
+    spec.validate_volume_policies().map_err(invalid)?;
 
     let preferences = spec.placement.preferences.len();
     if preferences > PREFERENCES_MAX {
@@ -140,6 +141,13 @@ mod tests {
 
         spec.placement.preferences.push("node.labels.zone".parse().unwrap());
         assert!(validate(&spec).unwrap_err().message().contains("17 placement preferences"));
+    }
+
+    #[test]
+    fn volume_policy_needs_a_mount_also_in_a_project() {
+        let mut spec = crate::test_fixture::service("db");
+        spec.volume_policies.entry("data".into()).or_default().backup = Some(model::BackupPolicy::new("offsite"));
+        assert!(validate(&spec).unwrap_err().message().contains("mounts no named volume"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::confinement::PIDS_MAX;
-use model::{Schedule, ServiceSpec};
+use model::{Schedule, ServiceSpec, VolumePolicy};
 
 use super::{Verdict, forbid};
 
@@ -11,10 +11,13 @@ use super::{Verdict, forbid};
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// The shim holds this buffer, outside the container's memory limit.
 const LOG_BUFFER_MAX_BYTES: u64 = 8 << 20;
+/// The daemon reads a volume for each transfer, outside the container's limits.
+const STANDBY_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Checks the durations and sizes of a service.
 pub fn check(spec: &ServiceSpec) -> Verdict {
     check_waits(spec)?;
+    spec.volume_policies.values().try_for_each(check_volume_policy)?;
 
     let limits = &spec.container.resources.limits;
     let memory = limits.memory.unwrap_or(0);
@@ -57,7 +60,48 @@ fn check_waits(spec: &ServiceSpec) -> Verdict {
     ])
 }
 
+fn check_volume_policy(policy: &VolumePolicy) -> Verdict {
+    let backup = policy.backup.as_ref();
+    forbid([
+        (
+            backup.is_some_and(|it| repeats_within_a_minute(&it.to_schedule())),
+            "volumes",
+            "more than one backup in a minute",
+        ),
+        (backup.is_some_and(|it| it.hooks.timeout > WAIT_MAX), "volumes", "a backup hook timeout above 10 minutes"),
+        (
+            policy.standby.is_some_and(|it| it.interval < STANDBY_INTERVAL_MIN),
+            "volumes",
+            "a standby interval below 10 seconds",
+        ),
+    ])
+}
+
 fn repeats_within_a_minute(schedule: &Schedule) -> bool {
     let fields = Vec::from_iter(schedule.cron.split_whitespace());
     fields.len() > 5 && fields[0].parse::<u8>().is_err()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn load_of_backups_and_standby_copies_is_limited() {
+        let is_allowed = |schedule: &str, timeout: &str, interval: &str| {
+            let mut backup = model::BackupPolicy::new("offsite");
+            backup.set("schedule", schedule).unwrap();
+            backup.set("timeout", timeout).unwrap();
+            let mut standby = model::StandbyPolicy::default();
+            standby.set("interval", interval).unwrap();
+
+            let policy = VolumePolicy { backup: Some(backup), standby: Some(standby) };
+            check(&ServiceSpec { volume_policies: [("data".into(), policy)].into(), ..ServiceSpec::default() }).is_ok()
+        };
+
+        assert!(is_allowed("* * * * *", "10m", "10s"));
+        assert!(!is_allowed("* * * * * *", "10m", "10s"));
+        assert!(!is_allowed("* * * * *", "11m", "10s"));
+        assert!(!is_allowed("* * * * *", "10m", "9s"));
+    }
 }

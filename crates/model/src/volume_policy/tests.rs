@@ -1,0 +1,110 @@
+use super::*;
+use crate::{Mount, MountSource, Revision, ServiceId, ServiceKind, ServiceMode, ServiceSpec, VolumeSpec};
+
+fn mounting(names: &[&str]) -> ServiceSpec {
+    let mut service = ServiceSpec { kind: ServiceKind::Swarm(Default::default()), ..ServiceSpec::default() };
+    for &name in names {
+        let mut spec = VolumeSpec::default();
+        match name {
+            "nfs" | "ext4" => spec.driver_opts = [("type".into(), name.into())].into(),
+            "cache" => spec.labels = [(crate::CACHE_VOLUME_LABEL.into(), "true".into())].into(),
+            _ => {}
+        }
+
+        let source = MountSource::Volume { name: Some(name.into()), no_copy: false, subpath: None, spec };
+        service.container.mounts.push(Mount { target: format!("/{name}"), read_only: false, source });
+    }
+    service
+}
+
+fn backed_up(names: &[&str], target: &str) -> ServiceSpec {
+    let policy = VolumePolicy { backup: Some(BackupPolicy::new(target)), standby: None };
+    let volume_policies = names.iter().map(|&name| (name.to_owned(), policy.clone())).collect();
+    ServiceSpec { volume_policies, ..mounting(names) }
+}
+
+fn backup(text: &str, current: Option<BackupPolicy>) -> Result<BackupPolicy, String> {
+    VolumeSettings::parse(text, &mounting(&["data"]))?.backup(current)
+}
+
+#[test]
+fn count_replaces_the_default_retention_but_no_count_in_use() {
+    let plain = backup("target=a", None).unwrap();
+    assert_eq!(plain, BackupPolicy::new("a"));
+
+    assert_eq!(backup("target=a,keep-daily=7", None).unwrap().keep, Retention { daily: 7, ..Retention::default() });
+    assert_eq!(backup("keep-daily=7", Some(plain)).unwrap().keep, Retention { daily: 7, ..Retention::DEFAULT });
+}
+
+#[test]
+fn invalid_settings_are_named() {
+    for (text, expected) in [
+        ("true", "target is required"),
+        ("target=../a", "not a valid backup target name"),
+        ("target=a,keep-last=0", "add up to 0"),
+        ("target=a,keep-last=600,keep-daily=600", "add up to 1200"),
+        ("keep-days=1", "keep_days: unknown setting"),
+        ("schedule=0 1,13 * * *", "double quotes"),
+        ("\"schedule=0 1,13 30 2 *\"", "never matches"),
+        ("timezone=Mars", "unknown time zone"),
+        ("max-pause=0", "max_pause: expected a duration from 1ms"),
+        ("volume=other", "does not mount volume other, only data"),
+    ] {
+        let error = backup(text, None).unwrap_err();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn validation_bounds_values_that_were_never_parsed() {
+    let changes: [fn(&mut BackupPolicy); 6] = [
+        |it| it.schedule.clear(),
+        |it| it.keep.last = u32::MAX,
+        |it| it.hooks.after = "x".repeat(4097),
+        |it| it.hooks.service = "\n".into(),
+        |it| it.hooks.timeout = Duration::ZERO,
+        |it| it.max_pause = Duration::MAX,
+    ];
+    for change in changes {
+        let mut policy = BackupPolicy::new("a");
+        change(&mut policy);
+        assert!(policy.validate().is_err(), "{policy:?}");
+    }
+
+    assert!(StandbyPolicy { interval: Duration::ZERO, ..StandbyPolicy::default() }.validate().is_err());
+}
+
+#[test]
+fn backup_needs_a_local_volume_and_standby_one_that_can_move() {
+    for (name, allows_backup, allows_standby) in [
+        ("data-{{.Task.Slot}}", true, true),
+        ("data-{{.Node.ID}}", true, false),
+        ("ext4", true, false),
+        ("cache", true, false),
+        ("data-{{.Task.ID}}", false, false),
+        ("nfs", false, false),
+    ] {
+        let mut spec = backed_up(&[name], "a");
+        assert_eq!(spec.validate_volume_policies().is_ok(), allows_backup, "{name}");
+
+        spec.volume_policies.insert(name.into(), VolumePolicy { backup: None, standby: Some(Default::default()) });
+        assert_eq!(spec.validate_volume_policies().is_ok(), allows_standby, "{name}");
+        assert!(ServiceSpec { mode: ServiceMode::Global, ..spec.clone() }.validate_volume_policies().is_err());
+        assert!(ServiceSpec { kind: ServiceKind::Project, ..spec }.validate_volume_policies().is_err());
+    }
+}
+
+#[test]
+fn serving_revision_decides_only_for_its_own_volumes() {
+    let candidate = backed_up(&["both", "added"], "new");
+    let mut service = Service::new(ServiceId::from_random(1), Default::default(), candidate, false);
+    service.previous = Some(Box::new(Revision::new(backed_up(&["both", "left"], "old"), 0)));
+    service.is_candidate = true;
+
+    let targets = |service: &Service| {
+        let policies = service.volume_policies();
+        Vec::from_iter(policies.map(|(name, it)| format!("{name}:{}", it.backup.as_ref().unwrap().target)))
+    };
+    assert_eq!(targets(&service), ["added:new", "both:new", "left:old"]);
+    assert_eq!(targets(&service.without_candidate().unwrap()), ["both:new", "left:old"]);
+}
