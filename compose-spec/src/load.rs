@@ -196,6 +196,7 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         normalize::copy_scale_to_replicas(project.services.values_mut());
     }
 
+    validate::warn_about_unmounted_volumes(&project, &mut loader.warnings);
     profiles::select(&mut project, &options.services, !options.no_deps)?;
     if !options.keep_unused {
         profiles::prune(&mut project);

@@ -28,6 +28,7 @@ mod setting_labels;
 mod swarm;
 #[cfg(test)]
 mod tests;
+mod volume_policies;
 
 use std::collections::BTreeMap;
 
@@ -237,6 +238,7 @@ fn service_spec(
     }
 
     routes::apply(project, &fields, stack, &mut spec, diagnostics);
+    volume_policies::apply(project, service, &mut spec, diagnostics);
     setting_labels::apply(&fields, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.

@@ -131,7 +131,7 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
         labels.insert("com.docker.compose.volume".into(), key.to_owned());
     }
 
-    fields.finish(diagnostics);
+    super::volume_policies::finish_volume(fields, diagnostics);
     VolumeSpec { labels, driver_opts, external }
 }
 

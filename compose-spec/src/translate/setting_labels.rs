@@ -1,4 +1,4 @@
-//! Applies the labels that set routes, a schedule and a canary.
+//! Applies the labels that set routes, a schedule, a canary and volume policies.
 
 use model::ServiceSpec;
 use model::setting_label::{self, LabelError};

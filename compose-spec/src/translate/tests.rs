@@ -14,6 +14,7 @@ mod routes;
 mod schedule;
 mod setting_labels;
 mod swarm;
+mod volume_policies;
 
 struct SingleFile(&'static str);
 

@@ -9,7 +9,7 @@
 //! - [`grants`]: what the deployers of a stack may use
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`proxy`]: the protocol between the agent and the HTTP proxy
-//! - [`setting_label`]: the labels that set routes, schedules and canaries
+//! - [`setting_label`]: the labels that set routes, schedules, canaries and volume policies
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids

@@ -19,6 +19,9 @@ pub const BACKUP_ATTRIBUTE: &str = "x-orca-backup";
 /// The key of a top-level volume that holds a [`StandbyPolicy`].
 pub const STANDBY_ATTRIBUTE: &str = "x-orca-standby";
 
+/// The maximum number of volumes with a policy in one service.
+pub(crate) const POLICIES_MAX: usize = 64;
+
 /// The backups and the standby copy of one volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -131,6 +131,8 @@ pub struct CommonFlags {
     /// Username or UID, optionally with a group name or GID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     pub user: Option<String>,
+    #[command(flatten)]
+    pub volumes: super::volume_flags::VolumePolicyFlags,
     /// Working directory inside the container
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,

@@ -20,6 +20,7 @@ mod spec;
 pub mod task;
 mod update;
 mod update_spec;
+mod volume_flags;
 mod wait;
 mod wait_command;
 

@@ -59,6 +59,7 @@ impl CommonFlags {
         if let Some(reason) = unsupported.filter(|_| is_update_given(self)) {
             return Err(invalid("--update-* and --rollback-*", "")(reason.into()));
         }
+        self.volumes.apply(spec)?;
         self.schedule.apply(spec)
     }
 

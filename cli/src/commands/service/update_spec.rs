@@ -151,6 +151,8 @@ pub struct UpdateArgs {
     /// Remove a ulimit option
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
+    #[command(flatten)]
+    volumes_rm: super::volume_flags::VolumePolicyRemovals,
     /// Service name or ID
     pub service: String,
     /// Whether the flags are those of `service create`, whose names have no `-add`.
@@ -286,6 +288,7 @@ impl UpdateArgs {
         self.edit_list(&mut spec.placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
         spec.schedule.take_if(|_| self.schedule_rm);
         spec.routes = self.routes(spec.routes)?;
+        self.volumes_rm.apply(&mut spec, current)?;
         self.common.apply_extensions(&mut spec, current)?;
         spec.check_labels_applied().map_err(parse::ValueError::from)?;
         spec.normalize_job_restart();
@@ -532,6 +535,21 @@ mod tests {
 
         let spec = edited(spec, "--label-rm io.orca.route --route-add a.org:2").unwrap();
         assert_eq!(spec.routes, ["a.org:2".parse::<RouteSpec>().unwrap()]);
+    }
+
+    #[test]
+    fn volume_policies_are_edited_setting_by_setting() {
+        let plain = edited(ServiceSpec::default(), "--mount-add source=data,target=/d").unwrap();
+        let spec = edited(plain.clone(), "--volume-backup target=a --volume-standby volume=data").unwrap();
+        let spec = edited(spec, "--volume-backup schedule=@hourly").unwrap();
+
+        let backup = model::BackupPolicy { schedule: "@hourly".into(), ..model::BackupPolicy::new("a") };
+        assert_eq!(spec.volume_policies["data"].backup, Some(backup));
+        assert!(!plain.needs_recreate(&spec));
+
+        assert!(edited(spec.clone(), "--volume-backup-rm other").is_err());
+        assert!(edited(spec.clone(), "--mount-rm /d").unwrap().volume_policies.is_empty());
+        assert_eq!(edited(spec, "--volume-backup-rm data --volume-standby-rm data").unwrap(), plain);
     }
 
     #[test]

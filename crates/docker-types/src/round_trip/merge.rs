@@ -50,7 +50,6 @@ pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceS
     stored.ports = list(stored.ports, &unchanged.ports, given.ports, |port| (port.published, port.target));
     stored.network = network(stored.network, &unchanged.network, given.network);
     stored.container = container(stored.container, &unchanged.container, given.container);
-    stored.drop_unused_volume_policies();
     stored
 }
 

@@ -1,4 +1,4 @@
-//! The service labels that set routes, a schedule and a canary, for clients that know only Docker's format (ADR 100).
+//! The service labels that hold Orca's own settings, for clients that know only Docker's format (ADR 100).
 //!
 //! Front ends copy the labels' settings into the spec, so the managers check them like any other setting.
 
@@ -8,7 +8,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
-use crate::{CACHE_VOLUME_LABEL, CanaryConfig, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec};
+use crate::volume_policy::POLICIES_MAX;
+use crate::{
+    BackupPolicy, CACHE_VOLUME_LABEL, CanaryConfig, RouteSpec, SHARED_VOLUME_LABEL, Schedule, ServiceSpec,
+    StandbyPolicy, VolumeSettings,
+};
 
 /// Holds a value of `--route`. Further routes have the keys `io.orca.route.NAME`.
 pub const ROUTE: &str = "io.orca.route";
@@ -16,10 +20,14 @@ pub const ROUTE: &str = "io.orca.route";
 pub const SCHEDULE: &str = "io.orca.schedule";
 /// Holds a value of `--update-canary`.
 pub const CANARY: &str = "io.orca.canary";
+/// Holds a value of `--volume-backup`. Further volumes have the keys `io.orca.backup.NAME`.
+pub const BACKUP: &str = "io.orca.backup";
+/// Holds a value of `--volume-standby`. Further volumes have the keys `io.orca.standby.NAME`.
+pub const STANDBY: &str = "io.orca.standby";
 
 /// Why these labels have no effect on a container.
 pub const SERVICES_ONLY: &str = "it applies only as a label of a swarm service (`service create --label`, or \
-    `deploy.labels` in a stack); under `orca up`, use x-orca-routes or x-orca-schedule";
+    `deploy.labels` in a stack); under `orca up`, use x-orca-routes, x-orca-schedule or x-orca-backup";
 
 /// Orca's other labels that a service may have.
 const OTHER_LABELS: [&str; 4] = [CONFINED_LABEL, SHARED_WITH_LABEL, CACHE_VOLUME_LABEL, SHARED_VOLUME_LABEL];
@@ -47,20 +55,37 @@ fn suffix<'a>(key: &'a str, label: &str) -> Option<&'a str> {
     key.strip_prefix(label)?.strip_prefix('.')
 }
 
-/// Returns whether the label `key` holds a route.
-pub fn is_route(key: &str) -> bool {
-    key == ROUTE || suffix(key, ROUTE).is_some()
+/// Returns whether `key` is `label`, with or without a suffix.
+fn belongs_to(key: &str, label: &str) -> bool {
+    key == label || suffix(key, label).is_some()
 }
 
-/// Returns whether the label `key` holds a route, a canary or a part of a schedule.
+/// Returns whether the label `key` holds a route.
+pub fn is_route(key: &str) -> bool {
+    belongs_to(key, ROUTE)
+}
+
+/// Returns whether the label `key` holds a route, a canary, a volume policy or a part of a schedule.
 pub fn is_setting(key: &str) -> bool {
-    is_route(key) || key == CANARY || key == SCHEDULE || suffix(key, SCHEDULE).is_some()
+    key == CANARY || [ROUTE, SCHEDULE, BACKUP, STANDBY].into_iter().any(|label| belongs_to(key, label))
 }
 
 /// Returns a warning if the `labels` of a container include one that only a service can use.
 pub fn container_warning(labels: &Labels) -> Option<String> {
     let key = labels.keys().find(|key| is_setting(key))?;
     Some(format!("the container label {key} has no effect: {SERVICES_ONLY}"))
+}
+
+/// Each policy and the key of its label, by the volume's name.
+type Policies<T> = BTreeMap<String, (String, T)>;
+
+fn add_policy<T>(policies: &mut Policies<T>, key: &str, volume: &str, policy: T) -> Result<(), String> {
+    match policies.insert(volume.to_owned(), (key.to_owned(), policy)) {
+        Some((other, _)) => Err(format!("the label {other} also applies to volume {volume}; remove one of them")),
+        // Each label searches the mounts, so stop before the work becomes quadratic.
+        None if policies.len() > POLICIES_MAX => Err(format!("at most {POLICIES_MAX} volumes can have such a label")),
+        None => Ok(()),
+    }
 }
 
 /// The settings that the labels of a service hold.
@@ -70,14 +95,16 @@ struct Settings {
     routes: BTreeMap<String, (String, RouteSpec)>,
     schedule: Option<Schedule>,
     canary: Option<CanaryConfig>,
+    backups: Policies<BackupPolicy>,
+    standbys: Policies<StandbyPolicy>,
 }
 
 impl Settings {
-    fn parse(labels: &Labels) -> Result<Self, LabelError> {
+    fn parse(spec: &ServiceSpec) -> Result<Self, LabelError> {
         let mut settings = Self::default();
         // The keys are sorted, so a schedule precedes its settings.
-        for (key, value) in labels.iter().filter(|(key, _)| key.starts_with("io.orca.")) {
-            settings.set(key, value).map_err(|reason| invalid(key, reason))?;
+        for (key, value) in spec.labels.iter().filter(|(key, _)| key.starts_with("io.orca.")) {
+            settings.set(key, value, spec).map_err(|reason| invalid(key, reason))?;
         }
 
         if let Some(Err(error)) = settings.schedule.as_ref().map(Schedule::validate) {
@@ -87,7 +114,7 @@ impl Settings {
         Ok(settings)
     }
 
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set(&mut self, key: &str, value: &str, spec: &ServiceSpec) -> Result<(), String> {
         if is_route(key) {
             let route = value.parse::<RouteSpec>().map_err(|error| error.reason)?;
             if let Some((other, route)) = self.routes.insert(route.name(), (key.to_owned(), route)) {
@@ -102,10 +129,16 @@ impl Settings {
                 .set(setting, value)?;
         } else if key == CANARY {
             self.canary = Some(CanaryConfig::default().edited(value)?);
+        } else if belongs_to(key, BACKUP) {
+            let given = VolumeSettings::parse(value, spec)?;
+            add_policy(&mut self.backups, key, &given.volume, given.backup(None)?)?;
+        } else if belongs_to(key, STANDBY) {
+            let given = VolumeSettings::parse(value, spec)?;
+            add_policy(&mut self.standbys, key, &given.volume, given.standby(None)?)?;
         } else if !OTHER_LABELS.contains(&key) {
             return Err(format!(
-                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING or {CANARY}; give your own labels \
-                 another prefix"
+                "expected {ROUTE}, {ROUTE}.NAME, {SCHEDULE}, {SCHEDULE}.SETTING, {CANARY}, {BACKUP} or {STANDBY}; \
+                 give your own labels another prefix"
             ));
         }
         Ok(())
@@ -120,6 +153,13 @@ impl Settings {
         spec.schedule = spec.schedule.take().or_else(|| self.schedule.clone());
         if let Some(update) = spec.update_config_mut() {
             update.canary = update.canary.or(self.canary);
+        }
+
+        for (volume, (_, backup)) in &self.backups {
+            spec.volume_policies.entry(volume.clone()).or_default().backup.get_or_insert_with(|| backup.clone());
+        }
+        for (volume, (_, standby)) in &self.standbys {
+            spec.volume_policies.entry(volume.clone()).or_default().standby.get_or_insert(*standby);
         }
     }
 
@@ -137,6 +177,17 @@ impl Settings {
         if self.canary.is_some() && self.canary != spec.canary() {
             return Err(contradiction(CANARY, "the canary"));
         }
+
+        for (volume, (key, backup)) in &self.backups {
+            if spec.volume_policies.get(volume).and_then(|it| it.backup.as_ref()) != Some(backup) {
+                return Err(contradiction(key, &format!("the backups of volume {volume}")));
+            }
+        }
+        for (volume, (key, standby)) in &self.standbys {
+            if spec.volume_policies.get(volume).and_then(|it| it.standby) != Some(*standby) {
+                return Err(contradiction(key, &format!("the standby copy of volume {volume}")));
+            }
+        }
         Ok(())
     }
 }
@@ -147,19 +198,19 @@ impl ServiceSpec {
     /// # Errors
     /// Fails if a label is invalid, or if the spec has another value for its setting.
     pub fn apply_labels(&mut self) -> Result<(), LabelError> {
-        let settings = Settings::parse(&self.labels)?;
+        let settings = Settings::parse(self)?;
         settings.add_to(self);
         settings.check(self)
     }
 
     /// Applies the labels to a spec that has inherited its settings from `before`. A label replaces an inherited
-    /// setting, and a setting whose label was removed is dropped.
+    /// setting, and a setting whose label or volume was removed is dropped.
     ///
     /// # Errors
     /// Fails if a label is invalid.
     pub fn update_from_labels(&mut self, before: Option<&Self>) -> Result<(), LabelError> {
-        let new = Settings::parse(&self.labels)?;
-        let old = before.and_then(|spec| Settings::parse(&spec.labels).ok()).unwrap_or_default();
+        let new = Settings::parse(self)?;
+        let old = before.and_then(|spec| Settings::parse(spec).ok()).unwrap_or_default();
 
         // An unchanged route keeps its place, so that writing a spec back changes nothing.
         self.routes.retain(|route| match new.routes.get(&route.name()) {
@@ -171,6 +222,12 @@ impl ServiceSpec {
             update.canary.take_if(|_| old.canary.is_some() || new.canary.is_some());
         }
 
+        for (volume, policy) in &mut self.volume_policies {
+            policy.backup.take_if(|_| old.backups.contains_key(volume) || new.backups.contains_key(volume));
+            policy.standby.take_if(|_| old.standbys.contains_key(volume) || new.standbys.contains_key(volume));
+        }
+        self.drop_unused_volume_policies();
+
         new.add_to(self);
         Ok(())
     }
@@ -180,7 +237,7 @@ impl ServiceSpec {
     /// # Errors
     /// Returns the first label that is invalid or not in effect.
     pub fn check_labels_applied(&self) -> Result<(), LabelError> {
-        Settings::parse(&self.labels)?.check(self)
+        Settings::parse(self)?.check(self)
     }
 
     /// Removes the labels of the routes that the spec no longer has.

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::POLICIES_MAX;
 use crate::volume_access::{data_volumes, is_per_task};
 use crate::{MountSource, ServiceSpec, VolumeSpec};
-
-/// The maximum number of volumes with a policy in one service.
-const POLICIES_MAX: usize = 64;
 
 impl ServiceSpec {
     /// Validates the policies, and checks that they suit their volumes.

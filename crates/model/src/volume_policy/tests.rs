@@ -108,3 +108,25 @@ fn serving_revision_decides_only_for_its_own_volumes() {
     assert_eq!(targets(&service), ["added:new", "both:new", "left:old"]);
     assert_eq!(targets(&service.without_candidate().unwrap()), ["both:new", "left:old"]);
 }
+
+#[test]
+fn policies_come_and_go_with_their_labels() {
+    let relabel = |before: &ServiceSpec, labels: &[(&str, &str)]| {
+        let labels = labels.iter().map(|&(key, value)| (format!("io.orca.{key}"), value.to_owned())).collect();
+        let mut spec = ServiceSpec { labels, ..before.clone() };
+        spec.update_from_labels(Some(before)).map(|()| spec).map_err(|error| error.reason)
+    };
+    let plain = mounting(&["data", "logs"]);
+
+    let mut spec = relabel(&plain, &[("backup.1", "volume=data,target=a"), ("standby", "volume=logs")]).unwrap();
+    assert_eq!(spec.volume_policies["data"].backup, Some(BackupPolicy::new("a")));
+    assert_eq!(spec.volume_policies["logs"].standby, Some(StandbyPolicy::default()));
+    assert_eq!(relabel(&spec, &[]).unwrap(), plain);
+
+    spec.volume_policies.remove("data");
+    assert_eq!(spec.check_labels_applied().unwrap_err().key, "io.orca.backup.1");
+
+    assert!(relabel(&plain, &[("standby", "true")]).unwrap_err().contains("one of data, logs"));
+    let twice = [("standby", "volume=data"), ("standby.2", "volume=data")];
+    assert!(relabel(&plain, &twice).unwrap_err().contains("also applies"));
+}
