@@ -1,15 +1,17 @@
 //! Compares two service specs and reports the changes by Compose key. Adding a spec field without mapping it to a key
 //! is a compile error.
 
+use std::collections::BTreeMap;
+
 use crate::changed_keys::changed_keys;
-use crate::{LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec, VolumePolicy};
+use crate::{BackupPolicy, LoadBalancingPolicy, NetworkMode, Placement, ServiceMode, ServiceSpec};
 
 /// A Compose key whose value differs between two service specs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldDiff {
     /// The key as written in a Compose file.
     pub key: &'static str,
-    /// The old and new value. Set only for the image and the replica count, because other values may be secret.
+    /// The old and new value. Set only for a few keys, such as the image, because other values may be secret.
     pub values: Option<(String, String)>,
 }
 
@@ -41,8 +43,6 @@ impl ServiceSpec {
         }
 
         words.extend(self.container.changed_keys(&after.container));
-        words.extend(policies(self, after, crate::BACKUP_ATTRIBUTE, |policy| policy.backup.as_ref()));
-        words.extend(policies(self, after, crate::STANDBY_ATTRIBUTE, |policy| policy.standby.as_ref()));
         words.extend(network(&self.network, &after.network));
         words.extend(placement(&self.placement, &after.placement));
         words.extend(changed_keys!(
@@ -61,20 +61,44 @@ impl ServiceSpec {
                 found.push(FieldDiff { key, values });
             }
         }
+
+        found.extend(policies(self, after, crate::BACKUP_ATTRIBUTE));
+        found.extend(policies(self, after, crate::STANDBY_ATTRIBUTE));
         found
     }
 }
 
-/// Returns `key` if this `part` of any volume's policy differs.
-fn policies<T: PartialEq>(
-    before: &ServiceSpec,
-    after: &ServiceSpec,
-    key: &'static str,
-    part: fn(&VolumePolicy) -> Option<&T>,
-) -> Option<&'static str> {
-    let [old, new] = [&before.volume_policies, &after.volume_policies];
-    let mut names = old.keys().chain(new.keys());
-    names.any(|name| old.get(name).and_then(part) != new.get(name).and_then(part)).then_some(key)
+/// Compares the settings of the volumes under the Compose key `attribute`.
+fn policies(before: &ServiceSpec, after: &ServiceSpec, attribute: &'static str) -> Option<FieldDiff> {
+    let [old, new] = [before, after].map(|spec| policy_settings(spec, attribute));
+    let values = (changed_settings(&old, &new), changed_settings(&new, &old));
+    (old != new).then(|| FieldDiff { key: attribute, values: (values.0 != values.1).then_some(values) })
+}
+
+/// Keys and values, by volume name.
+type PolicySettings<'a> = BTreeMap<&'a str, Vec<(String, String)>>;
+
+fn policy_settings<'a>(spec: &'a ServiceSpec, attribute: &str) -> PolicySettings<'a> {
+    let settings = spec.volume_policies.iter().filter_map(|(volume, policy)| {
+        let (_, settings) = policy.sections().find(|(key, _)| *key == attribute)?;
+        Some((volume.as_str(), settings))
+    });
+    settings.collect()
+}
+
+/// Lists the settings of `own` that `other` lacks, without the text of commands.
+fn changed_settings(own: &PolicySettings, other: &PolicySettings) -> String {
+    let mut words = Vec::new();
+    for (volume, settings) in own.iter().filter(|(volume, settings)| other.get(**volume) != Some(*settings)) {
+        words.push((*volume).to_owned());
+        for (key, value) in settings.iter().filter(|it| other.get(*volume).is_none_or(|known| !known.contains(it))) {
+            let value =
+                if BackupPolicy::COMMAND_KEYS.contains(&key.as_str()) { crate::REDACTED } else { value.as_str() };
+            words.push(format!("{key}={value}"));
+        }
+    }
+
+    if words.is_empty() { "none".into() } else { words.join(" ") }
 }
 
 fn network(before: &NetworkMode, after: &NetworkMode) -> Option<&'static str> {

@@ -106,6 +106,14 @@ pub fn pretty(service: &Service) -> String {
         line("Routes:", "");
         spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
     }
+
+    for (volume, policy) in service.volume_policies() {
+        line("Volume:\t\t", volume);
+        for (attribute, settings) in policy.sections() {
+            line(" ", &format!("{attribute}:"));
+            settings.iter().for_each(|(key, value)| line("  ", &format!("{key} = {}", value.replace('\n', "\n    "))));
+        }
+    }
     text + "\n"
 }
 

@@ -75,6 +75,15 @@ pub(super) fn service(spec: &ServiceSpec) -> Settings {
         settings.fields::<RouteSpec>(&key, &route);
     }
 
+    for (volume, policy) in take(&mut rest.volume_policies) {
+        for (attribute, values) in policy.sections() {
+            for (key, value) in values {
+                let is_sensitive = model::BackupPolicy::COMMAND_KEYS.contains(&key.as_str());
+                settings.insert(format!("volumes.{volume}.{attribute}.{key}"), &value, is_sensitive);
+            }
+        }
+    }
+
     if let NetworkMode::Networks(attachments) = &mut rest.network {
         for mut attachment in take(attachments) {
             let name = take(&mut attachment.network);

@@ -22,6 +22,10 @@ fn with_password(password: &str) -> ServiceSpec {
     spec.container.log.options = values.clone();
     spec.container.pre_stop = vec![Hook { env: values.clone(), ..Hook::default() }];
     spec.container.mounts = vec![volume(VolumeSpec { driver_opts: values, ..VolumeSpec::default() })];
+
+    let mut backup = model::BackupPolicy::new("offsite");
+    backup.hooks.before = password.into();
+    spec.volume_policies.entry("data".into()).or_default().backup = Some(backup);
     spec
 }
 
@@ -57,8 +61,8 @@ fn sensitive_values_are_absent_until_revealed() {
         let shown = (settings(&after, reveal), diff(Some(&before), Some(&after), reveal));
         format!("{shown:?}").matches("tiger").count()
     };
-    assert_eq!((count(false), count(true)), (0, 12));
-    assert_eq!(diff(Some(&before), Some(&after), false).len(), 4, "hidden changes are still listed");
+    assert_eq!((count(false), count(true)), (0, 15));
+    assert_eq!(diff(Some(&before), Some(&after), false).len(), 5, "hidden changes are still listed");
 }
 
 #[test]

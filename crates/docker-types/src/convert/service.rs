@@ -8,7 +8,7 @@ use super::fields::{meta, nanos};
 use super::task_spec::task_spec;
 use crate::types::{
     Empty, Endpoint, EndpointPortConfig, EndpointSpec, EndpointVirtualIp, JobStatus, ObjectVersion, Replicated,
-    ReplicatedJob, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus,
+    ReplicatedJob, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus, VolumePolicySettings,
 };
 
 /// Describes a service, with its previous spec and update status if it has been updated. `networks` lists the
@@ -29,8 +29,13 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         job_status: service.spec.mode.is_job().then_some(job_status),
         schedule: super::schedule::schedule(service),
         canary: super::canary::canary(service),
+        volume_policies: service.volume_policies().map(|(name, it)| (name.clone(), volume_policy(it))).collect(),
         service_status: None,
     }
+}
+
+fn volume_policy(policy: &model::VolumePolicy) -> VolumePolicySettings {
+    policy.sections().map(|(attribute, settings)| (attribute, settings.into_iter().collect())).collect()
 }
 
 /// Returns the iteration of a job's revision. Swarm counts from 0.

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Empty, Meta, NetworkAttachmentConfig, ObjectVersion, TaskSpec, is_default};
 
+/// The settings of a volume under each Compose key; see [`model::VolumePolicy::sections`].
+pub type VolumePolicySettings = BTreeMap<&'static str, BTreeMap<String, String>>;
+
 /// A service's spec and the state that the managers keep for it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -29,6 +32,9 @@ pub struct Service {
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]
     pub canary: Option<super::Canary>,
+    /// An Orca extension: the backups and standby copies in effect, by volume name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volume_policies: BTreeMap<String, VolumePolicySettings>,
     /// Only in a list, on request.
     #[serde(skip_serializing_if = "is_default")]
     pub service_status: Option<ServiceStatus>,

@@ -25,6 +25,9 @@ impl BackupPolicy {
     pub const KEYS: [&str; 8] =
         ["target", "schedule", "timezone", "before", "after", "service", "timeout", "max_pause"];
 
+    /// The settings that may contain a password.
+    pub const COMMAND_KEYS: [&str; 2] = ["before", "after"];
+
     /// Changes the setting `key`. The caller must [validate](Self::validate) the complete policy.
     ///
     /// # Errors

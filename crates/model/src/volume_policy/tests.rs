@@ -130,3 +130,14 @@ fn policies_come_and_go_with_their_labels() {
     let twice = [("standby", "volume=data"), ("standby.2", "volume=data")];
     assert!(relabel(&plain, &twice).unwrap_err().contains("also applies"));
 }
+
+#[test]
+fn diff_shows_the_changed_settings_without_commands() {
+    let before = backed_up(&["data", "logs"], "a");
+    let mut after = before.clone();
+    let changed = backup("keep-daily=1,before=login tiger", Some(BackupPolicy::new("a"))).unwrap();
+    after.volume_policies.entry("data".into()).or_default().backup = Some(changed);
+
+    let values = Some(("data keep_daily=14".into(), "data keep_daily=1 before=<redacted> timeout=10m0s".into()));
+    assert_eq!(before.differences(&after), [crate::FieldDiff { key: BACKUP_ATTRIBUTE, values }]);
+}
