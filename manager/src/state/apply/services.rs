@@ -82,7 +82,12 @@ impl Draft<'_> {
         self.check_service(&spec)?;
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = !before.spec.has_same_settings(&spec);
-        let unscaled = ServiceSpec { mode: before.spec.mode, labels: before.spec.labels.clone(), ..spec.clone() };
+        let unscaled = ServiceSpec {
+            mode: before.spec.mode,
+            labels: before.spec.labels.clone(),
+            volume_policies: before.spec.volume_policies.clone(),
+            ..spec.clone()
+        };
         let is_same_release = before.spec.has_same_settings(&unscaled);
         let stays_paused = is_changed && is_same_release && recreate == Recreate::Never && before.is_paused();
         let paused = before.update.clone().filter(|_| stays_paused);
@@ -97,7 +102,7 @@ impl Draft<'_> {
         if skips_dependencies && after.is_candidate && !after.is_scheduled() {
             after.started_version = after.spec_version;
         }
-        // Scaling and labelling do not try a failed release again.
+        // Scaling, labels and volume policies do not try a failed release again.
         after.update = paused.filter(|_| after.is_candidate).or(after.update);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
