@@ -14,12 +14,21 @@ pub fn components(path: &[u8]) -> Result<Vec<&[u8]>> {
     if path.len() > PATH_LIMIT || path.contains(&0) {
         return Err(Error::entry(path, "the name is too long or contains a NUL byte"));
     }
+    let parts = split(path)?;
+    if parts.len() > DEPTH_LIMIT {
+        return Err(Error::entry(path, format!("the name has more than {DEPTH_LIMIT} components")));
+    }
+    Ok(parts)
+}
+
+/// Like [`components`], for a path of any length and depth.
+///
+/// # Errors
+/// Returns [`Error::InvalidEntry`] if the path contains `..`.
+pub fn split(path: &[u8]) -> Result<Vec<&[u8]>> {
     let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
     if parts.contains(&&b".."[..]) {
         return Err(Error::entry(path, "the name contains \"..\""));
-    }
-    if parts.len() > DEPTH_LIMIT {
-        return Err(Error::entry(path, format!("the name has more than {DEPTH_LIMIT} components")));
     }
     Ok(parts)
 }

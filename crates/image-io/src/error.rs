@@ -91,7 +91,7 @@ impl Error {
     pub fn io(action: &'static str, what: impl ToString, source: impl Into<io::Error>) -> Error {
         match source.into().downcast::<Error>() {
             Ok(inner) => inner,
-            Err(source) => Error::Io { action, what: what.to_string(), source },
+            Err(source) => Error::Io { action, what: shorten(what.to_string()), source },
         }
     }
 
@@ -133,8 +133,17 @@ impl Error {
     }
 
     pub fn entry(entry: &[u8], reason: impl ToString) -> Error {
-        Error::InvalidEntry { entry: String::from_utf8_lossy(entry).into_owned(), reason: reason.to_string() }
+        Error::InvalidEntry { entry: shorten(String::from_utf8_lossy(entry).into_owned()), reason: reason.to_string() }
     }
+}
+
+/// Drops the middle of a path that is too long for a message.
+pub fn shorten(mut path: String) -> String {
+    if path.len() > 1024 {
+        let middle = path.floor_char_boundary(100)..path.floor_char_boundary(path.len() - 100);
+        path.replace_range(middle, "...");
+    }
+    path
 }
 
 impl From<Error> for io::Error {

@@ -1,10 +1,10 @@
 //! Removes directory trees that were unpacked from archives. Never follows symlinks, and handles any depth.
 
 use std::ffi::{CStr, CString};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType};
+use rustix::fs::{AtFlags, CWD, Dir, RenameFlags};
 use rustix::io::Errno;
 
 use crate::create::open_dir;
@@ -23,64 +23,88 @@ pub fn remove_tree(path: &Path) -> Result<()> {
 
 /// Removes `name` in `parent`, recursively if it is a directory.
 pub fn remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
-    match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => return Ok(()),
-        Err(Errno::ISDIR | Errno::PERM) => {}
-        Err(error) => return Err(error),
-    }
-
-    let top = open_dir(&parent, name)?;
-    let mut moved = 0;
-    // Each pass may move deep directories up to the top, where the next pass finds them.
-    loop {
-        let before = moved;
-        empty_dir(&top, &top, 1, &mut moved)?;
-        if moved == before {
-            break;
-        }
-    }
-    rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR)
+    remove_unlocking(parent.as_fd(), name, |_, _| Ok(()))
 }
 
-fn empty_dir(dir: &OwnedFd, top: &OwnedFd, depth: usize, moved: &mut u64) -> Result<(), Errno> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(dir)? {
-        let entry = entry?;
-        if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
-            names.push((entry.file_name().to_owned(), entry.file_type()));
-        }
+/// A function that makes a file in a directory removable.
+pub type Unlock = fn(BorrowedFd<'_>, &CStr) -> Result<(), Errno>;
+
+/// Like [`remove_at`], but calls `unlock` for each file that may not be removed, and tries again.
+pub fn remove_unlocking(parent: BorrowedFd<'_>, name: &CStr, unlock: Unlock) -> Result<(), Errno> {
+    if unlink(parent, name, unlock)? {
+        return Ok(());
     }
 
-    for (name, kind) in names {
-        if kind != FileType::Directory {
-            match rustix::fs::unlinkat(dir, &name, AtFlags::empty()) {
-                Ok(()) => continue,
-                // Some filesystems do not report file types in directory entries.
-                Err(Errno::ISDIR) => {}
-                Err(error) => return Err(error),
+    let top = open_dir(parent, name)?;
+    let mut removal = Removal { top: top.as_fd(), moved: 0, unlock };
+    removal.empty(top.as_fd(), 1)?;
+
+    // Removing a directory that was moved up may move up further ones.
+    let mut removed = 0;
+    while removed < removal.moved {
+        removed += 1;
+        removal.remove(top.as_fd(), &moved_name(removed), 1)?;
+    }
+    rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR)
+}
+
+/// Removes a file and returns true, or unlocks a directory and returns false.
+fn unlink(parent: BorrowedFd<'_>, name: &CStr, unlock: Unlock) -> Result<bool, Errno> {
+    let mut result = rustix::fs::unlinkat(parent, name, AtFlags::empty());
+    if result == Err(Errno::PERM) && unlock(parent, name).is_ok() {
+        result = rustix::fs::unlinkat(parent, name, AtFlags::empty());
+    }
+
+    match result {
+        Ok(()) | Err(Errno::NOENT) => Ok(true),
+        Err(Errno::ISDIR) => Ok(false),
+        // macOS returns this for every directory.
+        Err(Errno::PERM) if open_dir(parent, name).is_ok() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn moved_name(number: u64) -> CString {
+    CString::new(format!(".moved-up-{number}")).unwrap_or_default()
+}
+
+struct Removal<'a> {
+    top: BorrowedFd<'a>,
+    /// The number in the name of the directory that was last moved to `top`.
+    moved: u64,
+    unlock: Unlock,
+}
+
+impl Removal<'_> {
+    fn empty(&mut self, dir: BorrowedFd<'_>, depth: usize) -> Result<(), Errno> {
+        for entry in Dir::read_from(dir)? {
+            let entry = entry?;
+            if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
+                self.remove(dir, entry.file_name(), depth)?;
             }
         }
+        Ok(())
+    }
 
+    fn remove(&mut self, dir: BorrowedFd<'_>, name: &CStr, depth: usize) -> Result<(), Errno> {
+        if unlink(dir, name, self.unlock)? {
+            return Ok(());
+        }
         if depth >= MAX_OPEN {
-            move_up(dir, &name, top, moved)?;
-            continue;
+            return self.move_up(dir, name);
         }
 
-        let below = open_dir(dir, &name)?;
-        empty_dir(&below, top, depth + 1, moved)?;
-        drop(below);
-        rustix::fs::unlinkat(dir, &name, AtFlags::REMOVEDIR)?;
+        self.empty(open_dir(dir, name)?.as_fd(), depth + 1)?;
+        rustix::fs::unlinkat(dir, name, AtFlags::REMOVEDIR)
     }
-    Ok(())
-}
 
-fn move_up(dir: &OwnedFd, name: &CStr, top: &OwnedFd, moved: &mut u64) -> Result<(), Errno> {
-    loop {
-        *moved += 1;
-        let target = format!(".moved-up-{moved}");
-        match rustix::fs::renameat_with(dir, name, top, target.as_str(), rustix::fs::RenameFlags::NOREPLACE) {
-            Err(Errno::EXIST) => {}
-            other => return other,
+    fn move_up(&mut self, dir: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+        loop {
+            self.moved += 1;
+            match rustix::fs::renameat_with(dir, name, self.top, moved_name(self.moved), RenameFlags::NOREPLACE) {
+                Err(Errno::EXIST) => {}
+                other => return other,
+            }
         }
     }
 }

@@ -50,6 +50,10 @@ impl TreeCopy {
                 return Err("it keeps changing; stop the process on the host that writes to it".into());
             }
         }
+
+        if let Some(warning) = self.receiver.omissions().warning().filter(|_| writers == Writers::Stopped) {
+            return Err(format!("{warning}; change or delete that file"));
+        }
         self.receiver.flush().map_err(|error| error.to_string())
     }
 

@@ -26,6 +26,8 @@ pub struct TarReader<R> {
     hole_bytes: u64,
     /// Maximum total size of the holes in sparse files. Holes cost the sender nothing, like a decompression bomb.
     pub hole_limit: u64,
+    /// Maximum length of a path or link target in bytes.
+    pub path_limit: usize,
     /// Whether the archive has ended with two zero blocks.
     pub has_end_marker: bool,
     /// Whether the current entry has an ACL in the format of `tar --acls`, which is not decoded.
@@ -44,6 +46,7 @@ impl<R: Read> TarReader<R> {
             runs: Vec::new(),
             hole_bytes: 0,
             hole_limit: RATIO_EXEMPT_BYTES,
+            path_limit: PATH_LIMIT,
             has_end_marker: false,
             has_text_acl: false,
         }
@@ -93,6 +96,12 @@ impl<R: Read> TarReader<R> {
         Err(Error::archive(format!("an entry has more than {EXTENSION_LIMIT} extension headers")))
     }
 
+    /// Skips the hole at the current position of a file, if any. Returns its size and that of the data that follows.
+    pub fn skip_hole(&mut self) -> (u64, u64) {
+        while self.runs.pop_if(|run| run.hole == 0 && run.data == 0).is_some() {}
+        self.runs.last_mut().map_or((0, self.content_left), |run| (std::mem::take(&mut run.hole), run.data))
+    }
+
     fn begin_entry(&mut self, header: &Block, size: u64, mut extensions: Extensions) -> Result<Entry> {
         self.entries += 1;
         self.has_text_acl = extensions.has_text_acl;
@@ -100,7 +109,7 @@ impl<R: Read> TarReader<R> {
             return Err(Error::LimitExceeded { what: "entries", limit: self.limits.entries });
         }
 
-        let mut entry = decode(header, size, &mut extensions)?;
+        let mut entry = decode(header, size, &mut extensions, self.path_limit)?;
         let is_file = matches!(entry.kind, Kind::File(_));
         // Some tar writers record a size for links and directories, although no content follows.
         self.begin_content(if is_file || header.type_flag() == b'0' { size } else { 0 })?;
@@ -198,7 +207,7 @@ impl<R: Read> TarReader<R> {
     }
 
     fn read_long_name(&mut self, size: u64) -> Result<Option<Vec<u8>>> {
-        let data = self.read_extension(size, PATH_LIMIT as u64 + 1)?;
+        let data = self.read_extension(size, self.path_limit as u64 + 1)?;
         let name = block::text(&data);
         Ok((!name.is_empty()).then(|| name.to_vec()))
     }
@@ -247,10 +256,10 @@ impl<R: Read> Read for TarReader<R> {
 }
 
 /// Combines a header with the values that override its fields.
-fn decode(header: &Block, size: u64, extensions: &mut Extensions) -> Result<Entry> {
+fn decode(header: &Block, size: u64, extensions: &mut Extensions, path_limit: usize) -> Result<Entry> {
     let path = extensions.path.take().unwrap_or_else(|| header.path());
-    if path.len() > PATH_LIMIT {
-        return Err(Error::entry(&path[..64], format!("its name is longer than {PATH_LIMIT} bytes")));
+    if path.len() > path_limit {
+        return Err(Error::entry(&path[..64], format!("its name is longer than {path_limit} bytes")));
     }
 
     let malformed = |name: &str| Error::entry(&path, format!("its {name} is malformed"));
@@ -258,7 +267,7 @@ fn decode(header: &Block, size: u64, extensions: &mut Extensions) -> Result<Entr
     let device = |field: Range<usize>| number(field, "device number").map(|value| value as u32);
     let link = || {
         let link = extensions.link.as_deref().unwrap_or(header.link());
-        if link.is_empty() || link.len() > PATH_LIMIT { Err(malformed("link target")) } else { Ok(link.to_vec()) }
+        if link.is_empty() || link.len() > path_limit { Err(malformed("link target")) } else { Ok(link.to_vec()) }
     };
 
     let kind = match header.type_flag() {

@@ -1,6 +1,7 @@
 //! Writes tar archives with ustar headers, and PAX records for values that do not fit in them.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 
 use tar::{EntryType, Header};
 
@@ -31,7 +32,50 @@ impl<W: Write> TarWriter<W> {
     /// # Errors
     /// Returns [`Error::InvalidEntry`] if the extended attributes exceed the reader's limit, or [`Error::Io`].
     pub fn entry(&mut self, entry: &Entry) -> Result<()> {
-        let records = records(entry);
+        self.headers(entry, &records(entry))
+    }
+
+    /// Writes the headers and content of a regular file of `size` bytes in GNU tar's sparse format 1.0. `extents` are
+    /// the ranges with data, in order.
+    ///
+    /// # Errors
+    /// Fails like [`TarWriter::entry`].
+    pub fn sparse_file(
+        &mut self,
+        entry: &Entry,
+        source: &mut (impl Read + Seek),
+        size: u64,
+        extents: &[Range<u64>],
+    ) -> Result<()> {
+        // GNU tar takes the file's size from a last, empty extent.
+        let mut map = format!("{}\n", extents.len() + 1).into_bytes();
+        for extent in extents {
+            map.extend(format!("{}\n{}\n", extent.start, extent.end - extent.start).into_bytes());
+        }
+        map.extend(format!("{size}\n0\n").into_bytes());
+        map.resize(map.len().next_multiple_of(BLOCK as usize), 0);
+
+        // A program that does not know the format must not extract the map under the file's name.
+        let stored = map.len() as u64 + extents.iter().map(|extent| extent.end - extent.start).sum::<u64>();
+        let path = [b"GNUSparseFile.0/", entry.path.as_slice()].concat();
+        let packed = Entry { path, kind: Kind::File(stored), ..entry.clone() };
+        let mut records = records(&packed);
+        record(&mut records, b"GNU.sparse.major", b"1");
+        record(&mut records, b"GNU.sparse.minor", b"0");
+        record(&mut records, b"GNU.sparse.name", &entry.path);
+        record(&mut records, b"GNU.sparse.realsize", size.to_string().as_bytes());
+        self.headers(&packed, &records)?;
+
+        self.write(&map, &entry.path)?;
+        for extent in extents {
+            let moved = source.seek(SeekFrom::Start(extent.start));
+            moved.map_err(|error| Error::io("read", String::from_utf8_lossy(&entry.path), error))?;
+            self.copy(&entry.path, source, extent.end - extent.start)?;
+        }
+        self.pad(stored, &entry.path)
+    }
+
+    fn headers(&mut self, entry: &Entry, records: &[u8]) -> Result<()> {
         if records.len() as u64 > PAX_LIMIT {
             return Err(Error::entry(&entry.path, "it has more than 1 MiB of extended attributes"));
         }
@@ -41,7 +85,7 @@ impl<W: Write> TarWriter<W> {
             header.set_size(records.len() as u64);
             header.set_mode(0o644);
             self.header(&mut header, &entry.path)?;
-            self.write(&records, &entry.path)?;
+            self.write(records, &entry.path)?;
             self.pad(records.len() as u64, &entry.path)?;
         }
 
@@ -52,6 +96,11 @@ impl<W: Write> TarWriter<W> {
     /// Copies exactly `size` bytes of the entry's content. The header is already written, so a file that has shrunk is
     /// padded with zeros and a file that has grown is truncated.
     pub fn content(&mut self, path: &[u8], source: &mut impl Read, size: u64) -> Result<()> {
+        self.copy(path, source, size)?;
+        self.pad(size, path)
+    }
+
+    fn copy(&mut self, path: &[u8], source: &mut impl Read, size: u64) -> Result<()> {
         let mut left = size;
         let mut ended = false;
         while left > 0 {
@@ -71,7 +120,7 @@ impl<W: Write> TarWriter<W> {
             self.out.write_all(&self.buffer[..count]).map_err(|error| write_failed(path, error))?;
             left -= count as u64;
         }
-        self.pad(size, path)
+        Ok(())
     }
 
     /// Writes the end-of-archive marker and returns the underlying writer.

@@ -46,7 +46,8 @@ fn check_reserve(file: &File, path: &Path, free_blocks: fn(&rustix::fs::StatVfs)
         rustix::fs::fstatvfs(file).map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
     let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
     if free_blocks(&disk).saturating_mul(disk.f_frsize) < reserved {
-        return Err(Error::DiskFull { path: path.to_owned(), reserved_mib: reserved >> 20 });
+        let path = crate::error::shorten(path.display().to_string()).into();
+        return Err(Error::DiskFull { path, reserved_mib: reserved >> 20 });
     }
     Ok(())
 }

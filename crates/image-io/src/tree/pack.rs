@@ -189,6 +189,16 @@ pub fn describe(
     ids: &IdMap,
     is_wanted: fn(&[u8]) -> bool,
 ) -> Result<Option<Entry>, Errno> {
+    describe_with(node, path, ids, || node.xattrs(is_wanted))
+}
+
+/// Like [`describe`], with the xattrs that `read_xattrs` returns.
+pub fn describe_with(
+    node: &impl Source,
+    path: &[u8],
+    ids: &IdMap,
+    read_xattrs: impl FnOnce() -> Result<Vec<Attribute>, Errno>,
+) -> Result<Option<Entry>, Errno> {
     let stat = node.stat();
     let device = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
     let kind = match FileType::from_raw_mode(stat.st_mode) {
@@ -208,6 +218,6 @@ pub fn describe(
 
     let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
     // Skip the xattrs of a symlink, which are only relevant to the host.
-    let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { node.xattrs(is_wanted)? };
+    let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { read_xattrs()? };
     Ok(Some(Entry { path, kind, mode: (stat.st_mode & 0o7777) as _, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
 }

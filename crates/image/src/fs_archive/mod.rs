@@ -14,6 +14,7 @@
 //! - [`exact`]: copies, synchronizes and archives a tree without losing anything, for volumes
 
 mod changes;
+mod cursor;
 pub mod exact;
 mod layer;
 mod node;

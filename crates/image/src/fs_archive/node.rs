@@ -7,13 +7,14 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use image_io::tree::pack::{self, Source};
 use image_io::xattr::Attribute;
-use rustix::fs::{FileType, Mode, OFlags, Stat};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use super::IdMap;
 use super::root::link_target;
-use crate::archive::Entry;
+use crate::archive::{Entry, PATH_LIMIT};
 use crate::error::Result;
+use crate::lookup::resolve_at;
 use crate::xattr;
 
 /// A file of any type, held by an `O_PATH` descriptor, which cannot block or activate a device.
@@ -36,6 +37,32 @@ impl Node {
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Opens `path`, which may have any length, under this directory without following any symlink.
+    pub(super) fn beneath(&self, mut path: &[u8]) -> Result<Node, Errno> {
+        let rules = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        let mut parent: Option<OwnedFd> = None;
+        while let Some(head) = path.get(..PATH_LIMIT) {
+            let slash = head.iter().rposition(|byte| *byte == b'/').ok_or(Errno::NAMETOOLONG)?;
+            parent = Some(resolve_at(parent.as_ref().unwrap_or(&self.fd), &head[..slash], OFlags::PATH, rules)?);
+            path = &path[slash + 1..];
+        }
+        Node::new(resolve_at(parent.as_ref().unwrap_or(&self.fd), path, OFlags::PATH | OFlags::NOFOLLOW, rules)?)
+    }
+
+    pub(super) fn try_clone(&self) -> Result<Node, Errno> {
+        Ok(Node { fd: rustix::io::fcntl_dupfd_cloexec(&self.fd, 0)?, stat: self.stat })
+    }
+
+    /// Returns the device and inode.
+    pub(super) fn id(&self) -> (u64, u64) {
+        (self.stat.st_dev, self.stat.st_ino)
+    }
+
+    /// Returns `st_nlink`, which has 64 bits on x86-64 and 32 bits on aarch64.
+    pub(super) fn link_count(&self) -> u64 {
+        self.stat.st_nlink as _
     }
 
     pub(super) fn kind(&self) -> FileType {
@@ -70,17 +97,7 @@ impl Node {
 
     /// Builds an archive entry named `path` for this file. Returns `None` for sockets, which tar cannot represent.
     pub(super) fn entry(&self, path: &[u8], ids: &IdMap) -> Result<Option<Entry>, Errno> {
-        self.entry_with(path, ids, xattr::belongs_to_file)
-    }
-
-    /// Like [`entry`](Self::entry), with the xattrs whose names `is_wanted` accepts.
-    pub(super) fn entry_with(
-        &self,
-        path: &[u8],
-        ids: &IdMap,
-        is_wanted: fn(&[u8]) -> bool,
-    ) -> Result<Option<Entry>, Errno> {
-        pack::describe(self, path, ids, is_wanted)
+        pack::describe(self, path, ids, xattr::belongs_to_file)
     }
 }
 

@@ -1,13 +1,17 @@
 //! Removes files from a tree that other processes may modify concurrently.
 
+use std::ffi::CStr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use rustix::fs::OFlags;
+use image_io::remove::remove_unlocking;
+use rustix::fs::{CWD, FileType, IFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::Root;
+use super::node::Node;
 use crate::error::{Error, Result};
-use crate::snapshot::{c_string, components, remove_at, remove_tree};
+use crate::snapshot::{c_string, components, remove_at};
 
 /// Recursively removes `path` under `root`. Symlinks are followed as a process chrooted into the root would follow
 /// them, except in the last component. A missing path is not an error, and the root itself is never removed.
@@ -25,7 +29,7 @@ pub fn remove(root: &Root, path: &[u8]) -> Result<()> {
     }
 }
 
-/// Removes a directory that a container has written to. A missing directory is not an error.
+/// Removes a directory that a container has written to, even with immutable files. A missing directory is not an error.
 ///
 /// Use this instead of [`std::fs::remove_dir_all`], which recurses once per level: a container can nest directories
 /// deeply enough to overflow the stack.
@@ -36,5 +40,26 @@ pub fn remove_directory(path: &Path) -> Result<()> {
     if path.symlink_metadata().is_ok_and(|found| !found.is_dir()) {
         return Err(Error::io("remove", path.display(), Errno::NOTDIR));
     }
-    remove_tree(path)
+
+    let name = c_string(path.as_os_str().as_encoded_bytes())?;
+    force_remove_at(CWD, &name).map_err(|error| Error::io("remove", path.display(), error))
+}
+
+/// Recursively removes `name` in `parent`, including immutable and append-only files.
+pub(super) fn force_remove_at(parent: impl AsFd, name: &CStr) -> Result<(), Errno> {
+    remove_unlocking(parent.as_fd(), name, unlock)
+}
+
+/// Clears the immutable and append-only flags, which a container with `CAP_LINUX_IMMUTABLE` can set.
+pub(super) fn unlock(parent: BorrowedFd<'_>, name: &CStr) -> Result<(), Errno> {
+    let access = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let node = Node::new(rustix::fs::openat(parent, name, access, Mode::empty())?)?;
+    if !matches!(node.kind(), FileType::RegularFile | FileType::Directory) {
+        return Ok(());
+    }
+
+    let file = node.reopen(OFlags::RDONLY)?;
+    let flags = rustix::fs::ioctl_getflags(&file)?;
+    let locks = IFlags::IMMUTABLE | IFlags::APPEND;
+    if flags.intersects(locks) { rustix::fs::ioctl_setflags(&file, flags.difference(locks)) } else { Ok(()) }
 }

@@ -1,32 +1,39 @@
 //! Computes the size of a directory.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use super::cursor::for_each_regular_file;
+use super::node::Node;
+use crate::create::open_dir;
+
+/// Maximum number of hard-linked files that are remembered. Each name of a further one counts for its share.
+const LINKS_MAX: usize = 1_000_000;
+/// The largest result, 1 PiB. Sparse files can be large enough to overflow the sums of the callers.
+const TOTAL_MAX: u64 = 1 << 50;
 
 /// Returns the total size in bytes of the files under a directory. Counts hard-linked files once and ignores unreadable
 /// ones. Does not follow symlinks or cross into other filesystems.
 pub fn dir_size(directory: &Path) -> u64 {
-    let Ok(top) = fs::symlink_metadata(directory) else { return 0 };
-    let mut seen = BTreeSet::new();
-    let mut pending: Vec<PathBuf> = vec![directory.to_path_buf()];
+    let Ok(top) = open_dir(rustix::fs::CWD, directory.join(".")).and_then(Node::new) else { return 0 };
+    let mut seen: BTreeSet<(u64, u64)> = BTreeSet::new();
     let mut total = 0;
-    while let Some(directory) = pending.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            let Ok(data) = entry.metadata() else { continue };
-            if data.is_dir() && data.dev() == top.dev() {
-                pending.push(entry.path());
-            } else if data.is_file() && (data.nlink() == 1 || seen.insert((data.dev(), data.ino()))) {
-                total += data.len();
-            }
+    for_each_regular_file(top, |file| {
+        let mut size = file.stat.st_size.cast_unsigned();
+        match file.hard_link_id() {
+            Some(id) if seen.contains(&id) => return,
+            Some(_) if seen.len() == LINKS_MAX => size /= file.link_count(),
+            id => seen.extend(id),
         }
-    }
+        total = size.saturating_add(total).min(TOTAL_MAX);
+    });
     total
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -3,27 +3,33 @@
 //! Tar has no checksum for file contents. An exported archive therefore starts with a PAX comment that announces one,
 //! and has a block with its SHA-256 digest after the end-of-archive marker. Other tar programs ignore both.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
+use std::ops::Range;
 use std::path::Path;
 
+use image_io::entry_path::split;
 use oci::Hasher;
 use rustix::fs::{FileType, OFlags};
 use rustix::io::Errno;
 
-use super::chunks::{Content, is_zero};
-use super::inode::{create, mtime, open_beneath, open_root, set_metadata, set_mtime};
+use super::chunks::{CHUNK, Content, is_zero};
+use super::inode::{create, mtime, omit_unsupported, open_root, set_metadata, set_mtime};
+use super::omissions::Omissions;
 use super::walk::walk;
 use crate::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
+use crate::fs_archive::cursor::PATH_MAX;
 use crate::fs_archive::extract::{parent_error, write_error};
 use crate::fs_archive::node::Node;
-use crate::snapshot::{c_string, components, remove_at};
+use crate::snapshot::{c_string, remove_at};
 
 const BLOCK: usize = 512;
 const ANNOUNCEMENT: &[u8] = b"25 comment=orca-volume/1\n";
-/// An aligned run of this many zero bytes becomes a hole.
-const HOLE: usize = 64 << 10;
+/// The size of its holes from which a file is stored in the sparse format, which not every tar program can read.
+const SPARSE_MIN: u64 = 16 << 20;
+/// Maximum number of extents of a sparse file. The reader accepts a few more.
+const EXTENTS_MAX: usize = 1_000_000;
 
 fn padded(bytes: &[u8]) -> Vec<u8> {
     let mut block = bytes.to_vec();
@@ -62,8 +68,12 @@ impl<T: Write> Write for Hashed<T> {
 /// file, so that [`import`] rejects it otherwise.
 ///
 /// # Errors
-/// Returns [`Error::Io`] or the error of `validate`, or fails if the tree exceeds a limit.
-pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+/// Returns [`Error::Io`] or the error of `validate`.
+pub fn export<E: From<Error>>(
+    root: &Path,
+    out: impl Write,
+    validate: impl FnOnce() -> Result<(), E>,
+) -> Result<Omissions, E> {
     let failed = |error| Error::io("write", "the archive", error);
     let mut header = archive::header(tar::EntryType::XGlobalHeader, 0o644, ANNOUNCEMENT.len() as u64);
     header.set_path("pax_global_header").map_err(failed)?;
@@ -72,12 +82,12 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
     out.write_all(&[padded(header.as_bytes()), padded(ANNOUNCEMENT)].concat()).map_err(failed)?;
 
     let mut tar = TarWriter::new(out);
-    walk(
+    let omissions = walk(
         root,
         |_| true,
         |mut entry, node| {
-            // Fail now rather than write an archive that cannot be imported.
-            components(&entry.path)?;
+            // Readers parse the digits without the sign.
+            entry.mtime.0 = entry.mtime.0.max(-i64::MAX);
             match &mut entry.kind {
                 Kind::Directory if !entry.path.is_empty() => entry.path.push(b'/'),
                 Kind::HardLink(first) => drop(first.splice(..0, *b"./")),
@@ -86,15 +96,50 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
 
             entry.path.splice(..0, *b"./");
             translate_names(&mut entry, [("%", "%25"), ("=", "%3D")]);
-            tar.entry(&entry)?;
-            let Kind::File(size) = entry.kind else { return Ok(()) };
-            tar.content(&entry.path, &mut Content::open(node, &entry.path, OFlags::RDONLY)?.file, size)
+            let Kind::File(size) = entry.kind else { return tar.entry(&entry) };
+            export_file(&mut tar, &entry, node, size)
         },
     )?;
 
     validate()?;
     let (mut out, digest) = tar.finish()?.finish();
-    Ok(out.write_all(&digest).and_then(|()| out.flush()).map_err(failed)?)
+    out.write_all(&digest).and_then(|()| out.flush()).map_err(failed)?;
+    Ok(omissions)
+}
+
+fn export_file(tar: &mut TarWriter<impl Write>, entry: &Entry, node: &Node, size: u64) -> Result<()> {
+    let mut content = Content::open(node, &entry.path, OFlags::RDONLY)?;
+    if size >= SPARSE_MIN {
+        let extents = extents(&content, size)?;
+        if size - extents.iter().map(|extent| extent.end - extent.start).sum::<u64>() >= SPARSE_MIN {
+            return tar.sparse_file(entry, &mut content.file, size, &extents);
+        }
+        content.file.rewind().map_err(|error| content.error("read", error))?;
+    }
+
+    tar.entry(entry)?;
+    tar.content(&entry.path, &mut content.file, size)
+}
+
+/// Returns ranges that cover a file's data. If there are too many, they include the smallest holes.
+fn extents(content: &Content, size: u64) -> Result<Vec<Range<u64>>> {
+    let mut extents: Vec<Range<u64>> = Vec::new();
+    let mut hole_min = BLOCK as u64;
+    while let Some(extent) = content.next_extent(&(extents.last().map_or(0, |last| last.end)..size))? {
+        // GNU tar reads each extent in whole blocks.
+        extents.push(extent.start..extent.end.next_multiple_of(BLOCK as u64).min(size));
+        while extents.len() > EXTENTS_MAX {
+            hole_min = hole_min.saturating_mul(2);
+            extents.dedup_by(|next, previous| {
+                let is_close = next.start - previous.end < hole_min;
+                if is_close {
+                    previous.end = next.end;
+                }
+                is_close
+            });
+        }
+    }
+    Ok(extents)
 }
 
 /// Extracts a tar archive (compressed or not) into the empty directory `root`. The files are not flushed to
@@ -103,7 +148,7 @@ pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnc
 /// # Errors
 /// Returns [`Error::InvalidArchive`] if the archive is truncated or corrupt, [`Error::InvalidEntry`] if a path leaves
 /// `root`, [`Error::DiskFull`] or [`Error::Io`].
-pub fn import(source: impl Read, root: &Path) -> Result<()> {
+pub fn import(source: impl Read, root: &Path) -> Result<Omissions> {
     let failed = |error| Error::io("read", "the archive", error);
     let next = |source: &mut dyn Read, blocks: usize| {
         let mut bytes = Vec::new();
@@ -114,15 +159,17 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
 
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX };
     let mut tar = TarReader::new(Hashed(head.as_slice().chain(source), Hasher::new()), limits);
-    // Holes are not written here, so they cost only time.
-    tar.hole_limit = 1 << 40;
+    // Holes are skipped, so they cost nothing.
+    tar.hole_limit = u64::MAX;
+    // An export adds `./` and a trailing slash.
+    tar.path_limit = PATH_MAX + 3;
+    let mut omissions = Omissions::default();
     let root = open_root(root)?;
     let mut budget = DiskBudget::default();
-    let mut buffer = vec![0; HOLE];
+    let mut buffer = vec![0; CHUNK];
     let disk = Content::open(&root, b"the files", OFlags::RDONLY)?;
 
     while let Some(mut entry) = tar.next_entry()? {
-        disk.reserve(4096, &mut budget)?;
         translate_names(&mut entry, [("%25", "%"), ("%3D", "=")]);
         // Without its ACL, a file would grant its group the permissions of the mask.
         if tar.has_text_acl && !entry.xattrs.iter().any(|(name, _)| name.starts_with(b"system.posix_acl_")) {
@@ -133,24 +180,28 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
         }
 
         if let Kind::HardLink(first) = &mut entry.kind {
-            *first = components(first)?.join(&b'/');
+            *first = split(first)?.join(&b'/');
         }
 
-        let node = place(&root, &components(&entry.path)?, &entry.kind).map_err(|error| parent_error(&entry, error))?;
+        let parts = split(&entry.path)?;
+        disk.reserve(4096 * parts.len(), &mut budget)?;
+        let placed = omit_unsupported(place(&root, &parts, &entry.kind), &entry, &mut omissions);
+        let Some(node) = placed.map_err(|error| parent_error(&entry, error))? else { continue };
         if let Kind::File(size) = entry.kind {
             let content = Content::open(&node, &entry.path, OFlags::WRONLY)?;
             content.set_len(size)?;
-            for offset in (0..size).step_by(HOLE) {
-                let chunk = &mut buffer[..(size - offset).min(HOLE as u64) as usize];
+            let mut offset = 0;
+            while offset < size {
+                let (hole, data) = tar.skip_hole();
+                let chunk = &mut buffer[..data.min(CHUNK as u64) as usize];
                 tar.read_exact(chunk).map_err(|error| write_error(&entry, error))?;
-                if !is_zero(chunk) {
-                    content.write(offset, chunk, &mut budget)?;
-                }
+                content.write_sparse(offset + hole, chunk, &mut budget)?;
+                offset += hole + chunk.len() as u64;
             }
         }
 
         if !matches!(entry, Entry { kind: Kind::HardLink(_), .. }) {
-            set_metadata(node, &entry)?;
+            set_metadata(node, &entry, &mut omissions)?;
         }
     }
 
@@ -167,7 +218,7 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
     // Zeroed blocks look like the end of the archive. Reading on also checks the checksum of a compression format.
     loop {
         match next(&mut source, 128)? {
-            rest if rest.is_empty() && has_entries => return Ok(()),
+            rest if rest.is_empty() && has_entries => return Ok(omissions),
             rest if rest.is_empty() => return Err(Error::archive("it has no entries")),
             rest if !is_zero(&rest) => {
                 return Err(Error::archive("it is corrupt: data follows its end-of-archive marker"));
@@ -194,16 +245,26 @@ fn translate_names(entry: &mut Entry, escapes: [(&str, &str); 2]) {
 /// Creates a file and its missing parents. It replaces an existing file, unless both are directories.
 fn place(root: &Node, parts: &[&[u8]], kind: &Kind) -> Result<Node, Errno> {
     let Some((name, parents)) = parts.split_last() else {
-        return if *kind == Kind::Directory { open_beneath(root, b"") } else { Err(Errno::ISDIR) };
+        return if *kind == Kind::Directory { root.try_clone() } else { Err(Errno::ISDIR) };
     };
-    let parent = match open_beneath(root, &parents.join(&b'/')) {
-        Err(Errno::NOENT) => {
-            let parent = place(root, parents, &Kind::Directory)?;
-            rustix::fs::chmod(parent.proc_path(), rustix::fs::Mode::from_raw_mode(0o755)).map(|()| parent)
-        }
+    let parent = match root.beneath(&parents.join(&b'/')) {
+        Err(Errno::NOENT) => create_parents(root, parents),
         opened => opened,
     }?;
+    place_in(root, &parent, name, kind)
+}
 
+fn create_parents(root: &Node, names: &[&[u8]]) -> Result<Node, Errno> {
+    names.iter().try_fold(root.beneath(b"")?, |parent, name| match parent.beneath(name) {
+        Err(Errno::NOENT) => {
+            let created = place_in(root, &parent, name, &Kind::Directory)?;
+            rustix::fs::chmod(created.proc_path(), rustix::fs::Mode::from_raw_mode(0o755)).map(|()| created)
+        }
+        opened => opened,
+    })
+}
+
+fn place_in(root: &Node, parent: &Node, name: &[u8], kind: &Kind) -> Result<Node, Errno> {
     let name = c_string(name).map_err(|_| Errno::INVAL)?;
     match parent.child(&name)? {
         Some(old) if old.kind() == FileType::Directory && *kind == Kind::Directory => return Ok(old),
@@ -211,7 +272,7 @@ fn place(root: &Node, parts: &[&[u8]], kind: &Kind) -> Result<Node, Errno> {
         None => {}
     }
 
-    let node = create(root, &parent, &name, kind)?;
+    let created = create(root, parent, &name, kind);
     // The entry of the parent usually comes first.
-    set_mtime(&parent, mtime(&parent)).map(|()| node)
+    set_mtime(parent, mtime(parent)).and(created)
 }

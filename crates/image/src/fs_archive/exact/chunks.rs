@@ -16,6 +16,8 @@ use crate::fs_archive::node::Node;
 
 /// The maximum size of a chunk in bytes.
 pub(super) const CHUNK: usize = 256 << 10;
+/// A run of this many zero bytes can become a hole.
+const HOLE: usize = 64 << 10;
 
 pub(super) fn is_zero(mut bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4096] = [0; 4096];
@@ -49,16 +51,7 @@ impl Content {
         buffer: &mut [u8],
         mut visit: impl FnMut(u64, &mut [u8]) -> Result<()>,
     ) -> Result<()> {
-        let seek = |from| match rustix::fs::seek(&self.file, from) {
-            Err(Errno::NXIO) => Ok(None),
-            found => found.map(Some).map_err(|error| self.error("read", error)),
-        };
-        while !range.is_empty()
-            && let Some(start) = seek(SeekFrom::Data(range.start))?
-            && let Some(end) = seek(SeekFrom::Hole(start))?
-        {
-            // The two offsets are equal if a hole was punched between the calls.
-            let end = end.max(start + 1).min(range.end);
+        while let Some(Range { start, end }) = self.next_extent(&range)? {
             for offset in (start..end).step_by(CHUNK) {
                 let chunk = &mut buffer[..(end - offset).min(CHUNK as u64) as usize];
                 self.read(offset, chunk)?;
@@ -67,6 +60,23 @@ impl Content {
             range.start = end;
         }
         Ok(())
+    }
+
+    /// Returns the first part of `range` that is not a hole.
+    pub(super) fn next_extent(&self, range: &Range<u64>) -> Result<Option<Range<u64>>> {
+        let seek = |from| match rustix::fs::seek(&self.file, from) {
+            Err(Errno::NXIO) => Ok(None),
+            found => found.map(Some).map_err(|error| self.error("read", error)),
+        };
+        if range.is_empty() {
+            return Ok(None);
+        }
+
+        let Some(start) = seek(SeekFrom::Data(range.start))?.filter(|start| *start < range.end) else {
+            return Ok(None);
+        };
+        // The two offsets are equal if a hole was punched between the calls.
+        Ok(seek(SeekFrom::Hole(start))?.map(|end| start..end.clamp(start + 1, range.end)))
     }
 
     /// Fills `chunk`. If the file has shrunk meanwhile, fills it with zeros.
@@ -86,6 +96,12 @@ impl Content {
     pub(super) fn write(&self, offset: u64, chunk: &[u8], budget: &mut DiskBudget) -> Result<()> {
         self.reserve(chunk.len().max(4096), budget)?;
         self.file.write_all_at(chunk, offset).map_err(|error| self.error("write", error))
+    }
+
+    /// Writes into a hole, and skips long runs of zeros.
+    pub(super) fn write_sparse(&self, offset: u64, bytes: &[u8], budget: &mut DiskBudget) -> Result<()> {
+        let mut parts = bytes.chunks(HOLE).enumerate().filter(|(_, part)| !is_zero(part));
+        parts.try_for_each(|(index, part)| self.write(offset + (index * HOLE) as u64, part, budget))
     }
 
     pub(super) fn set_len(&self, size: u64) -> Result<()> {

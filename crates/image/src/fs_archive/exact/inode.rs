@@ -1,18 +1,31 @@
 //! Reads and reproduces the type and metadata of one file.
 
+use std::cell::Cell;
 use std::ffi::CStr;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Uid, XattrFlags};
+use image_io::xattr::Attribute;
+use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, SeekFrom, Uid, XattrFlags};
 use rustix::io::Errno;
 
+use super::omissions::Omissions;
 use crate::archive::{Entry, Kind};
 use crate::create::{special, times};
 use crate::error::{Error, Result};
 use crate::fs_archive::extract::write_error;
 use crate::fs_archive::node::Node;
-use crate::fs_archive::{IdMap, Root};
-use crate::lookup::resolve_at;
+use crate::fs_archive::{IdMap, Root, pack};
+use crate::xattr;
+
+/// Maximum total [size](xattr_size) of a file's xattrs in bytes.
+pub(super) const XATTRS_MAX: usize = 512 << 10;
+/// The names of the xattrs that affect permissions, in the format of listxattr(2).
+const PERMISSION_XATTRS: &[u8] = b"security.capability\0system.posix_acl_access\0system.posix_acl_default\0";
+
+/// Returns the memory that an xattr takes, in bytes.
+pub(super) fn xattr_size(name: &[u8], value: &[u8]) -> usize {
+    size_of::<Attribute>() + name.len() + value.len()
+}
 
 /// Returns whether an xattr is part of the data. Unlike in an image, this includes the xattrs of overlayfs, because a
 /// volume may hold the layers of a nested container engine.
@@ -28,16 +41,52 @@ pub(super) fn open_root(path: &Path) -> Result<Node> {
     Node::new(Root::open(path)?.node(b".")?).map_err(|error| Error::io("open", path.display(), error))
 }
 
-/// Opens `path` under `root` without following any symlink.
-pub(super) fn open_beneath(root: &Node, path: &[u8]) -> Result<Node, Errno> {
-    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    Node::new(resolve_at(&root.fd, path, OFlags::PATH | OFlags::NOFOLLOW, rules)?)
-}
-
 /// Returns the entry for a file, or `None` for a socket.
 pub(super) fn describe(node: &Node, path: &[u8]) -> Result<Option<Entry>, Errno> {
-    let entry = node.entry_with(b"", &IdMap::default(), is_data)?;
+    read_entry(node, path, &Cell::new(false))
+}
+
+/// Like [`describe`], and records if the entry lacks xattrs.
+pub(super) fn describe_reporting(node: &Node, path: &[u8], omissions: &mut Omissions) -> Result<Option<Entry>, Errno> {
+    let is_partial = Cell::new(false);
+    let entry = read_entry(node, path, &is_partial)?;
+    if is_partial.get() {
+        omissions.add(path, "extended attributes that are too large or unreadable");
+    }
+    Ok(entry)
+}
+
+fn read_entry(node: &Node, path: &[u8], is_partial: &Cell<bool>) -> Result<Option<Entry>, Errno> {
+    let entry = pack::describe_with(node, b"", &IdMap::default(), || read_xattrs(node, is_partial))?;
     Ok(entry.map(|entry| Entry { path: path.to_vec(), mtime: mtime(node), ..entry }))
+}
+
+/// Reads the xattrs that fit into [`XATTRS_MAX`], and sets `is_partial` if there are others.
+fn read_xattrs(node: &Node, is_partial: &Cell<bool>) -> Result<Vec<Attribute>, Errno> {
+    let path = node.proc_path();
+    let list = |buffer: &mut [u8]| match rustix::fs::listxattr(&path, &mut *buffer) {
+        // Linux cannot list more than 64 KiB of names, although some filesystems store more.
+        Err(Errno::TOOBIG) => {
+            is_partial.set(true);
+            buffer[..PERMISSION_XATTRS.len()].copy_from_slice(PERMISSION_XATTRS);
+            Ok(PERMISSION_XATTRS.len())
+        }
+        listed => listed,
+    };
+
+    let room = Cell::new(XATTRS_MAX);
+    let get = |name: &[u8], buffer: &mut [u8]| match rustix::fs::getxattr(&path, name, &mut *buffer) {
+        Ok(length) if xattr_size(name, &buffer[..length]) <= room.get() => {
+            room.set(room.get() - xattr_size(name, &buffer[..length]));
+            Ok(length)
+        }
+        Ok(_) | Err(Errno::TOOBIG | Errno::INVAL | Errno::OVERFLOW) => {
+            is_partial.set(true);
+            Err(Errno::NODATA)
+        }
+        Err(error) => Err(error),
+    };
+    xattr::read_with(list, get, is_data)
 }
 
 pub(super) fn mtime(node: &Node) -> (i64, u32) {
@@ -54,7 +103,7 @@ pub(super) fn create(root: &Node, parent: &Node, name: &CStr, kind: &Kind) -> Re
     match kind {
         Kind::Directory => rustix::fs::mkdirat(&parent.fd, name, Mode::RWXU),
         Kind::HardLink(target) => {
-            let first = open_beneath(root, target)?;
+            let first = root.beneath(target)?;
             // This follows only the link in `/proc`, even if the file is a symlink.
             rustix::fs::linkat(CWD, first.proc_path(), &parent.fd, name, AtFlags::SYMLINK_FOLLOW)
         }
@@ -63,12 +112,43 @@ pub(super) fn create(root: &Node, parent: &Node, name: &CStr, kind: &Kind) -> Re
             special(&parent.fd, name, kind, mode)
         }
     }?;
-    parent.child(name)?.ok_or(Errno::NOENT)
+
+    let node = parent.child(name)?.ok_or(Errno::NOENT)?;
+    if let Kind::File(size) = kind
+        && !can_grow_to(&node, *size)?
+    {
+        rustix::fs::unlinkat(&parent.fd, name, AtFlags::empty())?;
+        return Err(Errno::FBIG);
+    }
+    Ok(node)
+}
+
+/// Returns whether the filesystem allows a regular file to have `size` bytes. All of them allow less than 2 GiB.
+pub(super) fn can_grow_to(node: &Node, size: u64) -> Result<bool, Errno> {
+    Ok(size < (2 << 30) || rustix::fs::seek(node.content()?, SeekFrom::Start(size)) != Err(Errno::INVAL))
+}
+
+/// Records an omission and returns `None` if [`create`] has failed because the destination cannot have such a file.
+pub(super) fn omit_unsupported(
+    created: Result<Node, Errno>,
+    entry: &Entry,
+    omissions: &mut Omissions,
+) -> Result<Option<Node>, Errno> {
+    let what = match (&entry.kind, created) {
+        (Kind::File(_), Err(Errno::FBIG)) => "a file that is too large for the file system",
+        (Kind::Symlink(_), Err(Errno::NAMETOOLONG)) => "a symlink that is too long for the file system",
+        (Kind::HardLink(_), Err(Errno::MLINK)) => "a hard link beyond the limit of the file system",
+        (Kind::HardLink(_), Err(Errno::NOENT)) if !omissions.is_empty() => "a hard link to an omitted file",
+        (Kind::CharDevice(..) | Kind::BlockDevice(..), Err(Errno::PERM)) => "a device that the daemon may not create",
+        (_, created) => return created.map(Some),
+    };
+    omissions.add(&entry.path, what);
+    Ok(None)
 }
 
 /// Gives a file the owner, mode, xattrs and mtime of `entry`, and returns whether any of them differed. Call it after
 /// the content is written, because writing changes the mtime and clears capabilities.
-pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
+pub(super) fn set_metadata(mut node: Node, entry: &Entry, omissions: &mut Omissions) -> Result<bool> {
     let failed = |error: Errno| write_error(entry, error);
     node.stat = rustix::fs::fstat(&node.fd).map_err(failed)?;
     let Some(old) = describe(&node, &entry.path).map_err(failed)?.filter(|old| old != entry) else { return Ok(false) };
@@ -86,15 +166,31 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
             }
         }
 
-        for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_data(name)) {
-            let set = rustix::fs::setxattr(&path, name.as_slice(), value, XattrFlags::empty());
-            set.map_err(|error| {
-                Error::io("set an extended attribute of", String::from_utf8_lossy(&entry.path), error)
-            })?;
-        }
-        rustix::fs::chmod(&path, Mode::from_raw_mode(entry.mode & 0o7777)).map_err(failed)?;
+        let mode = set_xattrs(&path, entry, omissions)?;
+        rustix::fs::chmod(&path, mode).map_err(failed)?;
     }
 
     set_mtime(&node, entry.mtime).map_err(failed)?;
     Ok(true)
+}
+
+/// Sets the xattrs that the filesystem accepts, and returns the mode that the file must get.
+fn set_xattrs(path: &str, entry: &Entry, omissions: &mut Omissions) -> Result<Mode> {
+    // ext4 returns `ENOSPC` if the xattrs of a file exceed one block.
+    const REFUSALS: [Errno; 6] = [Errno::NOSPC, Errno::TOOBIG, Errno::RANGE, Errno::NOTSUP, Errno::INVAL, Errno::PERM];
+
+    let mut mode = Mode::from_raw_mode(entry.mode & 0o7777);
+    for (name, value) in entry.xattrs.iter().filter(|(name, _)| is_data(name)) {
+        let Err(error) = rustix::fs::setxattr(path, name.as_slice(), value, XattrFlags::empty()) else { continue };
+        if !REFUSALS.contains(&error) {
+            return Err(Error::io("set an extended attribute of", String::from_utf8_lossy(&entry.path), error));
+        }
+
+        omissions.add(&entry.path, "an extended attribute that the file system refuses");
+        // Without its ACL, a file would grant its group the permissions of the mask.
+        if name == b"system.posix_acl_access" {
+            mode.remove(Mode::RWXG);
+        }
+    }
+    Ok(mode)
 }

@@ -3,6 +3,10 @@
 //!
 //! The source may be untrusted and may change at any time. The destination must be private to the caller.
 //!
+//! No file stops an operation. What exceeds a limit, or does not fit the destination's filesystem, is left out and
+//! reported in [`Omissions`].
+//!
+//! - [`Walk`] and [`Mirror`]: read and write a tree entry by entry
 //! - [`copy`]: copies a tree on one machine
 //! - [`send`] and [`Receiver`]: bring a copy on another machine up to date, and verify it
 //! - [`export`] and [`import`]: write and read a tar archive with a checksum
@@ -10,7 +14,9 @@
 mod backup;
 mod chunks;
 mod inode;
+mod links;
 mod mirror;
+mod omissions;
 mod receive;
 mod send;
 #[cfg(test)]
@@ -19,7 +25,9 @@ mod walk;
 mod wire;
 
 pub use backup::{export, import};
-pub use mirror::copy;
+pub use mirror::{Mirror, copy};
+pub use omissions::Omissions;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Writers, send};
+pub use walk::{Inode, Walk};
 pub use wire::Connection;

@@ -16,6 +16,7 @@ use rustix::fs::{Advice, OFlags};
 use super::chunks::{CHUNK, Content};
 use super::inode::set_metadata;
 use super::mirror::Mirror;
+use super::omissions::Omissions;
 use super::send::Writers;
 use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
 use crate::archive::Entry;
@@ -62,12 +63,13 @@ pub struct Receiver {
     /// The stamps of the files that the latest pass found or left verified.
     verified: HashSet<Stamp>,
     is_flushed: bool,
+    omissions: Omissions,
 }
 
 impl Receiver {
     /// Creates a receiver that writes to the existing directory `root`.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, disk: None, verified: HashSet::new(), is_flushed: false }
+        Self { root, disk: None, verified: HashSet::new(), is_flushed: false, omissions: Omissions::default() }
     }
 
     /// Receives one pass from [`send`](super::send). The sender is untrusted.
@@ -107,7 +109,7 @@ impl Receiver {
 
             for mut file in files {
                 file.write(connection, &mut buffer, &mut mirror.budget)?;
-                mirror.has_changed |= set_metadata(file.node, &file.entry)? || file.differs;
+                mirror.has_changed |= set_metadata(file.node, &file.entry, &mut mirror.omissions)? || file.differs;
                 pass.differing_files += u64::from(file.differs);
                 match file.stamp.filter(|_| !file.differs && self.verified.len() < STAMPS_MAX) {
                     Some(stamp) => drop(self.verified.insert(stamp)),
@@ -115,8 +117,16 @@ impl Receiver {
                 }
             }
         }
+
+        self.omissions = connection.omissions()?;
+        self.omissions.merge(&mirror.omissions);
         self.is_flushed = !mirror.finish()? && was_flushed;
         Ok(pass)
+    }
+
+    /// Returns what either side has left out of the latest pass.
+    pub fn omissions(&self) -> &Omissions {
+        &self.omissions
     }
 
     /// Makes the received passes durable, and checks that the copy has room to be used.

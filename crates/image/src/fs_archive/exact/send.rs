@@ -48,7 +48,7 @@ pub fn send(
     let mut batch = Batch { connection, files: Vec::new(), buffer: vec![0; CHUNK], unsynced };
     batch.connection.put_item(&[])?;
 
-    walk(root, is_included, |entry, node| {
+    let omissions = walk(root, is_included, |entry, node| {
         let Kind::File(size) = entry.kind else { return batch.connection.put_entry(&entry, None) };
         if batch.files.len() == BATCH {
             batch.finish()?;
@@ -62,6 +62,7 @@ pub fn send(
 
     batch.finish()?;
     connection.put_end()?;
+    connection.put_omissions(&omissions)?;
     connection.flush()
 }
 

@@ -1,3 +1,5 @@
+mod extreme;
+
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -171,7 +173,7 @@ fn hostile_entries_cannot_leave_the_destination() {
             sender.put_entry(entry, None).and_then(|()| tar.entry(entry)).unwrap();
         }
 
-        (0..3).try_for_each(|_| sender.put_end()).and_then(|()| sender.flush()).unwrap();
+        (0..5).try_for_each(|_| sender.put_end()).and_then(|()| sender.flush()).unwrap();
         let received = Receiver::new(copy.clone()).receive(&mut Connection::new(Halves(&sent[..], io::sink())));
         assert!(received.is_err(), "{attack:?}");
         assert!(import(&tar.finish().unwrap()[..], &copy).is_err(), "{attack:?}");

@@ -1,100 +1,174 @@
 //! Visits the files of a tree, depth first and sorted by name.
 
-use std::collections::HashMap;
+use std::fs::File;
+use std::io;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
-use super::inode::{describe, open_root};
-use crate::archive::{Entry, Kind, PATH_LIMIT};
-use crate::error::{Error, Result};
+use rustix::fs::{FileType, Mode, OFlags, Stat};
+use rustix::io::{Errno, retry_on_intr};
+
+use super::inode::{describe, describe_reporting, open_root};
+use super::links::Links;
+use super::omissions::Omissions;
+use crate::archive::{Entry, Kind};
+use crate::error::Result;
+use crate::fs_archive::cursor::{Cursor, PATH_MAX, for_each_regular_file};
 use crate::fs_archive::node::Node;
-use crate::fs_archive::pack::{check_depth, read_error};
+use crate::fs_archive::pack::read_error;
 
-/// Maximum memory for the files whose other names have not all been seen yet, in bytes.
-const LINKS_MAX: usize = 256 << 20;
+/// The total wait for leases (fcntl(2)) after which leased files are left out. By default, the kernel revokes a lease
+/// after 45 seconds, but a process can keep taking new ones.
+const LEASE_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Calls `visit` for `root`, which has an empty path, and for everything below it. The second and later names of a file
-/// are hard links. `is_included` selects the root's children by name.
+/// Calls `visit` for each entry of a [`Walk`]. `is_included` selects the root's children by name.
 pub(super) fn walk(
     root: &Path,
     is_included: fn(&[u8]) -> bool,
     mut visit: impl FnMut(Entry, &Node) -> Result<()>,
-) -> Result<()> {
-    Walk { links: HashMap::new(), links_size: 0, is_included, visit: &mut visit }.tree(&open_root(root)?, b"", 0)
+) -> Result<Omissions> {
+    let mut walk = Walk { is_included, ..Walk::new(root)? };
+    for found in &mut walk {
+        let (entry, inode) = found?;
+        visit(entry, &inode.0)?;
+    }
+    Ok(walk.omissions)
 }
 
-/// Widens `st_nlink`, which has 64 bits on x86-64 and 32 bits on aarch64.
-fn link_count(count: impl Into<u64>) -> u64 {
-    count.into()
+/// A file that a [`Walk`] has found. It holds one descriptor.
+pub struct Inode(Node);
+
+impl Inode {
+    /// Returns the metadata from the time of the visit.
+    pub fn stat(&self) -> &Stat {
+        &self.0.stat
+    }
+
+    /// Opens a regular file for reading.
+    ///
+    /// # Errors
+    /// Returns the error of open(2), or `EINVAL` for another type of file.
+    pub fn open(&self) -> io::Result<File> {
+        if self.0.kind() != FileType::RegularFile {
+            return Err(Errno::INVAL.into());
+        }
+        Ok(self.0.content()?)
+    }
+
+    /// Returns an entry with the file's own kind and xattrs, even if the walk has called it a hard link.
+    ///
+    /// # Errors
+    /// Fails if the metadata cannot be read.
+    pub fn describe(&self, path: &[u8]) -> Result<Entry> {
+        describe(&self.0, path).and_then(|entry| entry.ok_or(Errno::INVAL)).map_err(|error| read_error(path, error))
+    }
 }
 
-struct Walk<'a> {
-    /// The first path of each file with several names, and how many names are still to come, by device and inode.
-    links: HashMap<(u64, u64), (Vec<u8>, u64)>,
-    links_size: usize,
+/// An iterator over a directory, which has an empty path, and everything below it except sockets. The second and later
+/// names of a file are hard links. Check [`omissions`](Self::omissions) at the end.
+pub struct Walk {
+    root: Node,
+    has_started: bool,
+    cursor: Cursor,
     is_included: fn(&[u8]) -> bool,
-    visit: &'a mut dyn FnMut(Entry, &Node) -> Result<()>,
+    links: Links,
+    pub(super) lease_wait: Duration,
+    omissions: Omissions,
 }
 
-impl Walk<'_> {
-    fn tree(&mut self, node: &Node, path: &[u8], depth: usize) -> Result<()> {
-        if !self.file(node, path)? {
-            return Ok(());
-        }
-
-        check_depth(path, depth)?;
-        let names = match node.names(path) {
-            Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            names => names?,
-        };
-
-        for name in names {
-            if depth == 0 && !(self.is_included)(name.to_bytes()) {
-                continue;
-            }
-            let path = if depth == 0 { name.to_bytes().to_vec() } else { [path, name.to_bytes()].join(&b'/') };
-            if let Some(child) = node.child(&name).map_err(|error| read_error(&path, error))? {
-                self.tree(&child, &path, depth + 1)?;
-            }
-        }
-        Ok(())
+impl Walk {
+    /// Starts a walk.
+    ///
+    /// # Errors
+    /// Fails if `root` is not a directory.
+    pub fn new(root: &Path) -> Result<Self> {
+        Ok(Self {
+            root: open_root(root)?,
+            has_started: false,
+            cursor: Cursor::new(),
+            is_included: |_| true,
+            links: Links::default(),
+            lease_wait: Duration::ZERO,
+            omissions: Omissions::default(),
+        })
     }
 
-    /// Returns the first path of a file that has been visited before.
-    fn earlier_name(&mut self, node: &Node, path: &[u8]) -> Result<Option<Vec<u8>>> {
-        let Some(id) = node.hard_link_id() else { return Ok(None) };
-        let size = |path: &[u8]| path.len() + 96;
-        let known = self.links.remove(&id).inspect(|(first, _)| self.links_size -= size(first));
-        let (first, names) = known.clone().unwrap_or_else(|| (path.to_vec(), link_count(node.stat.st_nlink)));
-        if names > 1 {
-            self.links_size += size(&first);
-            self.links.insert(id, (first, names - 1));
-        }
-
-        if self.links_size > LINKS_MAX {
-            return Err(Error::Rootfs {
-                path: String::from_utf8_lossy(path).into_owned(),
-                reason: "the tree has too many hard-linked files".into(),
-            });
-        }
-        Ok(known.map(|(first, _)| first))
+    /// Returns what has been left out so far.
+    pub fn omissions(&self) -> &Omissions {
+        &self.omissions
     }
 
-    /// Visits one file, and returns whether it is a directory.
-    fn file(&mut self, node: &Node, path: &[u8]) -> Result<bool> {
-        // An archive adds up to three bytes, and must stay readable.
-        if path.len() + 3 > PATH_LIMIT {
-            return Err(Error::Rootfs {
-                path: String::from_utf8_lossy(&path[..256]).into_owned(),
-                reason: format!("a path that starts like this exceeds {} bytes; shorten or delete it", PATH_LIMIT - 3),
-            });
+    fn advance(&mut self) -> Result<Option<(Entry, Inode)>> {
+        if !std::mem::replace(&mut self.has_started, true) {
+            return self
+                .root
+                .try_clone()
+                .and_then(|root| self.visit(root, b""))
+                .map_err(|error| read_error(b".", error));
         }
 
-        let Some(mut entry) = describe(node, path).map_err(|error| read_error(path, error))? else { return Ok(false) };
-        if let Some(first) = self.earlier_name(node, path)? {
-            (entry.kind, entry.xattrs) = (Kind::HardLink(first), Vec::new());
+        while let Some((name, node)) = self.cursor.next_file().map_err(|error| read_error(self.cursor.path(), error))? {
+            let path = match self.cursor.path() {
+                [] if !(self.is_included)(name.to_bytes()) => continue,
+                [] => name.into_bytes(),
+                parent => [parent, name.to_bytes()].join(&b'/'),
+            };
+
+            match self.visit(node, &path) {
+                Ok(None) => {}
+                Err(Errno::NAMETOOLONG) => self.omissions.add(&path, "the files with paths of more than 128 KiB"),
+                Err(Errno::AGAIN) => self.omissions.add(&path, "a file on which a process keeps a lease"),
+                Err(Errno::NOKEY) => self.omissions.add(&path, "an encrypted file whose key is not loaded"),
+                found => return found.map_err(|error| read_error(&path, error)),
+            }
+        }
+        Ok(None)
+    }
+
+    fn visit(&mut self, mut node: Node, path: &[u8]) -> Result<Option<(Entry, Inode)>, Errno> {
+        if path.len() > PATH_MAX {
+            return Err(Errno::NAMETOOLONG);
+        }
+        if node.kind() == FileType::RegularFile {
+            node = self.open(&node)?;
         }
 
-        let is_directory = entry.kind == Kind::Directory;
-        (self.visit)(entry, node).map(|()| is_directory)
+        let Some(mut entry) = describe_reporting(&node, path, &mut self.omissions)? else { return Ok(None) };
+        if let Some(first) = self.links.earlier_name(&node, path, &mut self.omissions) {
+            entry.kind = Kind::HardLink(first);
+            entry.xattrs.clear();
+        }
+
+        if entry.kind == Kind::Directory {
+            self.cursor.enter(node.try_clone()?);
+        }
+        Ok(Some((entry, Inode(node))))
+    }
+
+    /// Opens a regular file for reading. While it is open, no process can take a lease that keeps readers out.
+    fn open(&mut self, node: &Node) -> Result<Node, Errno> {
+        match node.content() {
+            Err(Errno::AGAIN) if self.lease_wait < LEASE_WAIT_MAX => {}
+            opened => return opened.map(|file| Node { fd: file.into(), stat: node.stat }),
+        }
+
+        // An attempt to open a file starts the timeout of its lease, so that all of them expire together.
+        if self.lease_wait.is_zero() {
+            for_each_regular_file(self.root.try_clone()?, |file| drop(file.content()));
+        }
+
+        let start = Instant::now();
+        let opened =
+            retry_on_intr(|| rustix::fs::open(node.proc_path(), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()));
+        self.lease_wait += start.elapsed();
+        Node::new(opened?)
+    }
+}
+
+impl Iterator for Walk {
+    type Item = Result<(Entry, Inode)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.advance().transpose()
     }
 }

@@ -10,11 +10,17 @@
 //! 3. Sender: for each such file, a list of chunks as offset, length and SHA-256 digest.
 //! 4. Receiver: for each regular file, a list of the byte ranges that it needs.
 //! 5. Sender: for each regular file, a list of chunks as offset, length and bytes.
+//!
+//! The sender's omissions follow the last batch. A path is sent as the number of bytes that it shares with the previous
+//! one, and the rest.
 
 use std::io::{self, BufReader, Read, Write};
 
+use super::inode::{XATTRS_MAX, xattr_size};
+use super::omissions::Omissions;
 use crate::archive::{Entry, Kind, PATH_LIMIT};
 use crate::error::{Error, Result};
+use crate::fs_archive::cursor::PATH_MAX;
 
 const END: u64 = 0;
 const ITEM: u64 = 1;
@@ -24,8 +30,6 @@ const ERROR: u64 = 2;
 pub(super) const BATCH: usize = 128;
 /// Maximum number of byte ranges that the receiver requests of one file.
 pub(super) const RANGES_MAX: usize = 4096;
-/// Maximum total size of a file's xattrs in bytes.
-const XATTRS_MAX: usize = 128 << 10;
 const MESSAGE_MAX: usize = 1 << 20;
 const BUFFER: usize = 64 << 10;
 
@@ -36,6 +40,8 @@ pub(super) type Stamp = [u8; 12];
 pub struct Connection<S> {
     stream: BufReader<S>,
     unsent: Vec<u8>,
+    /// The path of the latest entry.
+    path: Vec<u8>,
 }
 
 fn lost(error: io::Error) -> Error {
@@ -48,7 +54,7 @@ pub(super) fn malformed(what: &str) -> Error {
 
 impl<S: Read + Write> Connection<S> {
     pub fn new(stream: S) -> Self {
-        Self { stream: BufReader::with_capacity(BUFFER, stream), unsent: Vec::new() }
+        Self { stream: BufReader::with_capacity(BUFFER, stream), unsent: Vec::new(), path: Vec::new() }
     }
 
     /// Sends a message between two passes.
@@ -137,10 +143,6 @@ impl<S: Read + Write> Connection<S> {
 
     pub(super) fn put_entry(&mut self, entry: &Entry, stamp: Option<Stamp>) -> Result<()> {
         let Entry { path, kind, mode, uid, gid, mtime, xattrs } = entry;
-        if xattrs.iter().map(xattr_size).sum::<usize>() > XATTRS_MAX {
-            return Err(Error::entry(path, "it has more than 128 KiB of extended attributes"));
-        }
-
         match kind {
             Kind::Directory => self.put_item(&[0]),
             Kind::File(size) => self.put_item(&[1, *size]),
@@ -151,7 +153,7 @@ impl<S: Read + Write> Connection<S> {
             Kind::BlockDevice(major, minor) => self.put_item(&[6, (*major).into(), (*minor).into()]),
         }?;
 
-        self.put_bytes(path)?;
+        self.put_path(path)?;
         self.put(&[(*mode).into(), (*uid).into(), (*gid).into(), mtime.0.cast_unsigned(), mtime.1.into()])?;
         for (name, value) in xattrs {
             self.put_item(&[])?;
@@ -169,14 +171,14 @@ impl<S: Read + Write> Connection<S> {
             0 => Kind::Directory,
             1 => Kind::File(self.number()?),
             2 => Kind::Symlink(self.bytes(PATH_LIMIT)?),
-            3 => Kind::HardLink(self.bytes(PATH_LIMIT)?),
+            3 => Kind::HardLink(self.bytes(PATH_MAX)?),
             4 => Kind::Fifo,
             5 => Kind::CharDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
             6 => Kind::BlockDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
             _ => return Err(malformed("unknown file type")),
         };
 
-        let path = self.bytes(PATH_LIMIT)?;
+        let path = self.path()?;
         let mode = self.below(0o10000)?;
         let uid = self.below(u32::MAX)?;
         let gid = self.below(u32::MAX)?;
@@ -185,16 +187,38 @@ impl<S: Read + Write> Connection<S> {
         let mut room = XATTRS_MAX;
         while self.has_item()? {
             let xattr = (self.bytes(room)?, self.bytes(room)?);
-            room = room.checked_sub(xattr_size(&xattr)).ok_or_else(|| malformed("too many extended attributes"))?;
+            room = room
+                .checked_sub(xattr_size(&xattr.0, &xattr.1))
+                .ok_or_else(|| malformed("too many extended attributes"))?;
             xattrs.push(xattr);
         }
 
         let stamp = self.bytes(size_of::<Stamp>())?.try_into().ok();
         Ok((Entry { path, kind, mode, uid, gid, mtime, xattrs }, stamp))
     }
-}
 
-/// Returns the memory that an xattr takes, in bytes.
-fn xattr_size(xattr: &(Vec<u8>, Vec<u8>)) -> usize {
-    size_of_val(xattr) + xattr.0.len() + xattr.1.len()
+    fn put_path(&mut self, path: &[u8]) -> Result<()> {
+        let parent = path.iter().rposition(|byte| *byte == b'/');
+        let shared = parent.filter(|length| self.path.starts_with(&path[..*length])).unwrap_or(0);
+        path.clone_into(&mut self.path);
+        self.put(&[shared as u64]).and_then(|()| self.put_bytes(&path[shared..]))
+    }
+
+    fn path(&mut self) -> Result<Vec<u8>> {
+        let shared = self.below(self.path.len() as u32 + 1)? as usize;
+        let rest = self.bytes(PATH_MAX - shared)?;
+        self.path.truncate(shared);
+        self.path.extend(rest);
+        Ok(self.path.clone())
+    }
+
+    pub(super) fn put_omissions(&mut self, omissions: &Omissions) -> Result<()> {
+        self.put(&[omissions.count]).and_then(|()| self.put_bytes(omissions.first.as_bytes()))
+    }
+
+    pub(super) fn omissions(&mut self) -> Result<Omissions> {
+        let count = self.number()?;
+        let first = String::from_utf8_lossy(&self.bytes(PATH_LIMIT)?).replace(char::is_control, " ");
+        Ok(Omissions { count, first })
+    }
 }
