@@ -151,12 +151,17 @@ impl ContainerManager {
     }
 
     /// Deletes the copy that a move has left behind. The containers of ended tasks still refer to it, and stay for
-    /// their logs.
-    pub(crate) async fn remove_moved_volume(&self, name: &str, id: MoveId) -> Result<()> {
+    /// their logs. With `kept_name`, the files become a volume of that name instead.
+    pub(crate) async fn remove_moved_volume(&self, name: &str, id: MoveId, kept_name: Option<String>) -> Result<()> {
         let volumes = self.shared.executor.volumes();
         // A crash may have come between the deletion of the files and that of the record.
         if volumes.get(name).is_none() || volumes.home(name).exists() && volumes.fenced_by(name) != Some(id) {
             return Ok(());
+        }
+
+        if let Some(kept_name) = kept_name.filter(|_| volumes.home(name).exists()) {
+            volumes.keep_as(name, &kept_name)?;
+            self.save_new_volume(&kept_name).await?;
         }
 
         let detached = {

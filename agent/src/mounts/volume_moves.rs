@@ -123,6 +123,17 @@ impl Volumes {
         names.iter().try_for_each(|name| sync_dir(&self.home(name)))
     }
 
+    /// Gives the files of a released copy to the new volume `kept_name`. The caller updates the records of both.
+    ///
+    /// # Errors
+    /// Returns [`Error::Volume`] if the name is taken, or [`Error::Io`].
+    pub fn keep_as(&self, name: &str, kept_name: &str) -> Result<()> {
+        let spec = VolumeSpec::default();
+        let record =
+            VolumeRecord { name: kept_name.into(), spec, created_at: clock::wall(), anonymous: false, owner: None };
+        self.install(record, &self.home(name))
+    }
+
     fn incoming_root(&self, id: MoveId) -> PathBuf {
         self.root.join(format!("{INCOMING_PREFIX}{id}"))
     }
@@ -279,6 +290,25 @@ mod tests {
         volumes.fence("data", moving.id, || true).unwrap();
         (0..2).for_each(|_| restart(&dir).release(&moving).unwrap());
         assert!(volumes.verify(&moving.volumes).is_err());
+    }
+
+    #[test]
+    fn source_keeps_the_original_of_an_incomplete_copy() {
+        assert_eq!(moving().kept_name("data"), None);
+        let moving = VolumeMove { error: "the copy lacks a file".into(), ..moving() };
+        let kept = moving.kept_name("data").unwrap();
+
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = restart(&dir);
+        volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+        fs::write(volumes.local_data("data").unwrap().join("file"), "").unwrap();
+        volumes.fence("data", moving.id, || true).unwrap();
+        volumes.keep_as("data", &kept).unwrap();
+
+        let volumes = restart(&dir);
+        volumes.set_moves(moving.source, &[]);
+        assert!(volumes.get("data").is_none());
+        assert!(volumes.local_data(&kept).unwrap().join("file").exists());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use image::fs_archive::exact::Omissions;
 use model::{Timestamp, check_object_name};
 use rustix::fs::{CWD, RenameFlags};
 use sys::fs::{Durability, write_atomic};
@@ -36,6 +37,8 @@ pub struct Staging {
     path: PathBuf,
     /// Opened before the first write, because syncfs(2) may not report earlier write errors.
     disk: fs::File,
+    /// What the files lack, compared with their origin.
+    pub omissions: Omissions,
 }
 
 impl Staging {
@@ -81,7 +84,11 @@ impl Volumes {
     fn unused_staging(&self) -> Result<Staging> {
         make_dir(&self.root)?;
         let disk = fs::File::open(&self.root).map_err(Error::io("open", &self.root))?;
-        Ok(Staging { path: self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)), disk })
+        Ok(Staging {
+            path: self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)),
+            disk,
+            omissions: Omissions::default(),
+        })
     }
 
     /// Creates an empty staging directory.
@@ -98,8 +105,8 @@ impl Volumes {
     /// # Errors
     /// Fails if the files cannot be read or the disk is full.
     pub fn stage_copy(&self, data: &Path) -> Result<Staging> {
-        let staging = self.staging()?;
-        image::fs_archive::exact::copy(data, &staging.data())?;
+        let mut staging = self.staging()?;
+        staging.omissions = image::fs_archive::exact::copy(data, &staging.data())?;
         Ok(staging)
     }
 
@@ -199,7 +206,12 @@ impl Volumes {
         let previous = (!marker.exists() && !is_blank(&data)).then(|| self.generate_snapshot_name(volume, prefix));
         if let Some(name) = &previous {
             make_dir(&self.snapshot_dir(volume, ""))?;
-            rename(self.stage_copy(&data)?.flush()?, &self.snapshot_dir(volume, name))?;
+            let kept = self.stage_copy(&data)?;
+            if let Some(warning) = kept.omissions.warning() {
+                let reason = format!("its current files cannot be kept, because {warning}; change or delete that file");
+                return Err(Error::Volume { name: volume.into(), reason });
+            }
+            rename(kept.flush()?, &self.snapshot_dir(volume, name))?;
         }
 
         let empty = self.staging()?;

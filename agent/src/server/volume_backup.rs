@@ -29,7 +29,7 @@ async fn run<T: Send + 'static>(
 }
 
 fn describe(volume: &str, Snapshot { name, created_at, data }: Snapshot) -> wire::VolumeSnapshot {
-    wire::VolumeSnapshot { volume: volume.into(), name, created_at: created_at.0, size: dir_size(&data) }
+    wire::VolumeSnapshot { volume: volume.into(), name, created_at: created_at.0, size: dir_size(&data), warning: None }
 }
 
 /// Copies a volume's files while its containers are paused.
@@ -55,10 +55,11 @@ pub async fn create_volume_snapshot(
             }
         }
 
-        let snapshot = node.volumes.add_snapshot(&volume, &name, &copy_paused(node, &volume, &locked)?)?;
+        let copy = copy_paused(node, &volume, &locked)?;
+        let snapshot = node.volumes.add_snapshot(&volume, &name, &copy)?;
         drop(locked);
         node.events.record(EventType::Volume, "snapshot", &volume, &[("snapshot", name)]);
-        Ok(describe(&volume, snapshot))
+        Ok(wire::VolumeSnapshot { warning: copy.omissions.warning(), ..describe(&volume, snapshot) })
     })
     .await
 }
@@ -136,17 +137,19 @@ pub async fn export_volume(
     let node = service.node().clone();
     let (sender, receiver) = mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
-        let writer = api::chunks::writer(sender.clone(), |data| Ok(wire::VolumeChunk { data }));
-        if let Err(error) = export(&node, request, writer) {
+        let writer = api::chunks::writer(sender.clone(), |data| Ok(wire::VolumeChunk { data, warning: None }));
+        if let Some(last) = export(&node, request, writer).transpose() {
+            let last = last.map(|warning| wire::VolumeChunk { warning: Some(warning), ..Default::default() });
             // The client may have disconnected.
-            let _ = sender.blocking_send(Err(error.into()));
+            let _ = sender.blocking_send(last.map_err(Status::from));
         }
     });
     Ok(receiver.into())
 }
 
 /// Writes the archive. Neither the lock nor a pause lasts while the client reads, because it may be slow.
-fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> Result<()> {
+/// Returns a warning if the archive lacks something.
+fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> Result<Option<String>> {
     let wire::ExportVolumeRequest { volume, snapshot, no_pause } = request;
     let failed = |reason: &str| Error::Volume { name: volume.clone(), reason: reason.into() };
     let locked = block_on(node.containers.lock_volume(&volume));
@@ -167,7 +170,7 @@ fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> R
     // While the directory is open, no other can get its inode number.
     let opened = std::fs::File::open(&data).map_err(Error::io("open", &data))?;
     let starts = locked.release();
-    exact::export(&data, out, || {
+    let mut omissions = exact::export(&data, out, || {
         if data.metadata().ok().map(|it| it.ino()) != opened.metadata().ok().map(|it| it.ino()) {
             Err(failed("the files were removed or replaced during the export"))
         } else if must_not_change && copy.is_none() && starts.has_any() {
@@ -175,7 +178,12 @@ fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> R
         } else {
             Ok(())
         }
-    })
+    })?;
+
+    if let Some(copy) = &copy {
+        omissions.merge(&copy.omissions);
+    }
+    Ok(omissions.warning())
 }
 
 pub async fn import_volume(
@@ -201,7 +209,7 @@ pub async fn import_volume(
         // If the volume moves away meanwhile, the import must fail instead of creating another one.
         let existed = node.volumes.get(&name).is_some();
         let staging = node.volumes.staging()?;
-        exact::import(archive, &staging.data())?;
+        let omissions = exact::import(archive, &staging.data())?;
         let locked = lock()?;
         let previous = if existed || node.volumes.get(&name).is_some() {
             node.volumes.replace(&name, &staging, "before-import-")?
@@ -213,7 +221,9 @@ pub async fn import_volume(
         };
 
         node.events.record(EventType::Volume, "import", &name, &[]);
-        finish_replacement(node, &name, locked, previous)
+        let mut response = finish_replacement(node, &name, locked, previous)?;
+        response.warnings.extend(omissions.warning());
+        Ok(response)
     })
     .await
 }

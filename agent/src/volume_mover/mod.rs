@@ -122,6 +122,7 @@ impl VolumeMover {
             let Some(step) = assigned.get(id) else { break };
             if step.actor() == assigned.node {
                 let (outcome, error) = match self.take_step(step, &copies).await {
+                    Ok(()) if step.phase == MovePhase::Verifying => (MoveOutcome::Done, target::omissions(&copies)),
                     Ok(()) => (MoveOutcome::Done, String::new()),
                     Err(Setback::Temporary(error)) => (MoveOutcome::Retrying, error),
                     Err(Setback::Permanent(error)) => (MoveOutcome::Failed, error),
@@ -175,7 +176,7 @@ impl VolumeMover {
             }
             MovePhase::Cleaning => {
                 for name in step.volumes.keys() {
-                    containers.remove_moved_volume(name, step.id).await?;
+                    containers.remove_moved_volume(name, step.id, step.kept_name(name)).await?;
                 }
             }
             MovePhase::Stopping | MovePhase::Complete | MovePhase::Failed => {}

@@ -28,6 +28,13 @@ const DISK_FULL: &str = "the disk is full on the target: free some space there, 
 /// The copies of one move's volumes, by name. They remember between steps which files are verified.
 pub(super) type Copies = Arc<Mutex<BTreeMap<String, Receiver>>>;
 
+/// Describes what the copies lack. The result is empty if they are complete.
+pub(super) fn omissions(copies: &Copies) -> String {
+    let copies = copies.lock();
+    let warnings = copies.iter().filter_map(|(name, copy)| Some(format!("{name}: {}", copy.omissions().warning()?)));
+    Vec::from_iter(warnings).join("; ")
+}
+
 /// Returns a reason why the tasks of a move could not start on this node, which the managers cannot know. Blocks.
 fn obstacle(paths: &Paths, step: &VolumeMove) -> Option<String> {
     if let Some(path) = step.bind_sources.iter().find(|path| !docker_files::bind_source(paths, path).exists()) {

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::output::progress;
+use crate::output::{options, progress};
 
 /// The interval at which a waiting command reads the state of the cluster.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -87,6 +87,9 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
     };
 
     progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
+    if let Some(warning) = cluster.moves.iter().find(|it| it.id == started.id).and_then(|it| it.warning()) {
+        options::warn(&warning);
+    }
     Ok(cluster)
 }
 

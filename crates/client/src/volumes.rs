@@ -5,7 +5,7 @@ use api::control::{AbandonVolumeRequest, ListServicesRequest};
 use api::node::{
     CreateVolumeRequest, ExportVolumeRequest, ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse,
     RecreateVolumeRequest, RemoveVolumeRequest, ReplaceVolumeResponse, Volume, VolumeChunk, VolumeSlots,
-    VolumeSnapshotRequest,
+    VolumeSnapshot, VolumeSnapshotRequest,
 };
 use api::types::VolumeSpec;
 use docker_types::filters::Filters;
@@ -82,9 +82,9 @@ pub async fn export(client: &mut Connection, request: ExportVolumeRequest) -> Re
     Ok(client.node.export_volume(request).await?.into_inner())
 }
 
-/// Takes a snapshot and returns its name, which the node generates if `name` is empty.
-pub async fn create_snapshot(client: &mut Connection, volume: String, name: String) -> Result<String, Status> {
-    Ok(client.node.create_volume_snapshot(VolumeSnapshotRequest { volume, name }).await?.into_inner().name)
+/// Takes a snapshot. The node generates its name if `name` is empty.
+pub async fn create_snapshot(client: &mut Connection, volume: String, name: String) -> Result<VolumeSnapshot, Status> {
+    Ok(client.node.create_volume_snapshot(VolumeSnapshotRequest { volume, name }).await?.into_inner())
 }
 
 /// Replaces the files of a volume with a snapshot, and keeps the current files as a new snapshot.

@@ -23,7 +23,7 @@ pub struct VolumeMove {
     pub phase: MovePhase,
     /// The number of phase changes so far. A phase can repeat, so reports refer to this number.
     pub step: u32,
-    /// Why the move failed. Empty in all other phases.
+    /// Why the move failed. In other phases, what the verified copy lacks, which is usually nothing.
     pub error: String,
 }
 
@@ -56,6 +56,22 @@ impl VolumeMove {
     /// Returns the move after it has failed with `error`.
     pub fn failed(&self, error: String) -> Self {
         Self { error, ..self.next(MovePhase::Failed) }
+    }
+
+    /// Returns the name under which the source keeps its copy of `volume`, if the target's copy lacks something.
+    pub fn kept_name(&self, volume: &str) -> Option<String> {
+        // The number keeps truncated names unique.
+        let number = self.volumes.keys().position(|name| name == volume)?;
+        let is_kept = self.phase != MovePhase::Failed && !self.error.is_empty();
+        is_kept.then(|| format!("{volume:.200}-kept-{}-{number}", self.id))
+    }
+
+    /// Describes what the target's copy lacks and where it is, unless the copy is complete.
+    pub fn warning(&self) -> Option<String> {
+        let kept = Vec::from_iter(self.volumes.keys().filter_map(|name| self.kept_name(name))).join(", ");
+        (!kept.is_empty()).then(|| {
+            format!("{}. The old node keeps all files in {kept} until you run `orca volume rm` there", self.error)
+        })
     }
 
     /// Returns the node that has to work for the move to continue.
@@ -100,7 +116,7 @@ pub struct MoveReport {
     pub outcome: MoveOutcome,
     /// The number of bytes received in this step.
     pub bytes: u64,
-    /// The error, if the outcome is `Retrying` or `Failed`.
+    /// The error, if the outcome is `Retrying` or `Failed`. After a verification, what the copy lacks.
     pub error: String,
 }
 

@@ -119,7 +119,7 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
             let volumes = current.volumes.keys().map(|name| (name.clone(), identity(state, name, source))).collect();
             VolumeMove { volumes, ..current.next(Verifying) }
         }
-        (Verifying, Some(Done)) => current.next(Releasing),
+        (Verifying, Some(Done)) => VolumeMove { error: error.to_owned(), ..current.next(Releasing) },
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
         (Releasing, _) if source.is_none() || outcome == Some(Done) => {
             // The old identity may come back, with a machine that joins again or with a backup of its disk.

@@ -45,7 +45,11 @@ pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
     let ExportArgs { output, snapshot, no_pause, node, volume } = args;
     let mut client = node.locate(Client::connect(host).await?, Some(&volume)).await?;
     let response = client::volumes::export(&mut client, ExportVolumeRequest { volume, snapshot, no_pause });
-    let chunks = response.try_flatten_stream();
+    let chunks = response.try_flatten_stream().inspect_ok(|chunk| {
+        if let Some(warning) = &chunk.warning {
+            options::warn(warning);
+        }
+    });
     archive::write(chunks.map_ok(|chunk| chunk.data), output.as_deref()).await
 }
 

@@ -11,7 +11,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
-use crate::output::human;
+use crate::output::{human, options};
 
 /// Subcommands of `orca volume snapshot`.
 #[derive(Debug, clap::Subcommand)]
@@ -76,8 +76,11 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Create { volume: VolumeArgs { node, volume }, name } => {
             let mut client = node.locate(client, Some(&volume)).await?;
-            let name = client::volumes::create_snapshot(&mut client, volume, name.unwrap_or_default()).await?;
-            format::write(&format!("{name}\n"))
+            let snapshot = client::volumes::create_snapshot(&mut client, volume, name.unwrap_or_default()).await?;
+            if let Some(warning) = &snapshot.warning {
+                options::warn(warning);
+            }
+            format::write(&format!("{}\n", snapshot.name))
         }
         Command::Ls { node, quiet, format, volume } => {
             let mut client = node.locate(client, volume.as_deref()).await?;

@@ -35,6 +35,7 @@ fn deeply_nested_directories_do_not_crash_the_daemon() {
         assert!(node.fails(1, args).contains("deeper than"), "{args:?}");
     }
 
+    node.ok(&["volume", "snapshot", "create", "data"]);
     node.ok(&["rm", "-f", "deep"]);
     node.ok(&["volume", "rm", "data"]);
     assert!(!node.data_dir().join("containers").join(id.trim()).exists());

@@ -106,7 +106,7 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
 
 fn move_row(volumes: &ClusterVolumes, moving: &VolumeMove) -> MoveRow {
     let (state, message) = match moving.phase {
-        MovePhase::Complete => ("complete", String::new()),
+        MovePhase::Complete => ("complete", moving.warning().unwrap_or_default()),
         MovePhase::Failed => ("failed", moving.error.clone()),
         _ => ("moving", volumes.describe_move(moving)),
     };

@@ -185,3 +185,12 @@ fn rollback_to_old_constraints_does_not_stop_a_moved_database() {
     run(&mut world, Command::RollbackService { service, failed: None, expected_version });
     assert!(world.live("db").iter().any(|task| task.id == running));
 }
+
+#[test]
+fn source_learns_that_the_verified_copy_is_incomplete() {
+    let mut world = database_in(MovePhase::Verifying);
+    assert_eq!(current(&world).kept_name("data"), None);
+
+    advance_to(&mut world, MovePhase::Cleaning);
+    assert!(current(&world).warning().unwrap().starts_with("cause. The old node keeps all files in data-kept-"));
+}
