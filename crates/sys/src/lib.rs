@@ -1,5 +1,5 @@
-//! File system, socket, git and TLS helpers that several crates share. All but `allocator`, `crash` and `descriptors`
-//! work on any Unix.
+//! File system, socket, git and TLS helpers that several crates share. All but `allocator`, `crash`, `descriptors` and
+//! `extents` work on any Unix.
 
 #[cfg(target_os = "linux")]
 pub mod allocator;
@@ -7,6 +7,8 @@ pub mod allocator;
 pub mod crash;
 #[cfg(target_os = "linux")]
 pub mod descriptors;
+#[cfg(target_os = "linux")]
+pub mod extents;
 pub mod fs;
 pub mod git;
 pub mod path;

@@ -8,6 +8,7 @@
 //!
 //! - [`Walk`] and [`Mirror`]: read and write a tree entry by entry
 //! - [`copy`]: copies a tree on one machine
+//! - [`Shadow`]: keeps such a copy up to date
 //! - [`send`] and [`Receiver`]: bring a copy on another machine up to date, and verify it
 //! - [`export`] and [`import`]: write and read a tar archive with a checksum
 
@@ -19,6 +20,7 @@ mod mirror;
 mod omissions;
 mod receive;
 mod send;
+mod shadow;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -29,5 +31,6 @@ pub use mirror::{Mirror, copy};
 pub use omissions::Omissions;
 pub use receive::{MAX_PASSES, Pass, Receiver};
 pub use send::{Writers, send};
+pub use shadow::Shadow;
 pub use walk::{Inode, Walk};
 pub use wire::Connection;

@@ -16,10 +16,10 @@ use crate::error::Result;
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
 /// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
-const TRACKS_MAPPED_WRITES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+pub(super) const TRACKS_MAPPED_WRITES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 /// How many seconds before a pass a file must have last changed to get a stamp. A second write within the resolution
 /// of the filesystem's clock would not change the ctime.
-const MIN_AGE: i64 = 2;
+pub(super) const MIN_AGE: i64 = 2;
 
 /// Whether processes may write to a tree while it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

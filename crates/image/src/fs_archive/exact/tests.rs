@@ -94,6 +94,41 @@ fn copies_and_archives_preserve_everything() {
 }
 
 #[test]
+fn shadow_follows_hidden_changes_and_leaves_other_files_alone() {
+    let source = sample();
+    let copy = tempdir().unwrap();
+    let update = |shadow: &mut Shadow, writers| shadow.update(source.path(), writers, &mut |_| true).unwrap();
+    // Recently changed files are always compared.
+    std::thread::sleep(std::time::Duration::from_millis(2100));
+    let mut shadow = Shadow::new(copy.path().into());
+    update(&mut shadow, Writers::Running);
+    assert_is_sample(source.path(), copy.path());
+    let identities = || shell(copy.path(), "stat -c '%i %z' setuid many/2 empty");
+    let before = identities();
+
+    shell(source.path(), "echo 9 >many/1; truncate -s 5000 z; truncate -s 1000000 z; touch -d @1000 many/1 z");
+    let mut steps = 0..4;
+    shadow.update(source.path(), Writers::Stopped, &mut |_| steps.next().is_some()).unwrap_err();
+    update(&mut shadow, Writers::Stopped);
+    assert_is_sample(source.path(), copy.path());
+
+    // After a power cut, a file may have its metadata but not its content.
+    shell(copy.path(), "echo 0 >many/3; touch -d @1000 many/3");
+    update(&mut Shadow::new(copy.path().into()), Writers::Running);
+    assert_is_sample(source.path(), copy.path());
+    assert_eq!(identities(), before);
+}
+
+#[test]
+fn shadow_inside_its_source_is_refused() {
+    let source = tempdir().unwrap();
+    shell(source.path(), "mkdir copy");
+
+    let updated = Shadow::new(source.path().join("copy")).update(source.path(), Writers::Running, &mut |_| true);
+    assert!(updated.unwrap_err().to_string().contains("contains the directory"));
+}
+
+#[test]
 fn damaged_archive_is_rejected() {
     let source = tempdir().unwrap();
     fs::write(source.path().join("file"), [7; 1000]).unwrap();
@@ -208,10 +243,14 @@ proptest! {
         let (source, copy) = (tempdir().unwrap(), tempdir().unwrap());
         shell(source.path(), "mkdir a; echo 1 >b; ln b c; ln b a/a");
         let mut receiver = Receiver::new(copy.path().into());
+        let local = tempdir().unwrap();
+        let mut shadow = Shadow::new(local.path().into());
         for changes in [Vec::new()].into_iter().chain(rounds) {
             shell(source.path(), &format!("set +e\n{}\ntrue", changes.join("\n")));
             pass(source.path(), &mut receiver, u64::MAX).unwrap();
             prop_assert_eq!(listing(copy.path()), listing(source.path()));
+            shadow.update(source.path(), Writers::Running, &mut |_| true).unwrap();
+            prop_assert_eq!(listing(local.path()), listing(copy.path()));
             prop_assert_eq!(pass(source.path(), &mut receiver, u64::MAX).unwrap(), 0);
         }
     }

@@ -1,0 +1,257 @@
+//! Keeps a copy of a tree on the same machine up to date (ADR 117).
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags, SeekFrom, Stat};
+use rustix::io::Errno;
+use rustix::time::{ClockId, clock_gettime};
+use sys::extents::{clone_range, write_back};
+
+use super::chunks::{CHUNK, Content};
+use super::inode::{mtime, open_root, set_metadata};
+use super::mirror::Mirror;
+use super::omissions::Omissions;
+use super::send::{MIN_AGE, TRACKS_MAPPED_WRITES, Writers};
+use super::walk::walk;
+use crate::archive::{Entry, Kind};
+use crate::content::DiskBudget;
+use crate::error::{Error, Result};
+use crate::fs_archive::node::Node;
+
+/// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
+const STAMPS_MAX: usize = 1_800_000;
+/// The unit in which differences are written, in bytes.
+const BLOCK: usize = 4096;
+/// The number of bytes that one call clones. A call blocks the file's writers and cannot be abandoned, and it could
+/// take minutes for a whole fragmented file.
+const CLONE_STEP: u64 = 16 << 20;
+/// Below this size in bytes, comparing a file is preferred to waiting for the disk, as a clone does.
+const SMALL_FILE: u64 = 1 << 20;
+
+/// A copy that is updated in place. It continues from whatever its directory contains, and trusts only the files that
+/// it has written or compared itself. Nothing is flushed to disk.
+pub struct Shadow {
+    root: PathBuf,
+    /// The stamp of the original that each file is known to equal, by the inode number of the copy.
+    stamps: HashMap<u64, u64>,
+    hasher: RandomState,
+    has_cloned: bool,
+}
+
+impl Shadow {
+    /// Creates a shadow that writes to the directory `root`, which must exist before it is used.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, stamps: HashMap::new(), hasher: RandomState::new(), has_cloned: false }
+    }
+
+    /// Estimates the disk space that a first copy of the tree at `from` takes, in bytes.
+    ///
+    /// # Errors
+    /// Fails if the tree cannot be read.
+    pub fn space_needed(&self, from: &Path) -> Result<u64> {
+        let mut has_reflinks = None;
+        let mut total = 0_u64;
+        walk(
+            from,
+            |_| true,
+            |entry, node| {
+                let is_shared = match entry.kind {
+                    Kind::File(1..) => *has_reflinks.get_or_insert_with(|| self.can_clone(node)),
+                    Kind::HardLink(_) => true,
+                    _ => false,
+                };
+                if !is_shared {
+                    total = total.saturating_add(node.stat.st_blocks.cast_unsigned().saturating_mul(512));
+                }
+                Ok(())
+            },
+        )?;
+        Ok(total)
+    }
+
+    fn can_clone(&self, original: &Node) -> bool {
+        let probe = rustix::fs::open(&self.root, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR);
+        let (Ok(from), Ok(to)) = (original.content(), probe) else { return false };
+        clone_range(&from, &File::from(to), 0..original.stat.st_size.cast_unsigned().min(SMALL_FILE)).is_ok()
+    }
+
+    /// Runs one pass over the tree at `from`. If nothing writes to it meanwhile, the copy is exact afterwards. A pass
+    /// with [`Writers::Running`] also waits for the disk, so that the next pass has less to do.
+    ///
+    /// `proceed` is called before each step, with the most bytes that the step adds to the disk.
+    ///
+    /// # Errors
+    /// Returns [`Error::DiskFull`] or [`Error::Io`], the latter also if `proceed` returns `false`. The next pass
+    /// repairs what a failed one has left.
+    pub fn update(&mut self, from: &Path, writers: Writers, proceed: &mut dyn FnMut(u64) -> bool) -> Result<Omissions> {
+        let top = open_root(from)?;
+        let own = open_root(&self.root)?.id();
+        let has_stamps =
+            rustix::fs::fstatfs(&top.fd).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
+        let mut mirror = Mirror::new(&self.root)?;
+        let mut pass = Update {
+            unvisited: std::mem::take(&mut self.stamps),
+            shadow: self,
+            writers,
+            stamped_device: has_stamps.then_some(top.stat.st_dev),
+            started_at: clock_gettime(ClockId::RealtimeCoarse).tv_sec,
+            proceed,
+            omissions: Omissions::default(),
+            budget: DiskBudget::default(),
+            buffers: [vec![0; CHUNK], vec![0; CHUNK]],
+        };
+
+        let walked = walk(
+            from,
+            |_| true,
+            |entry, original| {
+                step(pass.proceed, BLOCK)?;
+                if original.id() == own {
+                    let reason = "it contains the directory that it is copied to".into();
+                    return Err(Error::Rootfs { path: from.display().to_string(), reason });
+                }
+
+                let Some((copy, size)) = mirror.put(&entry)? else { return Ok(()) };
+                pass.file(&entry, original, copy, size)
+            },
+        );
+
+        if walked.is_err() {
+            let room = STAMPS_MAX.saturating_sub(pass.shadow.stamps.len());
+            pass.shadow.stamps.extend(pass.unvisited.into_iter().take(room));
+        }
+
+        let mut omissions = walked?;
+        omissions.merge(&pass.omissions);
+        omissions.merge(mirror.omissions());
+        mirror.finish().map(|_| omissions)
+    }
+}
+
+fn step(proceed: &mut dyn FnMut(u64) -> bool, bytes: usize) -> Result<()> {
+    if proceed(bytes as u64) { Ok(()) } else { Err(Error::io("copy", "the files", Errno::CANCELED)) }
+}
+
+/// The state of one pass.
+struct Update<'a> {
+    shadow: &'a mut Shadow,
+    /// The stamps from earlier passes of the files that this one has not reached.
+    unvisited: HashMap<u64, u64>,
+    writers: Writers,
+    /// The device on which every write changes a file's ctime.
+    stamped_device: Option<u64>,
+    started_at: i64,
+    proceed: &'a mut dyn FnMut(u64) -> bool,
+    omissions: Omissions,
+    budget: DiskBudget,
+    buffers: [Vec<u8>; 2],
+}
+
+impl Update<'_> {
+    fn file(&mut self, entry: &Entry, original: &Node, copy: Node, size: u64) -> Result<()> {
+        let stat = &original.stat;
+        let stamp = self.shadow.hasher.hash_one((stat.st_dev, stat.st_ino, size, stat.st_ctime, stat.st_ctime_nsec));
+        let inode = copy.stat.st_ino;
+        let old_size = copy.stat.st_size.cast_unsigned();
+        // A new file may have the inode number of a deleted one.
+        if self.unvisited.remove(&inode) == Some(stamp) && old_size == size && mtime(&copy) == entry.mtime {
+            self.remember(inode, stamp);
+            return Ok(());
+        }
+
+        let from = Content::open(original, &entry.path, OFlags::RDONLY)?;
+        let to = Content::open(&copy, &entry.path, OFlags::RDWR)?;
+        let is_live = self.writers == Writers::Running;
+        let is_settled = self.is_settled(stat);
+        // Only a write to a clean mapped page changes the stamp. A clone would block writers while it cleans the pages.
+        let is_clean = is_live && (is_settled || self.shadow.has_cloned) && write_back(&from.file).is_ok();
+
+        if old_size != size {
+            to.set_len(size)?;
+        }
+        let tries_clone = size >= SMALL_FILE || (is_live && old_size == 0);
+        let cloned = if tries_clone { self.clone_blocks(&from, &to, size)? } else { 0 };
+        self.write_differences(&from, &to, cloned..size, old_size)?;
+
+        // An incomplete file gets no stamp, so that every pass reports it.
+        let omitted = self.omissions.count;
+        set_metadata(copy, entry, &mut self.omissions)?;
+        if is_settled && is_clean && self.omissions.count == omitted {
+            self.remember(inode, stamp);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the next change of a file will give it another ctime.
+    fn is_settled(&self, stat: &Stat) -> bool {
+        self.stamped_device == Some(stat.st_dev) && stat.st_ctime <= self.started_at - MIN_AGE
+    }
+
+    fn remember(&mut self, inode: u64, stamp: u64) {
+        if self.shadow.stamps.len() < STAMPS_MAX {
+            self.shadow.stamps.insert(inode, stamp);
+        }
+    }
+
+    /// Clones as much as possible, and returns the offset at which that has ended. The copy is not emptied first,
+    /// because XFS skips the extents that are already shared.
+    fn clone_blocks(&mut self, from: &Content, to: &Content, size: u64) -> Result<u64> {
+        let next_data = |content: &Content, offset: u64| match rustix::fs::seek(&content.file, SeekFrom::Data(offset)) {
+            Ok(found) => found - found % CLONE_STEP,
+            Err(Errno::NXIO) => size,
+            Err(_) => offset,
+        };
+
+        let mut offset = 0;
+        while offset < size {
+            step(self.proceed, BLOCK)?;
+            let end = size.min(offset + CLONE_STEP);
+            if clone_range(&from.file, &to.file, offset..end).is_err() {
+                return Ok(offset);
+            }
+
+            self.shadow.has_cloned = true;
+            offset = next_data(from, end).min(next_data(to, end)).max(end);
+        }
+        Ok(size)
+    }
+
+    /// Makes `range` equal in both files. The copy has no data after `old_size`.
+    fn write_differences(&mut self, from: &Content, to: &Content, range: Range<u64>, old_size: u64) -> Result<()> {
+        let Self { buffers: [new, old], proceed, budget, .. } = self;
+        let mut end = range.start;
+        from.for_each_chunk(range.clone(), new, |offset, chunk| {
+            step(&mut **proceed, chunk.len())?;
+            to.clear(end..offset, old)?;
+            end = offset + chunk.len() as u64;
+            if offset >= old_size {
+                return to.write(offset, chunk, budget);
+            }
+
+            let existing = &mut old[..chunk.len()];
+            to.read(offset, existing)?;
+            for run in differing_runs(chunk, existing) {
+                to.write(offset + run.start as u64, &chunk[run], budget)?;
+            }
+            Ok(())
+        })?;
+        to.clear(end..range.end, old).map(drop)
+    }
+}
+
+/// Returns the ranges of adjacent blocks that differ.
+fn differing_runs(new: &[u8], old: &[u8]) -> Vec<Range<usize>> {
+    let mut runs: Vec<Range<usize>> = Vec::new();
+    let blocks = (0..new.len()).step_by(BLOCK).map(|start| start..new.len().min(start + BLOCK));
+    for block in blocks.filter(|block| new[block.clone()] != old[block.clone()]) {
+        match runs.last_mut().filter(|last| last.end == block.start) {
+            Some(last) => last.end = block.end,
+            None => runs.push(block),
+        }
+    }
+    runs
+}
