@@ -3,6 +3,7 @@
 //! - [`clients`]: connections and their buffers
 //! - [`requests`]: request handling
 //! - [`execs`]: exec processes
+//! - [`holds`]: temporary pauses
 //! - [`streams`]: standard input and output
 //! - [`exit`]: shutdown after the init process exits
 //! - [`poll`]: one iteration of the poll loop
@@ -14,6 +15,7 @@ mod backlog;
 mod clients;
 mod execs;
 mod exit;
+mod holds;
 mod host_shutdown;
 mod lease;
 mod poll;
@@ -75,6 +77,7 @@ pub struct Supervisor {
     error_pipe: Option<error_pipe::Reader>,
     phase: Phase,
     paused: bool,
+    holds: holds::Holds,
     /// The ID of the client that is waiting for the reply to its `Start` request. `None` if the container was started
     /// by `start_immediately`.
     start_client: Option<u64>,
@@ -133,6 +136,7 @@ impl Supervisor {
             error_pipe: Some(launched.error_pipe),
             phase: Phase::Created,
             paused: false,
+            holds: holds::Holds::default(),
             start_client: None,
             started_at: None,
             failure: None,
@@ -217,6 +221,7 @@ impl Supervisor {
         let deadlines =
             self.execs.iter().filter_map(Exec::deadline).chain(self.exited.as_ref().map(|ended| ended.deadline));
         let deadlines = deadlines.chain(self.log.as_ref().and_then(|log| log.deadline(now))).chain(self.kill_at);
+        let deadlines = deadlines.chain(self.holds.deadline());
         let next = deadlines.min().map(|deadline| deadline.saturating_duration_since(now) + Duration::from_millis(1));
         let idle = (self.buffer.capacity() > 0).then_some(IDLE_TIMEOUT);
         next.into_iter().chain(idle).min()

@@ -109,6 +109,8 @@ fn requests_match_golden_files() {
         ("close_stdin", Request::CloseStdin),
         ("pause", Request::Pause),
         ("resume", Request::Resume),
+        ("hold", Request::Hold { limit: Some(std::time::Duration::from_secs(5)) }),
+        ("release", Request::Release),
         ("state", Request::State),
         ("wait", Request::Wait),
     ] {

@@ -194,6 +194,44 @@ fn paused_container_can_be_resumed_or_killed() {
 }
 
 #[test]
+fn container_is_frozen_and_execs_wait_until_the_last_holder_is_gone() {
+    let mut sandbox = Sandbox::new(&["sh", "-c", "while true; do echo tick; sleep 0.02; done"]);
+    sandbox.start();
+    let mut holder = sandbox.connect();
+    assert_eq!(holder.request(&Request::Hold { limit: None }), Reply::Ok);
+
+    let mut other = sandbox.connect();
+    for request in [Request::Hold { limit: None }, Request::Release, Request::Pause, Request::Resume] {
+        assert_eq!(other.request(&request), Reply::Ok);
+    }
+    other.send(&Request::Exec(exec(&["true"])));
+
+    std::thread::sleep(Duration::from_millis(100));
+    let before = sandbox.output();
+    std::thread::sleep(Duration::from_millis(200));
+    assert_eq!(sandbox.output(), before);
+
+    drop(holder);
+    assert_eq!(other.read_until_exit().2, Reply::ExecExit { exit_code: 0 });
+    WAIT.until("the output resumes", || sandbox.output().len() > before.len());
+}
+
+#[test]
+fn hold_expires_and_does_not_undo_a_pause() {
+    let sandbox = sleeper();
+    let mut holder = sandbox.connect();
+    assert_eq!(holder.request(&Request::Hold { limit: Some(Duration::from_millis(100)) }), Reply::Ok);
+    assert_eq!(run(&sandbox, exec(&["true"])).2, Reply::ExecExit { exit_code: 0 });
+    assert!(matches!(holder.request(&Request::Release), Reply::Error(_)));
+
+    for request in [Request::Hold { limit: None }, Request::Pause, Request::Release] {
+        assert_eq!(holder.request(&request), Reply::Ok);
+    }
+    assert!(matches!(holder.request(&Request::State), Reply::State(State { status: Status::Paused, .. })));
+    assert_eq!(holder.request(&Request::Resume), Reply::Ok);
+}
+
+#[test]
 fn kill_request_with_all_flag_signals_every_process() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "trap 'exit 7' TERM; sleep 1000 & sleep 1000 & wait"]);
     sandbox.start();

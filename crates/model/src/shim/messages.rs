@@ -6,6 +6,8 @@
 //!
 //! The hello may carry two file descriptors: the input and output pipes for this connection's exec (ADR 39).
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::{ExitRecord, Failure, TerminalSize};
@@ -53,6 +55,14 @@ pub enum Request {
     Pause,
     /// Thaws all processes in the container. Reply: [`Reply::Ok`].
     Resume,
+    /// Freezes the container until [`Request::Release`], or until this connection closes. It still counts as running,
+    /// and execs wait. Reply: [`Reply::Ok`].
+    Hold {
+        /// The time after which the hold ends in any case.
+        limit: Option<Duration>,
+    },
+    /// Ends this connection's hold. Reply: [`Reply::Ok`], or an error if the hold has ended earlier.
+    Release,
     /// Queries the container's state. Reply: [`Reply::State`].
     State,
     /// Waits for the container to exit. Reply: [`Reply::Exit`], once the exit record exists.

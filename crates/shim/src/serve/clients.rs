@@ -269,6 +269,7 @@ impl Supervisor {
     pub(super) fn remove_client(&mut self, id: u64) {
         let Some(index) = self.clients.iter().position(|client| client.id == id) else { return };
         let client = self.clients.swap_remove(index);
+        self.forget_holder(id);
         match client.role {
             Role::Attached { stdin: true, .. } if self.spec.stdin == model::shim::StdinMode::Once => {
                 self.close_container_input();
@@ -283,12 +284,12 @@ impl Supervisor {
     }
 
     /// Returns whether the shim must stop reading from `client` because the process that receives the client's input is
-    /// not consuming it.
+    /// not consuming it, or has not started yet.
     pub(super) fn is_throttled(&self, client: &Client) -> bool {
         match client.role {
             Role::Attached { stdin: true, .. } => self.input.as_ref().is_some_and(super::StdinSink::is_full),
             Role::Exec(exec) => self.execs.iter().any(|e| e.id == exec && e.is_input_full()),
-            _ => false,
+            _ => self.holds.delays(client.id),
         }
     }
 }

@@ -24,6 +24,7 @@ impl Supervisor {
         self.kill_at = Instant::now().checked_add(scope.grace);
         crate::cgroup::send_signal(self.pid, scope.stop_signal);
 
+        self.end_holds(|_, _| true);
         if self.paused
             && let Err(error) = self.set_paused("resume", false)
         {

@@ -50,6 +50,8 @@ impl Supervisor {
         self.enforce_grace_period();
         self.finish_execs();
         self.flush_clients();
+        // This comes last, because a client that is removed above may have had a hold.
+        self.advance_holds();
     }
 
     fn poll_set(&self) -> (Vec<libc::pollfd>, Vec<EventSource>) {

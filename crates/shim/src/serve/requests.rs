@@ -34,7 +34,7 @@ impl Supervisor {
         }
     }
 
-    fn reply_error(&mut self, id: u64, error: &ShimError) {
+    pub(super) fn reply_error(&mut self, id: u64, error: &ShimError) {
         let failure = self.to_failure(error);
         let Some(client) = self.client(id) else { return };
         client.reply(&Reply::Error(failure));
@@ -110,7 +110,11 @@ impl Supervisor {
                         why: "this connection is already attached to a process",
                     });
                 }
-                self.exec(id, &request)?;
+                if self.holds.is_active() {
+                    self.holds.delay(id, request);
+                } else {
+                    self.exec(id, &request)?;
+                }
                 return Ok(None);
             }
             Request::Attach { stdin, stdout, stderr, lossless } => {
@@ -127,6 +131,8 @@ impl Supervisor {
             Request::ApiSocket => return self.send_api_socket(id).map(|()| None),
             Request::Pause => self.set_paused("pause", true)?,
             Request::Resume => self.set_paused("resume", false)?,
+            Request::Hold { limit } => self.hold(id, limit)?,
+            Request::Release => self.release(id)?,
             Request::State => return Ok(Some(Reply::State(self.state()))),
         }
         Ok(Some(Reply::Ok))
@@ -203,6 +209,9 @@ impl Supervisor {
             crate::cgroup::send_signal(self.pid, signal);
         }
 
+        if signal == libc::SIGKILL {
+            self.end_holds(|_, _| true);
+        }
         if self.paused && signal == libc::SIGKILL {
             // On cgroup v1 a frozen process dies only once it is thawed.
             self.cgroup.set_frozen(false)?;
@@ -215,7 +224,7 @@ impl Supervisor {
         if !matches!(self.phase, Phase::Running) || self.paused == paused {
             return Err(self.wrong_state(action));
         }
-        self.cgroup.set_frozen(paused)?;
+        self.cgroup.set_frozen(paused || self.holds.is_active())?;
         self.paused = paused;
         Ok(())
     }
