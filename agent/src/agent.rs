@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tonic::service::Routes;
 
 use crate::assignment_loop::AssignmentLoop;
+use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
@@ -238,6 +239,7 @@ impl Agent {
             unpacker,
             networks: networks.clone(),
             proxy: proxy.clone(),
+            captures: Arc::new(Captures::new(containers.clone(), volumes.clone(), crate::conditions::space_after)),
             volumes,
             barrier: Arc::new(crate::barrier::DescriptionBarrier::new(managers.clone())),
             events,
@@ -281,6 +283,7 @@ impl Agent {
         if safe_mode {
             tracing::warn!("{}", model::NodeConditions::SAFE_MODE);
         } else {
+            loops.spawn(node.captures.clone().run());
             loops.spawn(tag_replicator(&node).run_tag_sync());
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
             loops.spawn(crate::image_copies::remove_old_builds(node.clone()));
@@ -377,6 +380,7 @@ impl Agent {
         let _ = std::fs::remove_file(self.paths.init());
         let _ = std::fs::remove_file(self.paths.crashes());
         let _ = std::fs::remove_file(self.paths.closed_ports());
+        let _ = image::fs_archive::remove_directory(&self.node.volumes.shadows());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);
         for dir in self.paths.namespace_dirs() {
             netns::unmount_private_dir(&dir);

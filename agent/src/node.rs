@@ -8,6 +8,7 @@ use model::LogConfig;
 
 use crate::barrier::DescriptionBarrier;
 use crate::bundle::HostInfo;
+use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::events::Events;
 use crate::images::ImageSources;
@@ -28,6 +29,8 @@ pub struct Node {
     pub proxy: Arc<ProxySupervisor>,
     /// The node's volumes. Create and remove volumes through `containers`, which persists the change.
     pub volumes: Arc<Volumes>,
+    /// Copies volumes for backups and standbys.
+    pub captures: Arc<Captures>,
     /// Waits until the managers know a change to the volumes.
     pub barrier: Arc<DescriptionBarrier>,
     /// The user-visible event log (`orca events`).

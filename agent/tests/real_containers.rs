@@ -19,6 +19,8 @@ use image::Unpacker;
 use model::{ContainerSpec, HealthTest, Healthcheck, Mount, MountSource, NetworkMode, RestartCondition, VolumeSpec};
 use shim::SealedBinary;
 
+#[path = "support/captures.rs"]
+mod captures;
 #[path = "support/slow_manager.rs"]
 mod slow_manager;
 
@@ -275,6 +277,8 @@ async fn all() {
     create_and_start_errors(&agent).await;
     announce("volumes are populated from the image");
     volumes(&agent).await;
+    announce("volumes are captured at one moment");
+    captures::capture_is_one_moment_and_always_runs_the_after_hook(&agent).await;
     announce("containers reach each other on the default network");
     network(&agent).await;
     announce("restart policy, stop and start reuse the same container");

@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use tokio::task::JoinHandle;
 
 use super::detect::{Capacity, Disk, WriteProbe};
+use crate::capture::Space;
 use crate::offload::on_dedicated_thread;
 use crate::{Result, identity};
 
@@ -65,6 +66,24 @@ pub fn capacity(path: &Path) -> Option<Disk> {
         bytes: Capacity { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) },
         inodes: Capacity { free: stat.f_favail, total: stat.f_files },
     })
+}
+
+/// Returns how much of the file system at `path` is free once `bytes` have been added to it. May block.
+pub(crate) fn space_after(path: &Path, bytes: u64) -> Space {
+    let mut disk = capacity(path).unwrap_or_default();
+    disk.bytes.free = disk.bytes.free.saturating_sub(bytes);
+
+    let double = |capacity: Capacity| Capacity { free: capacity.free.saturating_mul(2), ..capacity };
+    let doubled = Disk { bytes: double(disk.bytes), inodes: double(disk.inodes) };
+    if doubled.is_low(false) {
+        Space::Critical
+    } else if disk.is_low(false) {
+        Space::Pressure
+    } else if disk.is_low(true) {
+        Space::Low
+    } else {
+        Space::Ample
+    }
 }
 
 /// Overwrites one byte of the lock file, whose content has no meaning.

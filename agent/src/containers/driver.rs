@@ -556,7 +556,6 @@ impl ContainerManager {
         match recovered {
             Recovered::NeverStarted => {}
             Recovered::Running { generation, pid, started_at, paused } => {
-                let paused = paused && !self.undo_temporary_pause(id).await;
                 shared.executor.adopt_mounts(&record);
                 shared.executor.networks().adopt(&record, generation);
                 shared.executor.networks().remove_stale_interfaces(&record, generation).await;

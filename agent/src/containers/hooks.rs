@@ -7,8 +7,9 @@ use std::time::Duration;
 use model::shim::ExecRequest;
 use model::{ContainerId, ContainerSpec, ErrorText, Hook};
 
-use super::ContainerManagerInner;
+use super::{ContainerManager, ContainerManagerInner};
 use crate::health::truncate_output;
+use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::{Event, HookPhase, HookResult};
 use crate::{Error, Result, random};
@@ -79,6 +80,21 @@ impl ContainerManagerInner {
         let ended = session.output.collect(crate::health::OUTPUT_MAX).await?;
         self.emit_event(id, "exec_die", &[("execID", exec), ("exitCode", ended.0.to_string())]);
         Ok(ended)
+    }
+}
+
+impl ContainerManager {
+    /// Executes a hook and returns its exit code and output. Dropping the future kills the hook.
+    pub(crate) async fn exec_hook(&self, id: ContainerId, hook: &Hook) -> Result<(u8, Vec<u8>)> {
+        self.shared.exec_hook(id, hook).await
+    }
+
+    /// Returns the names of a container's service: its full name, and its key in the Compose file.
+    pub(crate) fn service_names(&self, record: &ContainerRecord) -> Vec<String> {
+        let assigned = self.shared.executor.contents().borrow().clone();
+        let name = record.task.and_then(|task| assigned.endpoints.get(&task.service)).map(|it| it.name.as_str());
+        let key = record.service().or_else(|| name?.strip_prefix(record.project_or_stack()?)?.strip_prefix('_'));
+        name.into_iter().chain(key).map(str::to_owned).collect()
     }
 }
 

@@ -76,6 +76,17 @@ impl ContainerManager {
         ExclusiveVolume { running, _guard: guard, gate }
     }
 
+    /// Returns the running containers that can write to a volume.
+    pub(crate) fn writers_of_volume(&self, name: &str) -> BTreeSet<ContainerId> {
+        let writes = |record: &crate::record::ContainerRecord| {
+            let is_read_only = |target: &str| record.spec.mounts.iter().any(|it| it.target == target && it.read_only);
+            record.volumes.iter().any(|used| used.name == name && !is_read_only(&used.target))
+        };
+
+        let running = self.users_of_volume(name).into_iter().filter(|id| self.pid(*id).is_some());
+        running.filter_map(|id| self.shared.record(id)).filter(writes).map(|record| record.id).collect()
+    }
+
     /// Locks a volume that no running container uses.
     ///
     /// # Errors

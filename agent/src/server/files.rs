@@ -181,7 +181,7 @@ impl Files for NodeService {
             Ok(image)
         };
 
-        let image = if pause { self.containers().while_paused(&[id], created).await? } else { created.await? };
+        let image = if pause { self.containers().while_paused(id, created).await? } else { created.await? };
         Ok(Response::new(wire::CommitResponse { id: image.to_string() }))
     }
 }

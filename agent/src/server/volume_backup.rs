@@ -15,10 +15,10 @@ use tonic::{Status, Streaming};
 
 use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
-use crate::mounts::{Snapshot, Staging, VolumeRecord, Volumes};
+use crate::mounts::{Snapshot, VolumeRecord, Volumes};
 use crate::node::Node;
 use crate::offload::block_on;
-use crate::{Error, Result, clock};
+use crate::{Error, Result, capture, clock};
 
 async fn run<T: Send + 'static>(
     service: &NodeService,
@@ -30,12 +30,6 @@ async fn run<T: Send + 'static>(
 
 fn describe(volume: &str, Snapshot { name, created_at, data }: Snapshot) -> wire::VolumeSnapshot {
     wire::VolumeSnapshot { volume: volume.into(), name, created_at: created_at.0, size: dir_size(&data), warning: None }
-}
-
-/// Copies a volume's files while its containers are paused.
-fn copy_paused(node: &Node, volume: &str, locked: &ExclusiveVolume) -> Result<Staging> {
-    let data = node.volumes.local_data(volume)?;
-    block_on(node.containers.while_paused(&locked.running, async { node.volumes.stage_copy(&data) }))
 }
 
 pub async fn create_volume_snapshot(
@@ -55,7 +49,7 @@ pub async fn create_volume_snapshot(
             }
         }
 
-        let copy = copy_paused(node, &volume, &locked)?;
+        let copy = capture::stage(&node.containers, &node.volumes, &volume, &locked)?;
         let snapshot = node.volumes.add_snapshot(&volume, &name, &copy)?;
         drop(locked);
         node.events.record(EventType::Volume, "snapshot", &volume, &[("snapshot", name)]);
@@ -154,7 +148,8 @@ fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> R
     let failed = |reason: &str| Error::Volume { name: volume.clone(), reason: reason.into() };
     let locked = block_on(node.containers.lock_volume(&volume));
     let must_not_change = snapshot.is_none() && !no_pause;
-    let copy = match (must_not_change && !locked.running.is_empty()).then(|| copy_paused(node, &volume, &locked)) {
+    let stage = || capture::stage(&node.containers, &node.volumes, &volume, &locked);
+    let copy = match (must_not_change && !locked.running.is_empty()).then(stage) {
         Some(Err(Error::Image(error))) if error.is_disk_full() => {
             return Err(failed("the disk has no space for a temporary copy; stop its containers, or use --no-pause"));
         }

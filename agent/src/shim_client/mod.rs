@@ -6,6 +6,7 @@
 
 mod api_socket;
 mod connection;
+mod hold;
 mod session;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -19,6 +20,7 @@ use model::shim::{ExitRecord, Reply, Request, State, TerminalSize};
 pub use crate::error::shim_client::{Result, ShimClientError};
 pub use api_socket::api_socket;
 use connection::{Reader, connect};
+pub use hold::{Hold, hold};
 pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec, exec_with};
 
 /// Timeout for requests that a shim handles immediately, with a margin for a busy machine.

@@ -1,0 +1,403 @@
+//! The shadows on disk, in `volumes/.shadows/PURPOSE/NAME`.
+//!
+//! They are outside the volume's directory, so that moving or removing a volume never races with a pass.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use image::fs_archive::exact::{Omissions, Shadow, Writers};
+use image::fs_archive::remove_directory;
+use model::Timestamp;
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+
+use super::Purpose;
+use crate::mounts::Volumes;
+use crate::{Error, Result, clock};
+
+const DATA: &str = "_data";
+/// The file that records when a shadow expires, in nanoseconds since the Unix epoch.
+const KEEP_UNTIL: &str = "keep-until";
+/// The number of bytes that a pass may write between two measurements of the disk.
+const MEASURE_BYTES: u64 = 4 << 20;
+
+/// How much of a disk is free, from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Space {
+    /// Less than half of the amount at which disk pressure begins.
+    Critical,
+    Pressure,
+    /// Too little to end disk pressure.
+    Low,
+    Ample,
+}
+
+/// Measures the disk at a path as if the given number of bytes had been added to it.
+pub(crate) type MeasureSpace = fn(&Path, u64) -> Space;
+
+impl Purpose {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Standby => "standby",
+        }
+    }
+
+    /// Returns the space that a shadow must leave. A backup may cause disk pressure until it has been uploaded. A
+    /// standby needs a margin, or its shadow would be deleted and copied again in every interval.
+    fn space_to_leave(self, is_new: bool) -> Space {
+        match self {
+            Self::Backup => Space::Pressure,
+            Self::Standby if is_new => Space::Ample,
+            Self::Standby => Space::Low,
+        }
+    }
+}
+
+/// All shadows of the node.
+pub(super) struct Shadows {
+    volumes: Arc<Volumes>,
+    measure: MeasureSpace,
+    slots: Mutex<BTreeMap<PathBuf, Arc<Slot>>>,
+}
+
+/// The shadow of one volume for one purpose.
+struct Slot {
+    volume: String,
+    purpose: Purpose,
+    dir: PathBuf,
+    /// Locked for as long as the shadow is claimed.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    /// Locked while the files are written or deleted.
+    files: Mutex<Shadow>,
+    /// Changes before files are deleted.
+    epoch: AtomicU64,
+    keep_until: Mutex<Timestamp>,
+    /// When the volume was created, which distinguishes it from a later one with the same name.
+    created_at: Mutex<Option<Timestamp>>,
+    has_warned: AtomicBool,
+}
+
+impl Shadows {
+    pub fn new(volumes: Arc<Volumes>, measure: MeasureSpace) -> Self {
+        Self { volumes, measure, slots: Mutex::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.lock().is_empty()
+    }
+
+    fn created_at(&self, volume: &str) -> Option<Timestamp> {
+        self.volumes.get(volume).map(|record| record.created_at)
+    }
+
+    fn slot(&self, volume: &str, purpose: Purpose) -> Arc<Slot> {
+        let dir = self.volumes.shadows().join(purpose.name()).join(volume);
+        let slot = Slot {
+            volume: volume.to_owned(),
+            purpose,
+            dir: dir.clone(),
+            turn: Arc::default(),
+            files: Mutex::new(Shadow::new(dir.join(DATA))),
+            epoch: AtomicU64::new(0),
+            keep_until: Mutex::new(Timestamp::NEVER),
+            created_at: Mutex::new(self.created_at(volume)),
+            has_warned: AtomicBool::new(false),
+        };
+        self.slots.lock().entry(dir).or_insert_with(|| Arc::new(slot)).clone()
+    }
+
+    /// Registers the shadows of the previous daemon. Their first pass checks every file.
+    pub fn load(&self) {
+        for purpose in [Purpose::Backup, Purpose::Standby] {
+            for entry in fs::read_dir(self.volumes.shadows().join(purpose.name())).into_iter().flatten().flatten() {
+                let slot = self.slot(&entry.file_name().to_string_lossy(), purpose);
+                let saved = fs::read_to_string(slot.dir.join(KEEP_UNTIL)).unwrap_or_default();
+                let mut keep_until = slot.keep_until.lock();
+                *keep_until = Timestamp(saved.parse().unwrap_or(0)).max(*keep_until);
+            }
+        }
+    }
+
+    /// Waits until no capture holds a shadow, and claims it.
+    pub async fn claim(self: &Arc<Self>, volume: &str, purpose: Purpose, keep_for: Duration) -> Result<Claim> {
+        // This also keeps an invalid name out of the path.
+        self.created_at(volume).ok_or_else(|| Error::NoSuchVolume(volume.into()))?;
+
+        let slot = self.slot(volume, purpose);
+        let turn = slot.turn.clone().lock_owned().await;
+        *slot.created_at.lock() = self.created_at(volume);
+        let epoch = slot.epoch.load(Ordering::SeqCst);
+        Ok(Claim { shadows: self.clone(), slot, epoch, keep_for, _turn: turn })
+    }
+
+    /// Deletes the shadows that have expired, have lost their volume, or take space that containers need.
+    pub fn sweep(&self) {
+        let mut slots = Vec::from_iter(self.slots.lock().values().cloned());
+        // Unused shadows go first, and among them those of backups, which are needed less often.
+        slots.sort_by_cached_key(|slot| (slot.turn.try_lock().is_err(), slot.purpose));
+
+        for slot in slots {
+            let unclaimed = slot.turn.try_lock().ok();
+            let has_expired = unclaimed.is_some() && *slot.keep_until.lock() <= clock::wall();
+            let is_unwanted = has_expired || !self.has_volume(&slot);
+            let required = if unclaimed.is_some() { Space::Low } else { Space::Pressure };
+            if !is_unwanted && (!slot.dir.join(DATA).exists() || (self.measure)(&slot.dir, 0) >= required) {
+                continue;
+            }
+
+            if !slot.delete() {
+                continue;
+            }
+            if !is_unwanted {
+                tracing::warn!(volume = slot.volume, "deleted a shadow copy of a volume under disk pressure");
+            }
+
+            let mut registered = self.slots.lock();
+            // A third reference belongs to a capture that waits for its turn.
+            if unclaimed.is_some() && Arc::strong_count(&slot) == 2 {
+                registered.remove(&slot.dir);
+            }
+        }
+    }
+
+    fn has_volume(&self, slot: &Slot) -> bool {
+        let current = self.created_at(&slot.volume);
+        current.is_some() && current == *slot.created_at.lock()
+    }
+}
+
+impl Slot {
+    /// Deletes the files, and returns whether that has worked. A pass in progress is only cancelled.
+    fn delete(&self) -> bool {
+        // A claim that begins after the change of the epoch must find the files locked.
+        let files = self.files.try_lock();
+        self.epoch.fetch_add(1, Ordering::SeqCst);
+        let Some(mut files) = files else { return false };
+
+        *files = Shadow::new(self.dir.join(DATA));
+        let removed = remove_directory(&self.dir);
+        if let Err(error) = &removed
+            && !self.has_warned.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(volume = self.volume, %error, "failed to delete a shadow copy of a volume; retrying");
+        }
+        removed.is_ok()
+    }
+}
+
+/// The exclusive right to update and read a shadow.
+pub(super) struct Claim {
+    shadows: Arc<Shadows>,
+    slot: Arc<Slot>,
+    epoch: u64,
+    keep_for: Duration,
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl Claim {
+    pub fn volume(&self) -> &str {
+        &self.slot.volume
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.slot.dir.join(DATA)
+    }
+
+    /// Cancels what earlier claims have asked to keep.
+    pub fn expire(&self) {
+        *self.slot.keep_until.lock() = Timestamp::NEVER;
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.slot.epoch.load(Ordering::SeqCst) != self.epoch
+    }
+
+    /// Checks that the volume exists, and that nothing has been deleted since the claim began.
+    pub fn check(&self) -> Result<()> {
+        if !self.shadows.has_volume(&self.slot) {
+            return Err(Error::NoSuchVolume(self.slot.volume.clone()));
+        }
+        if self.is_revoked() { Err(self.no_space("a copy of it")) } else { Ok(()) }
+    }
+
+    fn no_space(&self, what: &str) -> Error {
+        let reason = format!(
+            "the disk of Orca's data directory has no space to spare for {what}; free some with `orca system prune`, \
+             or enlarge the disk"
+        );
+        Error::Volume { name: self.slot.volume.clone(), reason }
+    }
+
+    /// Runs one pass, unless `stop` is set meanwhile. Blocks the thread.
+    pub fn update(&self, writers: Writers, stop: &AtomicBool) -> Result<Omissions> {
+        let mut files = self.slot.files.lock();
+        self.check()?;
+
+        let volumes = &self.shadows.volumes;
+        let holder = self.slot.dir.display().to_string();
+        let updated = volumes.existing_source(self.volume(), &holder).and_then(|source| {
+            if writers == Writers::Running {
+                self.prepare(&files, &source)?;
+            }
+            self.copy(&mut files, &source, writers, stop)
+        });
+        volumes.mounts().release(&holder);
+
+        self.check().and(updated)
+    }
+
+    /// Creates the directory of a new shadow if the copy will fit, and saves the expiry.
+    fn prepare(&self, files: &Shadow, source: &Path) -> Result<()> {
+        let data = self.data();
+        if !data.exists() {
+            make_private_dir(&data)?;
+            self.check_fit(files, source).inspect_err(|_| drop(fs::remove_dir(&data)))?;
+        }
+
+        // If a crash damages the file, the shadow only expires early.
+        let path = self.slot.dir.join(KEEP_UNTIL);
+        fs::write(&path, self.renew().0.to_string()).map_err(Error::io("write", &path))
+    }
+
+    fn check_fit(&self, files: &Shadow, source: &Path) -> Result<()> {
+        let bytes = files.space_needed(source)?;
+        if (self.shadows.measure)(&self.slot.dir, bytes) < self.slot.purpose.space_to_leave(true) {
+            return Err(self.no_space(&format!("a copy of {} MiB", bytes.div_ceil(1 << 20))));
+        }
+        Ok(())
+    }
+
+    fn copy(&self, files: &mut Shadow, source: &Path, writers: Writers, stop: &AtomicBool) -> Result<Omissions> {
+        let mut unmeasured = MEASURE_BYTES;
+        let mut has_space = true;
+        let copied = files.update(source, writers, &mut |bytes| {
+            unmeasured += bytes;
+            if unmeasured >= MEASURE_BYTES {
+                unmeasured = 0;
+                has_space = (self.shadows.measure)(&self.slot.dir, 0) >= self.slot.purpose.space_to_leave(false);
+            }
+            has_space && !stop.load(Ordering::Relaxed) && !self.is_revoked()
+        });
+
+        if !has_space {
+            return Err(self.no_space("a copy of it"));
+        }
+        copied.map_err(|error| Error::Volume { name: self.slot.volume.clone(), reason: error.to_string() })
+    }
+
+    /// Starts the time for which the shadow is kept again, and returns its end.
+    fn renew(&self) -> Timestamp {
+        let mut keep_until = self.slot.keep_until.lock();
+        if !self.keep_for.is_zero() {
+            *keep_until = clock::wall().plus(self.keep_for);
+        }
+        *keep_until
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.renew();
+    }
+}
+
+pub(super) fn make_private_dir(dir: &Path) -> Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(Error::io("create", dir))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures::FutureExt;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    thread_local! {
+        static SPACE: Cell<Space> = const { Cell::new(Space::Ample) };
+    }
+
+    fn open(dir: &TempDir) -> Arc<Shadows> {
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+        volumes.create(Some("data".into()), Default::default(), Timestamp(1)).unwrap();
+        fs::write(volumes.local_data("data").unwrap().join("file"), "content").unwrap();
+
+        let shadows = Arc::new(Shadows::new(Arc::new(volumes), |_, _| SPACE.get()));
+        shadows.load();
+        shadows
+    }
+
+    fn copy(shadows: &Arc<Shadows>, purpose: Purpose, keep_for: Duration) -> Result<Claim> {
+        let claim = shadows.claim("data", purpose, keep_for).now_or_never().unwrap()?;
+        claim.update(Writers::Running, &AtomicBool::new(false)).map(|_| claim)
+    }
+
+    #[test]
+    fn shadow_stays_while_it_is_held_or_wanted_and_goes_with_its_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let shadows = open(&dir);
+        let manual = copy(&shadows, Purpose::Backup, Duration::ZERO).unwrap();
+        let backup = manual.data();
+        let standby = copy(&shadows, Purpose::Standby, DAY).unwrap().data();
+        assert!(shadows.claim("data", Purpose::Backup, DAY).now_or_never().is_none());
+        shadows.sweep();
+        assert!(backup.join("file").exists());
+
+        let restarted = open(&dir);
+        copy(&restarted, Purpose::Standby, Duration::ZERO).unwrap();
+        restarted.sweep();
+        assert!(!backup.exists());
+        assert!(standby.exists());
+
+        restarted.volumes.detach("data").unwrap();
+        restarted.volumes.create(Some("data".into()), Default::default(), Timestamp(2)).unwrap();
+        restarted.sweep();
+        assert!(!standby.exists());
+        assert!(restarted.is_empty());
+    }
+
+    #[test]
+    fn shadows_give_way_as_the_disk_fills() {
+        let dir = tempfile::tempdir().unwrap();
+        let shadows = open(&dir);
+        let held = copy(&shadows, Purpose::Backup, DAY).unwrap();
+        let idle = copy(&shadows, Purpose::Standby, DAY).unwrap().data();
+
+        SPACE.set(Space::Pressure);
+        shadows.sweep();
+        assert!(!idle.exists());
+        held.check().unwrap();
+
+        SPACE.set(Space::Critical);
+        shadows.sweep();
+        assert!(!held.data().exists());
+        assert!(held.check().unwrap_err().to_string().contains("no space"));
+
+        SPACE.set(Space::Low);
+        assert!(copy(&shadows, Purpose::Standby, DAY).is_err());
+        assert!(!idle.exists());
+
+        SPACE.set(Space::Ample);
+        copy(&shadows, Purpose::Standby, DAY).unwrap();
+        assert!(idle.join("file").exists());
+    }
+
+    #[test]
+    fn deleted_data_is_not_captured_as_an_empty_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let shadows = open(&dir);
+        shadows.volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
+        remove_directory(&shadows.volumes.mountpoint("data")).unwrap();
+
+        assert!(copy(&shadows, Purpose::Standby, DAY).is_err());
+    }
+}
