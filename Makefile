@@ -12,7 +12,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
 	haproxy knot runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
-	secilc systemd user-mode-linux wireguard-go wireguard-tools
+	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
 PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux

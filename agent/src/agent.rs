@@ -276,6 +276,7 @@ impl Agent {
 
         loops.spawn(containers.clone().run_timer());
         loops.spawn(containers.clone().watch_missing_volumes());
+        loops.spawn(node.volumes.plugins.clone().run(node.description.clone()));
         loops.spawn(containers.clone().retry_addresses());
         loops.spawn(remove_build_containers(containers.clone()));
 

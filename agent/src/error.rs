@@ -106,6 +106,8 @@ pub enum Error {
 
     #[error("no such volume: {0}")]
     NoSuchVolume(String),
+    #[error("volume plugin {0:?} not found: {advice}", advice = model::PLUGIN_ADVICE)]
+    NoSuchVolumeDriver(String),
     #[error("volume {name} is in use by container {}", .containers.join(", "))]
     VolumeInUse { name: String, containers: Vec<String> },
     #[error(
@@ -258,6 +260,7 @@ impl Error {
         match self {
             Self::NoSuchContainer(_)
             | Self::NoSuchVolume(_)
+            | Self::NoSuchVolumeDriver(_)
             | Self::NoSuchSnapshot { .. }
             | Self::NoSuchNetwork(_)
             | Self::NetworkNotOnNode(_)

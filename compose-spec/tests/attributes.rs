@@ -16,7 +16,7 @@ use compose_spec::{
 use serde_json::{Value, json};
 
 /// Keys whose sample value has no effect by design, each with the reason.
-const NO_EFFECT: [(&str, &str); 6] = [
+const NO_EFFECT: [(&str, &str); 5] = [
     ("models.*.name", "the name is only descriptive"),
     ("services.*.gpus.capabilities", "gpu is always implied"),
     (
@@ -25,7 +25,6 @@ const NO_EFFECT: [(&str, &str); 6] = [
     ),
     ("services.*.ports.app_protocol", "it is a hint for other tools"),
     ("networks.*.ipam.driver", "default is the only IPAM driver"),
-    ("volumes.*.driver", "local is the only volume driver"),
 ];
 
 struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);

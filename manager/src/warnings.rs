@@ -200,7 +200,7 @@ mod tests {
             let spec = VolumeSpec {
                 labels: [(SHARED_VOLUME_LABEL.into(), shared.to_string())].into(),
                 driver_opts: [("type".into(), kind.into())].into(),
-                external: false,
+                ..VolumeSpec::default()
             };
             let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
             let mut db = rolling("db", |update| update.order = UpdateOrder::StartFirst);

@@ -14,9 +14,10 @@ use crate::{Error, Result};
 /// Checks that a container that is confined to `stack` may mount `wanted`, and labels a new volume with the stack.
 ///
 /// # Errors
-/// Returns [`Error::Volume`] if the `existing` volume with that name has driver options or is not part of the stack.
+/// Returns [`Error::Volume`] if the `existing` volume with that name is not a plain volume of the stack.
 pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<VolumeRecord>) -> Result<()> {
     let problem = match existing.map(|volume| volume.spec) {
+        Some(spec) if spec.driver.is_some() => "belongs to a volume plugin".to_owned(),
         Some(spec) if !spec.driver_opts.is_empty() => "has driver options".to_owned(),
         Some(spec) if spec.labels.get(STACK_LABEL).is_none_or(|owner| owner != stack) => {
             format!("does not have the label {STACK_LABEL}={stack}")
@@ -88,6 +89,23 @@ pub fn limit_rates(restart: &mut RestartPolicy, health: Option<&mut Check>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deployer_cannot_mount_a_plugin_volume_of_its_own_stack() {
+        let spec = model::VolumeSpec { labels: [(STACK_LABEL.into(), "shop".into())].into(), ..Default::default() };
+        let mut wanted = VolumeRecord {
+            name: "shop_data".into(),
+            spec,
+            created_at: model::Timestamp(1),
+            anonymous: false,
+            owner: None,
+        };
+        let mut existing = wanted.clone();
+        assert!(confine_volume("shop", &mut wanted, Some(existing.clone())).is_ok());
+
+        existing.spec.driver = Some("san".into());
+        assert!(confine_volume("shop", &mut wanted, Some(existing)).is_err());
+    }
 
     #[test]
     fn volume_of_a_deployer_is_not_adopted_by_another_stack() {

@@ -111,6 +111,7 @@ impl ContainerManagerInner {
 
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
         self.executor.check_paths(&record.spec, image.clone()).await?;
+        self.prepare_plugin_volumes(&record.spec).await?;
         let registered = match self.executor.store_payloads(&record, contents).await {
             Ok(()) => self.register(record, name, machine, &image.config.config).await,
             Err(error) => Err(error),
@@ -364,6 +365,7 @@ fn required_volumes(
             super::confinement::confine_volume(stack, volume, volumes.get(&volume.name))?;
         } else {
             super::confinement::check_creator(&record.spec.labels, volume, volumes.get(&volume.name))?;
+            volumes.resolve_driver(volume);
         }
     }
     Ok(wanted)

@@ -12,7 +12,7 @@ use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
 use super::shared_volumes::Sharers;
 use super::start_order::{Boot, boot_grace};
-use super::state::Entry;
+use super::state::{Entry, State};
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, quarantine, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
@@ -107,7 +107,8 @@ impl ContainerManagerInner {
         }
 
         for used in &record.volumes {
-            let mut attributes = vec![("container", id.clone()), ("driver", "local".into())];
+            let mut attributes =
+                vec![("container", id.clone()), ("driver", self.executor.volumes().driver_name(&used.name))];
             if volume == "mount" {
                 let is_read_only =
                     record.spec.mounts.iter().any(|mount| mount.target == used.target && mount.read_only);
@@ -121,8 +122,13 @@ impl ContainerManagerInner {
     /// Emits a volume event, such as `create` or `destroy`, for each volume in `names`.
     pub fn emit_volume_events(&self, action: &str, names: &[String]) {
         for name in names {
-            self.event_log.record(EventType::Volume, action, name, &[("driver", "local".into())]);
+            self.emit_volume_event(action, name, self.executor.volumes().driver_name(name));
         }
+    }
+
+    /// Emits an event for a volume that may no longer exist.
+    pub fn emit_volume_event(&self, action: &str, name: &str, driver: String) {
+        self.event_log.record(EventType::Volume, action, name, &[("driver", driver)]);
     }
 
     /// Emits a container event.
@@ -223,6 +229,10 @@ impl ContainerManagerInner {
         self.await_volume_sharers(id, Sharers::Sources).await;
         // This comes before volumes are created, so that a missing volume is not replaced by an empty one.
         self.check_volumes(id, Volumes::verify).await?;
+        if record.image_id.is_empty() {
+            self.prepare_plugin_volumes(&record.spec).await?;
+        }
+
         let (mut mounts, _) = volumes_from::mounts(&self.state.lock(), &record)?;
         self.resolve_image_mounts(&mut mounts).await?;
         for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {
@@ -429,8 +439,13 @@ impl ContainerManagerInner {
         let removed = async {
             self.executor.remove(&record).await?;
             for volume in record.volumes.iter().filter(|volume| volumes && volume.anonymous) {
+                if !self.remove_anonymous_from_plugin(&volume.name, id).await {
+                    continue;
+                }
+
+                let driver = self.executor.volumes().driver_name(&volume.name);
                 match self.remove_volume(&volume.name, Some(id)).await {
-                    Ok(()) => self.emit_volume_events("destroy", std::slice::from_ref(&volume.name)),
+                    Ok(()) => self.emit_volume_event("destroy", &volume.name, driver),
                     // Keep a volume that another container has inherited.
                     Err(Error::NoSuchVolume(_) | Error::VolumeInUse { .. }) => {}
                     done => done?,
@@ -458,16 +473,7 @@ impl ContainerManagerInner {
         let volumes = self.executor.volumes();
         let detached = {
             let state = self.state.lock();
-            let is_leaving = |id| {
-                except.is_some() && state.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Removing)
-            };
-            let users: Vec<_> =
-                state.users_of_volume(name).filter(|user| Some(*user) != except && !is_leaving(*user)).collect();
-
-            if !users.is_empty() {
-                let containers = users.iter().map(ContainerId::short).collect();
-                return Err(Error::VolumeInUse { name: name.into(), containers });
-            }
+            state.check_volume_unused(name, except)?;
 
             let mut detached = volumes.detach(name)?;
             if except.is_some_and(|id| state.get(id).is_ok_and(|entry| entry.record.auto_remove)) {
@@ -491,6 +497,23 @@ impl ContainerManagerInner {
             self.db.save_volume(&record);
         }
         discarded
+    }
+}
+
+impl State {
+    /// Checks that a volume has no users, as [`ContainerManagerInner::remove_volume`] counts them.
+    pub(super) fn check_volume_unused(&self, name: &str, except: Option<ContainerId>) -> Result<()> {
+        let is_leaving =
+            |id| except.is_some() && self.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Removing);
+        let users: Vec<_> =
+            self.users_of_volume(name).filter(|user| Some(*user) != except && !is_leaving(*user)).collect();
+
+        if !users.is_empty() {
+            let containers = users.iter().map(ContainerId::short).collect();
+            return Err(Error::VolumeInUse { name: name.into(), containers });
+        }
+
+        Ok(())
     }
 }
 

@@ -46,7 +46,7 @@ impl Drop for MountGuard {
         let executor = self.executor.clone();
         let holder = std::mem::take(&mut self.holder);
         // Use a dedicated thread, because unmounting a network filesystem can block.
-        let release = move || executor.volumes().mounts().release(&holder);
+        let release = move || executor.volumes().release_mounts(&holder);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
             tracing::warn!(%error, "failed to release volumes; they stay mounted until the daemon restarts");
         }

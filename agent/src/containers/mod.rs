@@ -20,6 +20,7 @@ mod links;
 mod name_generator;
 mod networks;
 mod ops;
+mod plugin_volumes;
 mod ports;
 mod preflight;
 mod quarantine;
@@ -475,7 +476,7 @@ impl ContainerManager {
         state.entries.values().filter(|entry| uses(&entry.record)).map(|entry| entry.record.id).collect()
     }
 
-    /// Removes an unused volume.
+    /// Removes an unused volume from this node. A plugin keeps its data.
     ///
     /// # Errors
     /// Returns [`Error::VolumeInUse`], [`Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the
@@ -487,12 +488,13 @@ impl ContainerManager {
             self.shared.executor.volumes().check_not_bound(name)?;
         }
 
+        let driver = self.shared.executor.volumes().driver_name(name);
         match self.shared.remove_volume(name, None).await {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),
             done => done?,
         }
 
-        self.shared.emit_volume_events("destroy", &[name.to_owned()]);
+        self.shared.emit_volume_event("destroy", name, driver);
         self.shared.changes.send_modify(|count| *count += 1);
         self.shared.db.flush_removal().await
     }
@@ -508,14 +510,16 @@ impl ContainerManager {
         crate::mounts::Volumes::check(name, &spec)?;
         volumes.check_not_fenced(name)?;
         volumes.check_not_bound(name)?;
+        self.shared.recreate_in_plugins(name, &spec).await?;
 
+        let driver = volumes.driver_name(name);
         let old = {
             let _nobody_creates_it = self.shared.state.lock();
             let old = volumes.detach(name)?;
             self.shared.db.save_volume(&volumes.create(Some(name.to_owned()), spec, clock::wall())?);
             old
         };
-        self.shared.emit_volume_events("destroy", &[name.to_owned()]);
+        self.shared.emit_volume_event("destroy", name, driver);
         self.shared.emit_volume_events("create", &[name.to_owned()]);
         self.shared.changes.send_modify(|count| *count += 1);
 
@@ -529,9 +533,14 @@ impl ContainerManager {
     /// Returns [`Error::Name`] for an invalid name, or [`Error::Volume`] for unsupported driver options.
     pub async fn create_volume(
         &self,
-        name: Option<String>,
+        mut name: Option<String>,
         spec: model::VolumeSpec,
     ) -> Result<crate::mounts::VolumeRecord> {
+        if spec.driver.is_some() {
+            let name = name.get_or_insert(crate::mounts::anonymous_name()?);
+            self.shared.create_in_plugin(name, &spec).await?;
+        }
+
         let record = {
             let _nobody_removes_it = self.shared.state.lock();
             let record = self.shared.executor.volumes().create(name, spec, clock::wall())?;
@@ -562,6 +571,6 @@ impl ContainerManager {
 
     fn view(&self, state: &State, entry: &state::Entry) -> ContainerView {
         let executor = &self.shared.executor;
-        view::view(state, entry, executor.paths(), executor.networks())
+        view::view(state, entry, executor.paths(), executor.networks(), executor.volumes())
     }
 }

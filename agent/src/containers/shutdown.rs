@@ -23,6 +23,7 @@ impl ContainerManager {
     /// Leaves all further starts and restarts to the next daemon.
     pub(crate) fn suspend_starts(&self) {
         self.shared.state.lock().is_stopping = true;
+        self.shared.executor.volumes().plugins.cancel_mounts();
         self.shared.changes.send_modify(|count| *count += 1);
     }
 
@@ -37,7 +38,10 @@ impl ContainerManager {
     pub(crate) async fn interrupt_all(&self) -> Vec<String> {
         let mut order = {
             let state = self.shared.state.lock();
-            StopOrder::new(state.entries.iter().map(|(id, entry)| (*id, state.needed_by(&entry.record))))
+            let needs = |record: &ContainerRecord| {
+                [state.needed_by(record), self.shared.plugin_containers(&state, record)].concat()
+            };
+            StopOrder::new(state.entries.iter().map(|(id, entry)| (*id, needs(&entry.record))))
         };
 
         let mut stops = FuturesUnordered::new();

@@ -5,13 +5,20 @@ use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource, Ne
 use super::state::{Entry, State};
 use super::volumes_from;
 use crate::health::Monitor;
+use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::paths::Paths;
 use crate::record::{AttachmentView, ContainerRecord, ContainerView, MountView, container_status};
 use crate::task::StateMachine;
 
 /// Builds a snapshot of a container.
-pub fn view(state: &State, entry: &Entry, paths: &Paths, networks: &NetworkController) -> ContainerView {
+pub fn view(
+    state: &State,
+    entry: &Entry,
+    paths: &Paths,
+    networks: &NetworkController,
+    volumes: &Volumes,
+) -> ContainerView {
     let Entry { record, machine, .. } = entry;
     let monitor = machine.monitor().or(entry.last_monitor.as_ref());
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
@@ -56,7 +63,7 @@ pub fn view(state: &State, entry: &Entry, paths: &Paths, networks: &NetworkContr
         log_path: paths.log(record.id),
         error: machine.error().cloned().or(machine.passive_reason().map(Into::into)),
         attachments: attachments.collect(),
-        mounts: mounts(record, paths),
+        mounts: mounts(record, volumes),
         stopped_by_user: machine.is_stopped(),
         last_run_oom_killed: machine.last_exit().is_some_and(|exit| exit.oom_killed),
         labels: record.labels.clone(),
@@ -86,9 +93,9 @@ fn docker_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerS
     status
 }
 
-fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
+fn mounts(record: &ContainerRecord, volumes: &Volumes) -> Vec<MountView> {
     let volume = |target: &str| record.volumes.iter().find(|volume| volume.target == target);
-    let data = |name: &str| paths.volumes().join(name).join("_data").display().to_string();
+    let data = |name: &str| volumes.shown_path(name, &volumes.driver_name(name));
     let listed = record
         .spec
         .mounts
@@ -106,7 +113,8 @@ fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
             MountSource::Image { image, .. } => ("image", String::new(), image.clone()),
             MountSource::VolumesOf { container } => ("volumes", String::new(), container.clone()),
         };
-        MountView { kind, name, source, target: mount.target.clone(), read_only: mount.read_only }
+        let driver = if kind == "volume" { volumes.driver_name(&name) } else { String::new() };
+        MountView { kind, name, driver, source, target: mount.target.clone(), read_only: mount.read_only }
     });
 
     let of_image =
@@ -114,6 +122,7 @@ fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
     let of_image = of_image.map(|volume| MountView {
         kind: "volume",
         name: volume.name.clone(),
+        driver: volumes.driver_name(&volume.name),
         source: data(&volume.name),
         target: volume.target.clone(),
         read_only: false,

@@ -38,6 +38,7 @@ impl Error {
             | Self::Architecture { .. }
             | Self::NamespaceOwnerNotRunning
             | Self::NoSuchVolume(_)
+            | Self::NoSuchVolumeDriver(_)
             | Self::VolumeInUse { .. }
             | Self::VolumeMounted { .. }
             | Self::VolumeMoving(_)

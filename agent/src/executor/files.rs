@@ -52,6 +52,12 @@ impl Executor {
 
     /// Releases a container's references to shared mounts after a run, and unmounts those that are no longer used.
     pub async fn release_mounts(&self, id: ContainerId) {
+        // A subpath keeps a plugin's file system busy, so it goes first.
+        self.release_host_mounts(id).await;
+        self.volumes.plugins.unmount(&id.to_string()).await;
+    }
+
+    async fn release_host_mounts(&self, id: ContainerId) {
         if !self.volumes.mounts().has_holder(&id.to_string()) {
             return;
         }
@@ -110,6 +116,8 @@ impl Executor {
         writable: bool,
         holder: String,
     ) -> Result<RootfsSource> {
+        let request = Arc::new(());
+        let pending = Arc::downgrade(&request);
         on_dedicated_thread("preparing a container's files", move || {
             let image = self.images.get(&record.image_id)?;
             let lower = self.container_layers(&record, &image)?;
@@ -130,7 +138,13 @@ impl Executor {
                 map: None,
             };
 
-            let mut points = if with_mounts { mounts::prepare_persistent(&record, &sources)? } else { Vec::new() };
+            let points = if with_mounts { mounts::prepare_persistent(&record, &sources) } else { Ok(Vec::new()) };
+            // A request that was cancelled during a slow mount has released its holder too early.
+            if pending.strong_count() == 0 {
+                self.volumes.release_mounts(&holder);
+            }
+
+            let mut points = points?;
             points.sort_by_key(|point| point.target.split('/').filter(|part| !part.is_empty()).count());
             let mount = |point: crate::bundle::MountPoint| StoppedMount {
                 read_only: point.options.iter().any(|option| option == "ro" || option == "rro"),

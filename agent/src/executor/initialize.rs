@@ -109,7 +109,7 @@ impl Executor {
         let populated = volume_copies(record)
             .filter(|copy| !(is_remapped && self.volumes.is_host_path(copy.volume)))
             .try_for_each(|copy| self.volumes.populate(copy, &root, &holder));
-        self.volumes.mounts().release(&holder);
+        self.volumes.release_mounts(&holder);
         populated?;
         File::create(&marker).map(drop).map_err(Error::io("create", &marker))
     }

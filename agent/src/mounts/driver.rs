@@ -17,6 +17,8 @@ pub enum Driver {
     Path(PathBuf),
     /// A filesystem that is mounted with mount(2).
     Mounted(FileSystem),
+    /// A directory that a volume plugin provides. Only the plugin understands the options.
+    Plugin,
 }
 
 /// The arguments of mount(2).
@@ -67,6 +69,10 @@ impl Driver {
     /// Returns [`Error::Volume`], which names the invalid or unsupported option. Viewers can read the error, so it
     /// never quotes `o` or `device`, which may contain a password.
     pub fn from_spec(name: &str, spec: &VolumeSpec) -> Result<Self> {
+        if spec.driver.is_some() {
+            return Ok(Self::Plugin);
+        }
+
         let invalid = |reason: String| Err(Error::Volume { name: name.into(), reason });
         for key in spec.driver_opts.keys() {
             match key.as_str() {

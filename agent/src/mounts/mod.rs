@@ -4,6 +4,7 @@
 //! - [`RefCountedMounts`]: reference-counted mounts on the host
 //! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
 //! - [`late_disk`]: refuses host paths whose disk is not mounted yet
+//! - [`plugins`]: volume plugins
 //! - `populate`: copies files from the image into empty volumes
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
@@ -14,6 +15,7 @@ pub mod etc_files;
 mod hosts_file;
 mod init;
 pub mod late_disk;
+pub mod plugins;
 mod populate;
 mod prepare;
 mod refcount;

@@ -39,6 +39,7 @@ impl Volumes {
         match Driver::from_spec(name, &record.spec).ok()? {
             Driver::Directory => Some(self.mountpoint(name)),
             Driver::Path(path) => Some(path),
+            Driver::Plugin => None,
             Driver::Mounted(system) => Some(PathBuf::from(system.device)).filter(|device| device.is_absolute()),
         }
     }

@@ -74,6 +74,11 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::NoSuchVolume`], [`Error::VolumeMoving`], or [`Error::Volume`] for a volume with driver options.
     pub fn local_data(&self, name: &str) -> Result<PathBuf> {
+        if let Some(driver) = self.get(name).and_then(|record| record.spec.driver) {
+            let reason =
+                format!("driver {driver} stores its files, so Orca cannot copy them; use the tools of that storage");
+            return Err(Error::Volume { name: name.into(), reason });
+        }
         if self.get(name).is_some() && self.directory(name).is_none() {
             let reason = "it has driver options, so its files are stored outside Orca; copy them where they are".into();
             return Err(Error::Volume { name: name.into(), reason });

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use model::{Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use sys::fs::Durability;
 
 use super::driver::{Driver, FileSystem};
+use super::plugins::Plugins;
 use super::refcount::{RefCountedMounts, unmount_all};
 use crate::keyed_lock::KeyedLocks;
 use crate::record::{ContainerRecord, VolumeOwner};
@@ -39,6 +41,7 @@ pub struct VolumeRecord {
 /// The node's volumes. Methods that access the disk are blocking.
 #[derive(Debug)]
 pub struct Volumes {
+    pub plugins: Arc<Plugins>,
     pub(super) root: PathBuf,
     /// A cache of the ID files, by volume name.
     pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
@@ -56,6 +59,7 @@ impl Volumes {
     /// Creates the volume store from persisted records. Image and subpath mount points are created in `mounts`.
     pub fn new(root: PathBuf, mounts: PathBuf, records: BTreeMap<String, VolumeRecord>) -> Self {
         Self {
+            plugins: Arc::new(Plugins::new(&root)),
             root,
             ids: Mutex::default(),
             bindings: Mutex::default(),
@@ -71,9 +75,16 @@ impl Volumes {
         &self.mounts
     }
 
+    /// Releases the mounts of `holder`, including those of plugins.
+    pub fn release_mounts(&self, holder: &str) {
+        self.mounts.release(holder);
+        self.plugins.release(holder);
+    }
+
     /// Registers the running container `holder` as a user of the volumes in `names`. Only volumes that are mounted
     /// filesystems are tracked.
     pub fn adopt<'a>(&self, names: impl Iterator<Item = &'a str>, holder: &str) {
+        self.plugins.adopt(holder);
         for name in names {
             let driver = self.get(name).map(|record| Driver::from_spec(name, &record.spec));
             if let Some(Ok(Driver::Mounted(_))) = driver {
@@ -110,14 +121,14 @@ impl Volumes {
     /// others that were found to be on a local disk when a task started.
     pub fn node_local_names(&self) -> BTreeSet<String> {
         let records = self.records.lock();
-        let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
+        let here = records.values().filter(|volume| !volume.anonymous && volume.spec.is_plain());
         here.map(|volume| volume.name.clone()).chain(self.ids().into_keys()).collect()
     }
 
-    /// Returns whether the volume is a bind mount of a host directory.
+    /// Returns whether the volume is a bind mount of a host directory, such as a plugin's mount point.
     pub fn is_host_path(&self, name: &str) -> bool {
         match self.get(name).map(|record| Driver::from_spec(name, &record.spec)) {
-            Some(Ok(Driver::Path(_))) => true,
+            Some(Ok(Driver::Path(_) | Driver::Plugin)) => true,
             Some(Ok(Driver::Mounted(system))) => system.flags.contains(MsFlags::MS_BIND),
             _ => false,
         }
@@ -175,14 +186,19 @@ impl Volumes {
         let spec = &wanted.spec;
         Self::check(name, spec)?;
         let mut records = self.records.lock();
-        if records.contains_key(name) {
+        if let Some(existing) = records.get(name) {
+            if spec.driver.is_some() && spec.driver != existing.spec.driver {
+                let driver = existing.spec.driver_name();
+                let reason = format!("it already exists with driver {driver}; remove it, or use another name");
+                return Err(Error::Volume { name: name.into(), reason });
+            }
             return Ok(false);
         }
         if self.incoming.lock().contains(name) {
             return Err(Error::VolumeMoving(name.clone()));
         }
 
-        if spec.external {
+        if spec.external && spec.driver.is_none() {
             let reason =
                 "the volume is declared external but does not exist on this node; create it with `orca volume create`";
             return Err(Error::Volume { name: name.into(), reason: reason.into() });
@@ -233,7 +249,7 @@ impl Volumes {
         self.wait_for_host_disk(name)?;
 
         let lock = self.volume_locks.get(name.to_owned());
-        let _alone = lock.lock();
+        let mut alone = lock.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         self.check_disk(name)?;
 
@@ -247,6 +263,11 @@ impl Volumes {
                     Err(Error::Volume { name: name.into(), reason })
                 }
             },
+            Driver::Plugin => {
+                // The timeouts of several containers must not add up.
+                let mount = || self.plugins.mount(name, &record.spec, holder);
+                work(&parking_lot::MutexGuard::unlocked(&mut alone, mount)?, None)
+            }
             Driver::Mounted(system) => {
                 self.mounts.acquire(&data, holder, |point| mount_on(point, &system))?;
                 work(&data, None)
@@ -264,6 +285,7 @@ impl Volumes {
     pub(super) fn wait_for_host_disk(&self, name: &str) -> Result<()> {
         if self.is_host_path(name)
             && let Some(record) = self.get(name)
+            && record.spec.driver.is_none()
             && let Some(device) = record.spec.driver_opts.get("device")
         {
             super::late_disk::wait_for(|| super::late_disk::check(Path::new(device), None))?;

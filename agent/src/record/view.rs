@@ -87,6 +87,8 @@ pub struct MountView {
     pub kind: &'static str,
     /// The volume name. Empty for other mount types.
     pub name: String,
+    /// The volume driver. Empty for other mount types.
+    pub driver: String,
     /// The path on the host. Empty for tmpfs.
     pub source: String,
     /// The path in the container.

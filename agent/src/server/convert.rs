@@ -95,8 +95,8 @@ fn attachment(view: AttachmentView) -> wire::NamedAttachment {
     }
 }
 
-fn mount(MountView { kind, name, source, target, read_only }: MountView) -> wire::MountPoint {
-    wire::MountPoint { kind: kind.into(), name, source, target, read_only }
+fn mount(MountView { kind, name, driver, source, target, read_only }: MountView) -> wire::MountPoint {
+    wire::MountPoint { kind: kind.into(), name, driver, source, target, read_only }
 }
 
 fn probe(Probe { start, end, exit_code, output }: Probe) -> wire::HealthcheckResult {

@@ -29,6 +29,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
 
     let mut config_warnings = parts.node.config_warnings.lock().clone();
     config_warnings.extend(parts.node.listener_warnings.lock().values().cloned());
+    config_warnings.extend(parts.node.volumes.plugin_warnings());
     config_warnings.extend(crate::runtimes::warnings(&parts.node.host.runtimes.read()));
     config_warnings.extend(crate::executor::host::memory_warning(&parts.node.host).map(str::to_owned));
     config_warnings

@@ -9,6 +9,7 @@ use tonic::Status;
 use super::containers::has_labels;
 use super::{NodeService, blocking};
 use crate::Error;
+use crate::mounts::plugins::PluginVolume;
 use crate::mounts::{VolumeRecord, Volumes};
 use crate::node::Node;
 use crate::record::VolumeOwner;
@@ -18,7 +19,10 @@ pub async fn list_volumes(
     request: wire::ListVolumesRequest,
 ) -> Result<wire::ListVolumesResponse, Status> {
     let node = service.node();
+    node.volumes.plugins.refresh().await;
     let mut records = node.volumes.list();
+    records.extend(node.volumes.unrecorded().into_values());
+
     let visible = service.visible();
     records.retain(|record| visible.has_volume(record) && has_labels(&record.spec.labels, &request.labels));
     records.sort_by(|a, b| a.name.cmp(&b.name));
@@ -59,9 +63,19 @@ pub async fn inspect_volume(
     service: &NodeService,
     request: wire::InspectVolumeRequest,
 ) -> Result<wire::Volume, Status> {
-    let found = service.node().volumes.get(&request.volume).filter(|record| service.visible().has_volume(record));
+    let volumes = &service.node().volumes;
+    let found = volumes.look_up(&request.volume).await.filter(|record| service.visible().has_volume(record));
     let record = found.ok_or(Error::NoSuchVolume(request.volume))?;
-    Ok(volume(service, record))
+    let in_plugin = PluginVolume::of(&record.name, &record.spec);
+
+    let mut shown = volume(service, record);
+    if let Some(in_plugin) = in_plugin
+        && let Some((mountpoint, status)) = volumes.plugins.inspect(&in_plugin).await
+    {
+        shown.mountpoint = mountpoint;
+        shown.status_json = status.to_string();
+    }
+    Ok(shown)
 }
 
 pub async fn remove_volume(
@@ -69,8 +83,11 @@ pub async fn remove_volume(
     request: wire::RemoveVolumeRequest,
 ) -> Result<wire::RemoveVolumeResponse, Status> {
     let before = service.node().volumes.node_local_names();
-    service.containers().remove_volume(&request.volume, request.force).await?;
-    Ok(wire::RemoveVolumeResponse { warnings: announce_changes(service.node(), &before).await })
+    let warning = service.containers().remove_volume_with_data(&request.volume, request.force).await?;
+
+    let mut warnings = announce_changes(service.node(), &before).await;
+    warnings.extend(warning);
+    Ok(wire::RemoveVolumeResponse { warnings })
 }
 
 /// Waits until the managers know the node's local volumes, if their names differ from `before`. Returns warnings.
@@ -120,9 +137,9 @@ pub async fn prune_volumes(
             continue;
         }
 
-        // As in Docker, skip volumes with driver options. Most store their data externally, so no space would be
-        // reclaimed.
-        if !record.spec.driver_opts.is_empty() {
+        // As in Docker, skip volumes with a plugin or driver options. Most store their data externally, so no space
+        // would be reclaimed.
+        if !record.spec.is_plain() {
             continue;
         }
         if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
@@ -167,10 +184,13 @@ fn volume(service: &NodeService, record: VolumeRecord) -> wire::Volume {
     let users = service.visible().among(node.containers.users_of_volume(&record.name));
     let VolumeRecord { name, spec, created_at, anonymous, owner: _ } = record;
     // `external` only stops a project from creating the volume, so it is irrelevant once the volume exists.
-    let model::VolumeSpec { labels, driver_opts, external: _ } = spec;
+    let model::VolumeSpec { labels, driver, driver_opts, external: _ } = spec;
+    let driver = driver.unwrap_or_else(|| model::LOCAL_DRIVER.into());
     wire::Volume {
-        driver: "local".into(),
-        mountpoint: node.volumes.mountpoint(&name).display().to_string(),
+        mountpoint: node.volumes.shown_path(&name, &driver),
+        is_global: node.volumes.plugins.is_global(&driver),
+        driver,
+        status_json: String::new(),
         created_at: created_at.0,
         labels,
         options: driver_opts,

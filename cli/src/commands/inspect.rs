@@ -50,7 +50,7 @@ pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
 fn parse_kind(name: &str) -> Result<&'static str> {
     let mut kinds = LOCAL_KINDS.into_iter().chain(CLUSTER_KINDS);
     kinds.find(|kind| *kind == name).ok_or_else(|| {
-        let plugins = if name == "plugin" { "Orca does not support plugins; " } else { "" };
+        let plugins = if name == "plugin" { "Orca does not support managed plugins; " } else { "" };
         let reason = format!("{plugins}expected one of {}, {}", LOCAL_KINDS.join(", "), CLUSTER_KINDS.join(", "));
         Error::Flag { flag: "--type", value: name.to_owned(), reason }
     })
@@ -138,7 +138,7 @@ mod tests {
     fn plugin_type_is_rejected_with_hint() {
         assert_eq!(parse_kind("secret").unwrap(), "secret");
         let error = parse_kind("plugin").unwrap_err().to_string();
-        assert!(error.contains("Orca does not support plugins"), "{error}");
+        assert!(error.contains("Orca does not support managed plugins"), "{error}");
         assert!(error.contains("volume, service, task, node"), "{error}");
     }
 }

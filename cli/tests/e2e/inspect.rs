@@ -59,7 +59,7 @@ fn check_lookup_by_name(node: &Node) {
     for (kind, name, expected) in [
         ("service", "web", "No such service: web"),
         ("node", "self", "not part of a cluster"),
-        ("plugin", "web", "Orca does not support plugins"),
+        ("plugin", "web", "Orca does not support managed plugins"),
     ] {
         let error = node.fails(1, &["inspect", "--type", kind, name]);
         assert!(error.contains(expected), "{error}");

@@ -108,5 +108,6 @@ mod users;
 mod vm;
 mod volume_backups;
 mod volume_moves;
+mod volume_plugins;
 mod volumes;
 mod web_example;

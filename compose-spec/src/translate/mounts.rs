@@ -111,13 +111,17 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
     if let Some(Err(error)) = literal_name.map(|name| model::check_object_name("volume", &name)) {
         fields.invalid("name", error.to_string(), diagnostics);
     }
-    if fields.text("driver").is_some_and(|driver| driver != "local") {
-        fields.unsupported("driver", Some("only the local driver is available"), diagnostics);
-    }
+
+    let parsed = model::parse_volume_driver(&fields.text("driver").unwrap_or_default());
+    let is_local = parsed == Ok(None);
+    let driver = parsed.unwrap_or_else(|reason| {
+        fields.invalid("driver", reason, diagnostics);
+        None
+    });
 
     let external = fields.flag("external");
     let driver_opts = fields.strings("driver_opts");
-    for option in driver_opts.keys().filter(|option| !["type", "o", "device"].contains(&option.as_str())) {
+    for option in driver_opts.keys().filter(|option| is_local && !["type", "o", "device"].contains(&option.as_str())) {
         fields.unsupported(
             &format!("driver_opts.{option}"),
             Some("the local driver accepts only type, o and device"),
@@ -132,7 +136,7 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
     }
 
     super::volume_policies::finish_volume(fields, diagnostics);
-    VolumeSpec { labels, driver_opts, external }
+    VolumeSpec { labels, driver, driver_opts, external }
 }
 
 fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSource {

@@ -27,7 +27,7 @@ fn labels(object: &Value) -> Value {
 
 pub fn volume(volume: &Value, docker: &Inventory, orca: &Inventory) -> Value {
     let mut options = select(&volume["Options"], |_| !has_own_files(volume));
-    if let Some(device) = volume["Options"]["device"].as_str() {
+    if let Some(device) = volume["Options"]["device"].as_str().filter(|_| volume["Driver"] == "local") {
         options["device"] = json!(bind_source(device, docker, orca));
     }
 
@@ -37,7 +37,7 @@ pub fn volume(volume: &Value, docker: &Inventory, orca: &Inventory) -> Value {
     if title.len() == 64 && title.bytes().all(|it| it.is_ascii_hexdigit()) {
         labels[ANONYMOUS] = json!("");
     }
-    json!({ "Name": title, "Labels": labels, "DriverOpts": options })
+    json!({ "Name": title, "Driver": volume["Driver"], "Labels": labels, "DriverOpts": options })
 }
 
 /// Returns the request for a network with the same addresses.

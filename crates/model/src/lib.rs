@@ -102,6 +102,7 @@ mod update_config;
 pub mod user;
 mod volume;
 mod volume_access;
+mod volume_driver;
 mod volume_move;
 mod volume_policy;
 
@@ -156,5 +157,6 @@ pub use unlock_key::*;
 pub use update_config::*;
 pub use volume::*;
 pub use volume_access::*;
+pub use volume_driver::{LOCAL_DRIVER, PLUGIN_ADVICE, parse_volume_driver};
 pub use volume_move::*;
 pub use volume_policy::*;

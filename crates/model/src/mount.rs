@@ -193,12 +193,15 @@ impl Propagation {
     }
 }
 
-/// The configuration of a volume that uses the `local` driver.
+/// The configuration of a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeSpec {
     pub labels: BTreeMap<String, String>,
-    /// The options of the `local` driver: `type`, `o` and `device`.
+    /// The name of a volume plugin, or `None` for the `local` driver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub driver: Option<String>,
+    /// The options of the driver. The `local` driver has `type`, `o` and `device`.
     pub driver_opts: BTreeMap<String, String>,
     /// Whether the volume must already exist.
     pub external: bool,

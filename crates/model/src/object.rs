@@ -293,6 +293,8 @@ pub struct NodeDescription {
     /// The SHA-256 digest of the CA certificate that issued the node's certificate. Empty if the node has no
     /// certificate.
     pub authority: Vec<u8>,
+    /// The volume plugins that respond on the node.
+    pub volume_plugins: BTreeSet<String>,
     /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
     /// The IDs of those volumes that a service task has started on.

@@ -38,7 +38,7 @@ impl VolumeSpec {
     /// directory of a bind-backed volume is on a network file system.
     pub fn is_local(&self) -> bool {
         let is_in_memory = self.driver_opts.get("type").is_some_and(|kind| kind == "tmpfs" || kind == "ramfs");
-        !is_in_memory && !self.is_network()
+        self.driver.is_none() && !is_in_memory && !self.is_network()
     }
 }
 
@@ -55,16 +55,18 @@ impl Mount {
         (!self.read_only).then_some(path)
     }
 
-    /// Returns the name of the volume, if this is a writable mount of a named local volume that is not marked as
-    /// shared, and that the next task of the slot would mount too.
+    /// Returns the name of the volume, if this is a writable mount of a named local or plugin volume that is not
+    /// marked as shared, and that the next task of the slot would mount too.
     pub fn exclusive_volume(&self) -> Option<&str> {
         let MountSource::Volume { spec, .. } = &self.source else { return None };
-        self.writable_volume().filter(|name| spec.is_local() && !has_shared_label(&spec.labels) && !is_per_task(name))
+        // The volume of a plugin may be a block device.
+        let is_guarded = spec.is_local() || spec.driver.is_some();
+        self.writable_volume().filter(|name| is_guarded && !has_shared_label(&spec.labels) && !is_per_task(name))
     }
 }
 
 impl ServiceSpec {
-    /// Returns whether a task must stop before its replacement starts, because both would write to one local volume.
+    /// Returns whether a task must stop before its replacement starts, because both would write to one volume.
     pub fn has_exclusive_volume(&self) -> bool {
         !has_shared_label(&self.labels) && self.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some())
     }

@@ -166,10 +166,11 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
         }
         MountSource::Volume {
             name: _,
-            spec: VolumeSpec { labels, driver_opts, external: _ },
+            spec: VolumeSpec { labels, driver, driver_opts, external: _ },
             no_copy: _,
             subpath: _,
         } => {
+            forbid([(driver.is_some(), "volumes", "a volume plugin (driver), which can reach the data of others")])?;
             forbid([(
                 !driver_opts.is_empty(),
                 "volumes",

@@ -225,6 +225,9 @@ fn container_settings_that_reach_the_host_are_denied() {
             let (create, propagation, recursive, relabel) = Default::default();
             it.mounts = vec![mount(MountSource::Bind { path: "/".into(), create, propagation, recursive, relabel })];
         }),
+        ("volume plugin", |it| {
+            it.mounts = vec![volume("shop_a", VolumeSpec { driver: Some("san".into()), ..Default::default() })];
+        }),
         ("driver_opts", |it| {
             it.mounts = vec![volume("shop_a", VolumeSpec { driver_opts: pair("device", "/"), ..Default::default() })];
         }),

@@ -74,6 +74,14 @@ pub fn rejection_reason(
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
 
+    // A project has no other node, and its container reports the driver's own error.
+    if placement.is_none_or(|placement| placement.node.is_none())
+        && let Some(driver) =
+            task.spec.container.volume_plugins().find(|it| !node.description.volume_plugins.contains(*it))
+    {
+        return Some(format!("volume driver {driver} is missing or does not respond"));
+    }
+
     if let Some(moving) = state.blocking_move(task, node.id) {
         return Some(format!("volume {} is being moved", moving.names()));
     }

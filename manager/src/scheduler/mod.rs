@@ -4,6 +4,8 @@ mod filter;
 mod image_locality;
 mod incremental;
 mod node_info;
+#[cfg(test)]
+mod plugin_tests;
 pub mod rebalance;
 mod spread;
 mod volume_affinity;

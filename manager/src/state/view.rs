@@ -137,6 +137,7 @@ impl State {
             labels: all.labels,
             generic: all.generic,
             authority: all.authority,
+            volume_plugins: all.volume_plugins,
             volumes: all.volumes,
             volume_ids: all.volume_ids,
             port_conflicts: all.port_conflicts,

@@ -34,6 +34,7 @@ const DIVISOR_MAX: usize = 64;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
 const UNREACHABLE_PEERS_MAX: usize = 32;
+const VOLUME_PLUGINS_MAX: usize = 16;
 const IMAGES_MAX: usize = 64;
 const PORT_CONFLICTS_MAX: usize = 64;
 const MOVES_MAX: usize = 64;
@@ -75,6 +76,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
     let lists = [
         ("engine labels", kept.labels.len() < sent.labels.len()),
         ("generic resources", kept.generic.len() < sent.generic.len()),
+        ("volume plugins", kept.volume_plugins.len() < sent.volume_plugins.len()),
         ("volume names", kept.volumes.len() < sent.volumes.len()),
         ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
@@ -108,6 +110,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         labels,
         generic,
         authority,
+        volume_plugins,
         volumes,
         volume_ids,
         port_conflicts,
@@ -144,6 +147,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         labels: take_bytes(labels, LABELS_MAX / divisor, |(key, value)| key.len() + value.len()).collect(),
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),
         authority: if authority.len() <= CA_DIGEST_LEN { authority } else { Vec::new() },
+        volume_plugins: volume_plugins.into_iter().filter(|name| is_name(name)).take(VOLUME_PLUGINS_MAX).collect(),
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)

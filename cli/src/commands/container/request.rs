@@ -53,7 +53,7 @@ pub struct CreateArgs {
     /// Mount volumes from the specified container
     #[arg(long, value_name = "CONTAINER[:ro]")]
     pub volumes_from: Vec<String>,
-    /// Volume driver for the container (only "local" is supported)
+    /// Volume driver for the volumes of --volume
     #[arg(long, value_name = "DRIVER")]
     pub volume_driver: Option<String>,
     /// Mount the API socket at /var/run/docker.sock, which gives the container root access to the host

@@ -11,13 +11,13 @@ use crate::output::{format, options};
 /// Arguments of `orca volume create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Specify volume driver name (only local is supported)
+    /// Specify volume driver name
     #[arg(short, long, default_value = "local")]
     driver: String,
     /// Set metadata for a volume
     #[arg(long, value_name = "KEY[=VALUE]", value_parser = flags::label)]
     label: Vec<String>,
-    /// Set options of the local driver: type, o, device
+    /// Set driver specific options (for the local driver: type, o, device)
     #[arg(short, long = "opt", value_name = "KEY=VALUE")]
     opt: Vec<String>,
     /// Specify volume name (legacy form of the positional argument)
@@ -29,14 +29,18 @@ pub struct CreateArgs {
 
 /// Creates a volume and prints its name.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
-    crate::opts::mounts::check_driver(&args.driver).map_err(|error| Error::Flag {
+    let driver = model::parse_volume_driver(&args.driver).map_err(|reason| Error::Flag {
         flag: "--driver",
         value: args.driver.clone(),
-        reason: error.to_string(),
+        reason,
     })?;
     let client = Client::connect_or_start(host).await?;
-    let spec =
-        VolumeSpec { labels: flags::labels(&args.label), driver_opts: flags::labels(&args.opt), external: false };
+    let spec = VolumeSpec {
+        labels: flags::labels(&args.label),
+        driver,
+        driver_opts: flags::labels(&args.opt),
+        external: false,
+    };
     let volume = client::volumes::create(&client, args.name.or(args.named), spec).await?;
 
     volume.warnings.iter().for_each(|warning| options::warn(warning));

@@ -67,7 +67,7 @@ pub fn row(volume: &Volume) -> Json {
         "Links": "N/A",
         "Mountpoint": volume.mountpoint,
         "Name": volume.name,
-        "Scope": "local",
+        "Scope": if volume.is_global { "global" } else { "local" },
         "Size": "N/A",
         "Status": "N/A",
     })

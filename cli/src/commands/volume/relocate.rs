@@ -36,7 +36,12 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
         None => None,
     };
     let cluster = ClusterVolumes::fetch(&mut client).await?;
-    let copy = find_copy(&cluster, &args.volume, args.node.as_deref())?;
+    let copy = find_copy(&cluster, &args.volume, args.node.as_deref()).map_err(|error| match error {
+        Error::NotFound { .. } => {
+            Error::Precondition(format!("{error}. Only local volumes move, not those of plugins or file servers"))
+        }
+        other => other,
+    })?;
 
     match (target, cluster.move_of(copy)) {
         (None, None) => return Err(Error::Precondition(format!("volume {} is not being moved", args.volume))),

@@ -86,6 +86,7 @@ messages! {
         labels,
         generic,
         authority,
+        volume_plugins: List<Same>,
         volumes: List<Same>,
         volume_ids: Map<Same, Text>,
         proxy as proxy_error: ProxyError,

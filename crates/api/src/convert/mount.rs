@@ -11,7 +11,7 @@ messages! {
 
     FileTarget as "file" { path, uid, gid, mode }
 
-    VolumeSpec as "volume" { labels, driver_opts, external }
+    VolumeSpec as "volume" { labels, driver, driver_opts, external }
 }
 
 impl From<model::Mount> for types::Mount {

@@ -35,6 +35,7 @@ fn mounts() -> Vec<Mount> {
         subpath: some("pg"),
         spec: VolumeSpec {
             labels: map([("tier", text("db"))]),
+            driver: None,
             driver_opts: map([("type", text("tmpfs"))]),
             external: true,
         },

@@ -251,6 +251,7 @@ impl Redact for node::Container {
 
 impl Redact for node::Volume {
     fn redact(&mut self, _: &Principal) {
+        self.status_json.clear();
         self.options.values_mut().for_each(hide);
         hide_config_hash(&mut self.labels);
     }

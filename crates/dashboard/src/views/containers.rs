@@ -183,6 +183,6 @@ fn port(port: &PortSpec) -> Option<String> {
     Some(format!("{host}:{}->{}/{}", port.published?, port.target, summary::protocol(port)))
 }
 
-fn mount(MountPoint { kind, name, source, target, read_only }: MountPoint) -> Mount {
+fn mount(MountPoint { kind, name, driver: _, source, target, read_only }: MountPoint) -> Mount {
     Mount { kind, source: if name.is_empty() { source } else { name }, target, read_only }
 }

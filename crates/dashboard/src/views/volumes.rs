@@ -74,6 +74,7 @@ pub struct LocalVolumeRow {
     name: String,
     #[cfg_attr(test, ts(type = "'named' | 'anonymous' | 'mounted'"))]
     kind: &'static str,
+    driver: String,
     containers: usize,
     created_at: Option<i64>,
 }
@@ -128,12 +129,13 @@ pub async fn local(app: App, node: String) -> Result<Vec<LocalVolumeRow>> {
     let mut client = per_node::connect(&app, &node)?;
     let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     let row = |volume: Volume| LocalVolumeRow {
-        kind: match (volume.options.is_empty(), volume.anonymous) {
+        kind: match (volume.driver == model::LOCAL_DRIVER && volume.options.is_empty(), volume.anonymous) {
             (false, _) => "mounted",
             (true, true) => "anonymous",
             (true, false) => "named",
         },
         name: volume.name,
+        driver: volume.driver,
         containers: volume.used_by.len(),
         created_at: millis(Timestamp(volume.created_at)),
     };

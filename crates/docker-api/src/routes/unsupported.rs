@@ -31,11 +31,11 @@ async fn list_plugins(query: Query) -> Result<Json<Vec<()>>> {
 }
 
 async fn inspect_plugin(Name(name): Name) -> ApiError {
-    ApiError::not_found(format!("plugin {name:?} not found: Orca does not support plugins"))
+    ApiError::not_found(format!("plugin {name:?} not found: Orca does not support managed plugins"))
 }
 
 async fn plugins() -> ApiError {
-    ApiError::not_implemented("plugins are not supported: use Orca's built-in volume, network and logging drivers")
+    ApiError::not_implemented(format!("managed plugins are not supported: for volumes, {}", model::PLUGIN_ADVICE))
 }
 
 async fn checkpoints() -> ApiError {

@@ -167,7 +167,7 @@ pub(super) fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -
         name: is_volume.then(|| point.name.clone()),
         source: point.source.clone(),
         destination: point.target.clone(),
-        driver: is_volume.then(|| "local".into()),
+        driver: is_volume.then(|| point.driver.clone()),
         mode: declared.map(|mount| mode(mount, spec)).unwrap_or_default(),
         rw: !point.read_only,
         propagation: match declared.map(|mount| &mount.source) {

@@ -194,8 +194,8 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
     warnings.extend(resources::discarded(&[("OnBuild", !body.on_build.is_empty()), ("Shell", has_shell)]));
     check_supported(&host)?;
 
-    let mounts = all_mounts(&host, body.volumes.keys())?;
-    check_volume_driver(&host.volume_driver, &mounts, warnings)?;
+    let mut mounts = all_mounts(&host, body.volumes.keys())?;
+    apply_volume_driver(&host, &mut mounts, warnings)?;
     let (env, unset_env) = environment(&body.env)?;
 
     // Docker ignores Podman's modes, such as `keep-id`.
@@ -271,13 +271,17 @@ fn check_supported(host: &HostConfig) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// Rejects a volume plugin if the request has volumes, whose data would be stored in the wrong place.
-fn check_volume_driver(driver: &str, all: &[Mount], warnings: &mut Vec<String>) -> Result<(), ValueError> {
-    let Err(error) = mounts::check_driver(driver) else { return Ok(()) };
-    if all.iter().any(|mount| matches!(mount.source, MountSource::Volume { .. })) {
-        return Err(error);
+/// Gives `VolumeDriver` to the volumes in `Binds` and `Volumes`. Those in `Mounts` have their own drivers.
+fn apply_volume_driver(host: &HostConfig, all: &mut [Mount], warnings: &mut Vec<String>) -> Result<(), ValueError> {
+    let Some(driver) = model::parse_volume_driver(&host.volume_driver)? else { return Ok(()) };
+    let excluded = BTreeSet::from_iter(host.mounts.iter().map(|it| clean_container_path(&it.target)));
+    for included in all.iter_mut().filter(|it| !excluded.contains(&clean_container_path(&it.target))) {
+        if let MountSource::Volume { spec, .. } = &mut included.source {
+            spec.driver = Some(driver.clone());
+        }
     }
-    warnings.push(error.to_string());
+
+    warnings.push(format!("Volume driver {driver} applies to a VOLUME of the image only if you name its path with -v"));
     Ok(())
 }
 

@@ -73,10 +73,19 @@ fn network_mode_selects_the_first_endpoint() {
 }
 
 #[test]
+fn volume_driver_does_not_apply_to_mounts() {
+    let host = json!({"VolumeDriver": "san", "Binds": ["data:/a"], "Mounts": [{"Type": "volume", "Target": "/b"}]});
+    let spec = spec_of(json!({"Volumes": {"/c": {}}, "HostConfig": host}));
+
+    assert_eq!(spec.mounts.len(), 3);
+    assert_eq!(Vec::from_iter(spec.volume_plugins()), ["san", "san"]);
+}
+
+#[test]
 fn unsupported_settings_are_rejected_or_reported() {
     for (host, expected) in [
         (json!({"StorageOpt": {"size": "1G"}}), "StorageOpt"),
-        (json!({"VolumeDriver": "nfs", "Binds": ["data:/a"]}), "plugin"),
+        (json!({"VolumeDriver": "vieux/sshfs", "Binds": ["data:/a"]}), "plugin"),
         (json!({"MaskedPaths": ["secret"]}), "absolute path"),
         (json!({"NanoCpus": -1}), "range of CPUs"),
         (json!({"Binds": ["./etc:/a"]}), "absolute path"),

@@ -2,7 +2,6 @@
 
 use model::{MountSource, Propagation, Recursive};
 
-use super::fields::non_empty;
 use crate::types::{BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeDriverConfig, VolumeOptions};
 
 pub fn mount(mount: &model::Mount) -> Mount {
@@ -20,8 +19,8 @@ pub fn mount(mount: &model::Mount) -> Mount {
                 no_copy: *no_copy,
                 labels: spec.labels.clone(),
                 subpath: subpath.clone().unwrap_or_default(),
-                driver_config: non_empty(spec.driver_opts.clone())
-                    .map(|options| VolumeDriverConfig { name: "local".into(), options }),
+                driver_config: (!spec.is_plain())
+                    .then(|| VolumeDriverConfig { name: spec.driver_name().into(), options: spec.driver_opts.clone() }),
             },
             ..base("volume", name.as_deref().unwrap_or_default())
         },
@@ -60,7 +59,7 @@ pub fn needs_long_syntax(mount: &model::Mount) -> bool {
             // Ignore the labels and driver options of a Compose volume, because Compose attaches them to every mount of
             // the volume.
             let from_compose = spec.labels.keys().any(|key| key.starts_with("com.docker."));
-            subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.driver_opts.is_empty())
+            subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.is_plain())
         }
         MountSource::Image { .. } => true,
         MountSource::Tmpfs { long_syntax, .. } => *long_syntax,

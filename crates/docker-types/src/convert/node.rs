@@ -4,7 +4,8 @@ use model::NodeState;
 
 use super::fields::{generic_resources, meta};
 use crate::types::{
-    EngineDescription, ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus, Platform, ResourceObject,
+    EngineDescription, ManagerStatus, Node, NodeDescription, NodeSpec, NodeStatus, Platform, PluginDescription,
+    ResourceObject,
 };
 
 /// Builds the output of `node inspect`. `leader` is the ID of the Raft leader, and `unreachable` lists the IDs of the
@@ -57,6 +58,11 @@ fn description(description: &model::NodeDescription) -> NodeDescription {
         engine: EngineDescription {
             engine_version: description.engine_version.clone(),
             labels: description.labels.clone(),
+            plugins: description
+                .volume_plugins
+                .iter()
+                .map(|name| PluginDescription { kind: "Volume".into(), name: name.clone() })
+                .collect(),
         },
         tls_info: Default::default(),
         volumes: description.volumes.iter().cloned().collect(),

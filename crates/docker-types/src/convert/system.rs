@@ -33,7 +33,7 @@ pub fn system_info(
         images: node.images,
         driver: STORAGE_DRIVER.into(),
         driver_status: Vec::new(),
-        plugins: plugins(),
+        plugins: plugins(&description.volume_plugins),
         memory_limit: true,
         swap_limit: true,
         cpu_cfs_period: true,
@@ -91,9 +91,9 @@ pub fn system_info(
     }
 }
 
-fn plugins() -> PluginsInfo {
+fn plugins(volume_plugins: &[String]) -> PluginsInfo {
     PluginsInfo {
-        volume: strings(&["local"]),
+        volume: [model::LOCAL_DRIVER.to_owned()].iter().chain(volume_plugins).cloned().collect(),
         network: strings(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
         authorization: None,
         log: strings(&["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"]),

@@ -14,7 +14,8 @@ pub fn volume(volume: &api::node::Volume) -> Volume {
         mountpoint: volume.mountpoint.clone(),
         name: volume.name.clone(),
         options: non_empty(volume.options.clone()),
-        scope: "local".into(),
+        scope: if volume.is_global { "global" } else { "local" }.into(),
+        status: serde_json::from_str(&volume.status_json).unwrap_or_default(),
         usage_data: None,
     }
 }

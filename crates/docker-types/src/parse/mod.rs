@@ -14,6 +14,5 @@ pub(crate) mod values;
 pub use fields::{endpoint, environment, healthcheck, ulimits};
 pub use mount_flag::mount_flag;
 pub use mount_object::mount;
-pub use mounts::check_driver;
 pub use value_error::ValueError;
 pub use values::{bytes, exposed, extra_host, grace_period, key_value, parse_links, ports, ulimit};

@@ -3,7 +3,7 @@
 use model::{MountSource, Propagation, Recursive, VolumeSpec, is_tmpfs_option};
 
 use super::fields::non_zero;
-use super::mounts::{check_driver, checked_target, volume_by_name};
+use super::mounts::{checked_target, volume_by_name};
 use super::value_error::{ValueError, invalid};
 use crate::types::{BindOptions, Mount, TmpfsOptions, VolumeOptions};
 
@@ -62,9 +62,9 @@ fn bind(path: String, options: &BindOptions) -> Result<MountSource, ValueError> 
 
 fn volume(name: Option<String>, options: VolumeOptions) -> Result<MountSource, ValueError> {
     let driver = options.driver_config.unwrap_or_default();
-    check_driver(&driver.name)?;
+    let plugin = model::parse_volume_driver(&driver.name)?;
     volume_by_name(name.as_deref())?;
-    let spec = VolumeSpec { labels: options.labels, driver_opts: driver.options, external: false };
+    let spec = VolumeSpec { labels: options.labels, driver: plugin, driver_opts: driver.options, external: false };
     Ok(MountSource::Volume { name, no_copy: options.no_copy, subpath: non_zero(options.subpath), spec })
 }
 

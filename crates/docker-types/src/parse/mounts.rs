@@ -136,17 +136,6 @@ pub fn volumes_from(value: &str) -> Result<Mount, ValueError> {
     Ok(Mount { target: String::new(), read_only, source })
 }
 
-/// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
-/// supported.
-pub fn check_driver(name: &str) -> Result<(), ValueError> {
-    if matches!(name, "" | "local") {
-        return Ok(());
-    }
-    Err(format!(
-        "volume driver {name:?} is a plugin, and Orca does not support plugins: use the local driver, which can mount any filesystem that the kernel supports"
-    ).into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,7 +190,7 @@ mod tests {
             "target=relative",
             "target=/x,color=red",
             "target=/x,color",
-            "target=/x,volume-driver=nfs",
+            "target=/x,volume-driver=vieux/sshfs",
             "target=/x,readonly=maybe",
             "type=bind,source=/a,target=/b,bind-recursive=some",
             "\"target=/x",

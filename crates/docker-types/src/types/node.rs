@@ -54,6 +54,17 @@ pub struct EngineDescription {
     pub engine_version: String,
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub plugins: Vec<PluginDescription>,
+}
+
+/// A plugin that a node has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PluginDescription {
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub name: String,
 }
 
 /// The state and address of a node, as the managers see them.

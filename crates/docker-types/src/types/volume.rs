@@ -18,6 +18,9 @@ pub struct Volume {
     pub name: String,
     pub options: Option<BTreeMap<String, String>>,
     pub scope: String,
+    /// The details that a plugin reports.
+    #[serde(skip_serializing_if = "is_default")]
+    pub status: BTreeMap<String, Value>,
     /// Set only by `GET /system/df`.
     #[serde(skip_serializing_if = "is_default")]
     pub usage_data: Option<VolumeUsageData>,

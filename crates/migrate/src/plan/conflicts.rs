@@ -79,7 +79,12 @@ fn taken_names(orca: &Inventory, selection: &Selection<'_>) -> Vec<String> {
     for (kind, moved, existing) in
         [("volume", &selection.volumes, &orca.volumes), ("network", &selection.networks, &orca.networks)]
     {
-        let taken = existing.iter().filter(|own| !is_migrated(own) && moved.iter().any(|it| name(it) == name(own)));
+        let taken = existing.iter().filter(|own| {
+            // Both daemons list the volumes of a plugin.
+            let has_plugin = kind == "volume" && own["Driver"].as_str().is_some_and(|driver| driver != "local");
+            let mut namesakes = moved.iter().filter(|it| name(it) == name(own));
+            !is_migrated(own) && namesakes.any(|it| !has_plugin || it["Driver"] != own["Driver"])
+        });
         found.extend(
             taken.map(|own| format!("Orca already has a {kind} {}: remove it from Orca or Docker.", name(own))),
         );

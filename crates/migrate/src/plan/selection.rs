@@ -4,7 +4,7 @@ use docker_types::container::{container_body, container_create};
 use serde_json::Value;
 
 use super::Facts;
-use crate::document::{Container, Inventory, has_own_files, name, text};
+use crate::document::{Container, Inventory, has_own_files, items, name, text};
 use crate::request;
 
 const BUILT_IN_NETWORKS: [&str; 4] = ["bridge", "host", "none", "docker_gwbridge"];
@@ -35,8 +35,8 @@ impl<'a> Selection<'a> {
 
         for volume in &docker.volumes {
             let title = name(volume);
-            if volume["Driver"] != "local" {
-                selection.left.push(("Volume", title, "it needs a plugin".into()));
+            if !has_driver(facts.orca, volume) {
+                selection.left.push(("Volume", title, format!("it {}", missing_driver(volume))));
             } else if !has_own_files(volume) || selection.claim("Volume", title, |it| docker.uses_volume(it, title)) {
                 selection.volumes.push(volume);
             }
@@ -136,6 +136,15 @@ fn is_movable(network: &Value) -> bool {
         && matches!(text(&network["IPAM"]["Driver"]), "" | "default")
 }
 
+/// Returns whether Orca has the driver of a volume or mount. Both daemons find the same plugins, except managed ones.
+fn has_driver(orca: &Inventory, volume: &Value) -> bool {
+    volume["Driver"] == "local" || items(&orca.info["Plugins"]["Volume"]).any(|driver| *driver == volume["Driver"])
+}
+
+fn missing_driver(volume: &Value) -> String {
+    format!("needs the plugin {}, which is managed by Docker or does not respond", text(&volume["Driver"]))
+}
+
 /// Returns the reason why a container cannot move, regardless of the other containers.
 fn obstacle(facts: &Facts<'_>, container: &Container) -> Option<String> {
     if container.label("com.docker.swarm.task.id").is_some() {
@@ -148,8 +157,8 @@ fn obstacle(facts: &Facts<'_>, container: &Container) -> Option<String> {
         return Some("it is being removed".into());
     }
 
-    if let Some(mount) = container.mounts().find(|it| it["Type"] == "volume" && it["Driver"] != "local") {
-        return Some(format!("volume {} needs a plugin", name(mount)));
+    if let Some(mount) = container.mounts().find(|it| it["Type"] == "volume" && !has_driver(facts.orca, it)) {
+        return Some(format!("volume {} {}", name(mount), missing_driver(mount)));
     }
     if let Some(network) = facts.docker.networks.iter().find(|it| container.is_on(name(it)) && !is_movable(it)) {
         return Some(format!("network {} cannot move", name(network)));

@@ -53,6 +53,21 @@ fn dependencies_start_first_and_are_referred_to_by_name() {
 }
 
 #[test]
+fn plugin_volume_moves_without_a_copy_if_orca_has_the_plugin() {
+    let mut docker = docker(Vec::new());
+    docker.volumes[0]["Driver"] = json!("san");
+    assert!(plan(&docker).volumes.is_empty());
+
+    let mut orca = Inventory { volumes: docker.volumes.clone(), ..host("/orca", Vec::new()) };
+    orca.info["Plugins"] = json!({ "Volume": ["local", "san"] });
+    let plan = plan_with(&docker, &orca, 100);
+
+    assert!(plan.blockers.is_empty(), "{:?}", plan.blockers);
+    assert_eq!(plan.volumes[0].request["Driver"], "san");
+    assert_eq!(plan.volumes[0].source, None);
+}
+
+#[test]
 fn mounts_lead_to_the_copies() {
     let plan = plan(&docker(vec![container("db", json!({ "Binds": ["/docker/volumes:/all:ro", "/srv:/srv"] }))]));
 

@@ -252,7 +252,7 @@ impl ServiceSpec {
 fn belongs_to_slot(mount: &Mount) -> bool {
     match &mount.source {
         MountSource::Volume { name: Some(name), spec, .. } => {
-            spec.driver_opts.is_empty() || mount.exclusive_volume().is_some() || name.contains(".Task.Slot")
+            spec.is_plain() || mount.exclusive_volume().is_some() || name.contains(".Task.Slot")
         }
         MountSource::Bind { path, .. } => path.contains(".Task.Slot"),
         _ => false,

@@ -32,8 +32,13 @@ prop_compose! {
 }
 
 prop_compose! {
-    pub fn volume_spec()(labels in labels(), driver_opts in labels(), external in any::<bool>()) -> VolumeSpec {
-        VolumeSpec { labels, driver_opts, external }
+    pub fn volume_spec()(
+        labels in labels(),
+        driver in maybe(text()).boxed(),
+        driver_opts in labels(),
+        external in any::<bool>(),
+    ) -> VolumeSpec {
+        VolumeSpec { labels, driver, driver_opts, external }
     }
 }
 

@@ -195,7 +195,7 @@ prop_compose! {
         (memory, boot_id, rejected_clone, assignment_error, peers) in
             (any::<u64>(), any::<u64>(), text(), text(), few(id(model::NodeId::from_random))).boxed(),
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
-        (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
+        (labels, generic, plugins) in (labels(), btree_map(text(), any::<u64>(), 0..3), few(text())).boxed(),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
         (volume_ids, move_reports) in
             (btree_map(text(), super::id(model::VolumeId::from_random), 0..3), few(move_report())).boxed(),
@@ -207,6 +207,7 @@ prop_compose! {
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
             proxy: model::proxy::ProxyStatus { error },
+            volume_plugins: plugins.into_iter().collect(),
         }
     }
 }

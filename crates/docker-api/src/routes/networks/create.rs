@@ -25,7 +25,9 @@ pub async fn create(
 
 fn check_drivers(body: &NetworkCreateRequest) -> Result<()> {
     let missing = |name, choices| {
-        Err(ApiError::not_found(format!("plugin {name:?} not found: Orca does not support plugins; use {choices}")))
+        Err(ApiError::not_found(format!(
+            "plugin {name:?} not found: Orca does not support network plugins; use {choices}"
+        )))
     };
     match (body.driver.as_str(), body.ipam.driver.as_str()) {
         ("" | "bridge" | "macvlan" | "ipvlan" | OVERLAY, "" | "default") => Ok(()),

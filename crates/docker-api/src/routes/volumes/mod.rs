@@ -4,8 +4,8 @@ use api::node::{InspectVolumeRequest, ListVolumesRequest};
 use api::types::VolumeSpec;
 use axum::http::StatusCode;
 use client::volumes;
+use docker_types::convert;
 use docker_types::types::{Volume, VolumeCreateRequest, VolumeListResponse, VolumePruneResponse};
-use docker_types::{convert, parse};
 use tonic::{Code, Status};
 
 use super::prune_filters;
@@ -43,13 +43,13 @@ async fn list(mut engine: Engine, query: Query) -> Result<Json<VolumeListRespons
 
 async fn create(engine: Engine, Json(body): Json<VolumeCreateRequest>) -> Result<(StatusCode, Json<Volume>)> {
     let VolumeCreateRequest { name, driver, driver_opts, labels, cluster_volume_spec } = body;
-    parse::check_driver(&driver).map_err(ApiError::not_found)?;
+    let driver = model::parse_volume_driver(&driver).map_err(ApiError::not_found)?;
     if cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request(
             "ClusterVolumeSpec is not supported: Orca has no CSI plugins; use a local volume",
         ));
     }
-    let spec = VolumeSpec { labels, driver_opts, external: false };
+    let spec = VolumeSpec { labels, driver, driver_opts, external: false };
     let volume = volumes::create(&engine, Some(name), spec).await?;
     Ok((StatusCode::CREATED, Json(convert::volume(&volume))))
 }

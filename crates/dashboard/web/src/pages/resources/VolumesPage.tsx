@@ -122,6 +122,7 @@ function LocalVolumes({ sizes }: { sizes: Views["volumeSizes"] }) {
   const columns: Column<LocalVolumeRow>[] = [
     NAME,
     { id: "kind", header: "Type", cell: ({ kind }) => KINDS[kind], sort: ({ kind }) => kind },
+    { id: "driver", header: "Driver", cell: ({ driver }) => <Name value={driver} />, sort: ({ driver }) => driver },
     sizeColumn(({ name }) => sizes[node || connected]?.[name]),
     CONTAINERS,
     CREATED,
