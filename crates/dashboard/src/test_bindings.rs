@@ -79,6 +79,16 @@ impl<T: DeserializeOwned> TS for Variants<T> {
     }
 }
 
+/// How an object is doing, from the least to the most urgent.
+#[derive(TS)]
+#[allow(dead_code, reason = "only its TypeScript declaration is used")]
+pub struct Health(Variants<explain::health::Health>);
+
+/// From the most to the least urgent.
+#[derive(TS)]
+#[allow(dead_code, reason = "only its TypeScript declaration is used")]
+pub struct Severity(Variants<explain::findings::Severity>);
+
 /// The declarations of the visited types and of all types that they refer to, by name.
 #[derive(Default)]
 struct Declarations(BTreeMap<String, String>);

@@ -3,6 +3,8 @@
 //! The texts quote names and errors from untrusted sources. The caller escapes them for its medium.
 //!
 //! - [`ClusterState`]: a client's indexed copy of the cluster state
+//! - [`Snapshot`]: that state and the rest of what `WatchCluster` sends
+//! - [`health`], [`findings`]: how objects are doing, and what needs attention
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
 //! - [`pulls`]: the progress of image pulls
@@ -13,9 +15,12 @@
 
 pub mod canary;
 mod conflicts;
+pub mod findings;
+pub mod health;
 pub mod node_audit;
 pub mod pulls;
 pub mod schedule;
+mod snapshot;
 mod state;
 #[cfg(test)]
 mod test_fixture;
@@ -24,5 +29,6 @@ pub mod volumes;
 pub mod why;
 
 pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, nodes_sharing_an_address, port_conflicts};
+pub use snapshot::Snapshot;
 pub use state::ClusterState;
 pub use text::{audit_changes, short_name};

@@ -1,14 +1,8 @@
-//! One consistent version of the cluster state, and how updates and outages change it.
+//! One consistent version of the cluster state, and how outages change it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Deref;
-use std::str::FromStr;
-use std::sync::Arc;
+use std::ops::{Deref, DerefMut};
 
-use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
-use client::routes::RouteTable;
-use explain::ClusterState;
-use model::{CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
+use model::Timestamp;
 use tonic::Status;
 
 use super::status::{ConnectionState, ConnectionStatus, Notice};
@@ -16,35 +10,30 @@ use super::status::{ConnectionState, ConnectionStatus, Notice};
 /// How long a recovery or a leader change is announced, in seconds.
 const NOTICE_SECONDS: i64 = 60;
 
-/// The cluster state, with the lookups of [`ClusterState`]. During an outage, it is the last known state.
+/// The cluster state, and whether it is current. During an outage, it is the last known state.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     pub status: ConnectionStatus,
-    /// Whether the managers have sent the state. If not, the lookups find nothing.
-    pub loaded: bool,
-    /// The time at which the snapshot was published.
-    pub now: Timestamp,
-    pub version: u64,
-    /// The node that the dashboard is connected to. It is also known on a worker.
-    pub local_node: Option<NodeId>,
-    /// What that node reports about its certificate or its session with the managers. Empty if all is well.
-    pub local_error: String,
-    pub is_swarm: bool,
-    pub cluster: Option<Arc<model::Cluster>>,
-    pub leader: Option<NodeId>,
-    /// The managers that the leader has not reached recently.
-    pub unreachable: BTreeSet<NodeId>,
-    /// The certificates of routes, by host.
-    pub certificates: Arc<BTreeMap<String, CertificateStatus>>,
-    pub networks: Arc<BTreeMap<NetworkId, Arc<Network>>>,
-    pub state: ClusterState,
+    known: explain::Snapshot,
+}
+
+impl From<explain::Snapshot> for Snapshot {
+    fn from(known: explain::Snapshot) -> Self {
+        Self { status: ConnectionStatus::default(), known }
+    }
 }
 
 impl Deref for Snapshot {
-    type Target = ClusterState;
+    type Target = explain::Snapshot;
 
-    fn deref(&self) -> &ClusterState {
-        &self.state
+    fn deref(&self) -> &explain::Snapshot {
+        &self.known
+    }
+}
+
+impl DerefMut for Snapshot {
+    fn deref_mut(&mut self) -> &mut explain::Snapshot {
+        &mut self.known
     }
 }
 
@@ -57,94 +46,9 @@ impl Snapshot {
         if self.loaded { Ok(self) } else { Err(Status::unavailable(self.status.message.clone())) }
     }
 
-    /// Returns the role of `node`. A node outside a swarm manages itself, whatever its spec says.
-    pub fn role_of(&self, node: &model::Node) -> model::NodeRole {
-        if self.is_swarm { node.spec.role } else { model::NodeRole::Manager }
-    }
-
     /// Returns whether the first attempt to load the state is still in progress.
     pub fn is_connecting(&self) -> bool {
         self.status.state == ConnectionState::Connecting
-    }
-
-    /// Returns the cluster networks, ordered by ID.
-    pub fn networks(&self) -> impl Iterator<Item = &Network> {
-        self.networks.values().map(Arc::as_ref)
-    }
-
-    /// Returns the routes of `services`, as `orca route ls` would.
-    pub fn route_table<'a>(&self, services: impl Iterator<Item = &'a Service>) -> RouteTable {
-        let mut reply = ListRoutesResponse::default();
-        for service in services.filter(|service| !service.removing && service.is_routed()) {
-            let tasks = self.tasks_of(service.id).map(|task| (task, self.node_of(task)));
-            reply.services.push(ServiceRoutes::new(service, tasks));
-            let found = service.active_routes().filter_map(|route| self.certificates.get_key_value(&route.host));
-            reply.certificates.extend(found.map(|(host, status)| (host.clone(), status.clone().into())));
-        }
-
-        if !reply.services.is_empty() {
-            reply.failures = self.nodes().filter_map(ProxyFailure::of).collect();
-            reply.tls_nodes = self.nodes().filter_map(TlsNode::of).collect();
-            reply.ports = self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports.into());
-        }
-
-        // Values that came from the model always convert back.
-        RouteTable::try_from(reply).unwrap_or_default()
-    }
-
-    /// Applies one message of the watch. Returns `false` if it was only a heartbeat.
-    pub(super) fn apply(&mut self, mut update: ClusterUpdate) -> Result<bool, Status> {
-        let unreachable: BTreeSet<NodeId> = parse_ids(&update.unreachable)?.into_iter().collect();
-        let has_changed = !self.loaded
-            || update.version != self.version
-            || unreachable != self.unreachable
-            || !update.tasks.is_empty();
-        (self.loaded, self.version) = (true, update.version);
-        (self.leader, self.unreachable) = (update.leader.parse().ok(), unreachable);
-        self.apply_removals(&update)?;
-
-        if let Some(cluster) = update.cluster {
-            self.is_swarm = cluster.identity.is_some();
-            self.cluster = Some(Arc::new(cluster.try_into()?));
-        }
-
-        for node in update.nodes {
-            self.state.put_node(node.try_into()?);
-        }
-
-        for service in update.services {
-            self.state.put_service(service.try_into()?);
-        }
-
-        for task in update.tasks {
-            let waiting = update.waiting.remove(&task.id);
-            self.state.put_task(task.try_into()?, waiting);
-        }
-
-        for network in update.networks {
-            let network = Network::try_from(network)?;
-            Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
-        }
-
-        for (host, status) in update.certificates {
-            Arc::make_mut(&mut self.certificates).insert(host, status.try_into()?);
-        }
-
-        update.events.into_iter().for_each(|event| self.state.push_event(event));
-        Ok(has_changed)
-    }
-
-    fn apply_removals(&mut self, update: &ClusterUpdate) -> Result<(), Status> {
-        parse_ids(&update.removed_nodes)?.into_iter().for_each(|id| self.state.remove_node(id));
-        parse_ids(&update.removed_services)?.into_iter().for_each(|id| self.state.remove_service(id));
-        parse_ids(&update.removed_tasks)?.into_iter().for_each(|id| self.state.remove_task(id));
-        for id in parse_ids::<NetworkId>(&update.removed_networks)? {
-            Arc::make_mut(&mut self.networks).remove(&id);
-        }
-        for host in &update.removed_certificates {
-            Arc::make_mut(&mut self.certificates).remove(host);
-        }
-        Ok(())
     }
 
     /// Takes over the cluster state of `current`, and announces a recovery or a new leader.
@@ -160,21 +64,21 @@ impl Snapshot {
         let message = Vec::from_iter(recovery.into_iter().chain(elected)).join(" ");
         let notice = (!message.is_empty()).then_some(Notice { at: self.now.0 / 1_000_000, message });
         let notice = notice.or(self.status.notice.take());
-        self.replace_state(current);
+        self.replace_state(current.known);
         self.status = ConnectionStatus { notice, ..ConnectionStatus::new(ConnectionState::Connected, "") };
     }
 
     /// Records why the state is no longer current. Forgets the state if the client may no longer read it.
     pub(super) fn disconnected(&mut self, status: ConnectionStatus) {
         if !matches!(status.state, ConnectionState::Unreachable | ConnectionState::NoLeader) {
-            self.replace_state(Self { is_swarm: self.is_swarm, ..Self::default() });
+            self.replace_state(explain::Snapshot { is_swarm: self.is_swarm, ..Default::default() });
         }
         self.status = status;
     }
 
-    fn replace_state(&mut self, other: Self) {
+    fn replace_state(&mut self, other: explain::Snapshot) {
         let local_error = std::mem::take(&mut self.local_error);
-        *self = Self { now: self.now, local_node: self.local_node, local_error, ..other };
+        self.known = explain::Snapshot { now: self.now, local_node: self.local_node, local_error, ..other };
     }
 
     /// Advances the time, which expires the notice.
@@ -184,14 +88,11 @@ impl Snapshot {
     }
 }
 
-fn parse_ids<T: FromStr<Err = ParseIdError>>(ids: &[String]) -> Result<Vec<T>, Status> {
-    let invalid = |error: ParseIdError| Status::invalid_argument(format!("the managers sent an invalid ID: {error}"));
-    ids.iter().map(|id| id.parse().map_err(invalid)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use api::control::ClusterUpdate;
 
     use super::*;
     use crate::cluster::test_fixture::{cluster, node_id, running_task};
@@ -222,7 +123,7 @@ mod tests {
         snapshot.connected(cluster());
         assert_eq!(notice(&snapshot), None);
         for _ in 0..2 {
-            snapshot.connected(Snapshot { leader: Some(node_id(2)), ..cluster() });
+            snapshot.connected(explain::Snapshot { leader: Some(node_id(2)), ..cluster().known }.into());
             assert_eq!(notice(&snapshot), Some("The leader changed to n2."));
         }
 

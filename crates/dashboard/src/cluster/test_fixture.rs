@@ -81,9 +81,9 @@ pub fn pending_task(service: u32, slot: u32) -> Task {
 pub fn cluster() -> Snapshot {
     let leader = Some(node_id(1));
     let mut snapshot =
-        Snapshot { loaded: true, now: NOW, is_swarm: true, leader, local_node: leader, ..Default::default() };
+        explain::Snapshot { loaded: true, now: NOW, is_swarm: true, leader, local_node: leader, ..Default::default() };
     (1..=3).for_each(|number| snapshot.state.put_node(node(number)));
     snapshot.state.put_service(service(1));
     (1..=2).for_each(|slot| snapshot.state.put_task(running_task(1, slot), None));
-    snapshot
+    snapshot.into()
 }

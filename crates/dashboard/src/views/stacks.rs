@@ -20,6 +20,7 @@ pub struct StackRow {
     #[cfg_attr(test, ts(type = "'stack' | 'project'"))]
     kind: &'static str,
     /// The health and the status are those of the least healthy service.
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     health: Health,
     status: &'static str,
     service_count: usize,

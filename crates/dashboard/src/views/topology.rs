@@ -31,7 +31,14 @@ struct TopologyNode {
 /// size of the view.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
-struct TopologyTask(String, usize, String, Health, Cow<'static, str>, bool);
+struct TopologyTask(
+    String,
+    usize,
+    String,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))] Health,
+    Cow<'static, str>,
+    bool,
+);
 
 /// Builds the view.
 pub fn topology(snapshot: &Snapshot) -> Topology {

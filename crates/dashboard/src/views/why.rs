@@ -1,15 +1,14 @@
 //! The `why` view: the output of `orca why` for a service, task or node.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use explain::health::worst_first;
 use explain::why::{Explainer, Explanation, routes};
 use futures::Stream;
-use model::{Service, Task, TaskId, TaskState};
+use model::{Task, TaskId, TaskState};
 use serde::{Deserialize, Serialize};
 
-use super::rows::task_health;
 use crate::app::App;
 use crate::cluster::Snapshot;
 use crate::error::{ApiError, Result};
@@ -62,13 +61,6 @@ impl From<Explanation> for Why {
             |(id, text): (TaskId, String)| Item { text: text.replacen(&format!(".{id}"), "", 1), task: id.to_string() };
         Self { lines, items: items.into_iter().map(item).collect(), omitted }
     }
-}
-
-/// Returns the live tasks of a service, the least healthy first.
-pub fn worst_first<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
-    let mut tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(|task| task.is_live()).collect();
-    tasks.sort_by_cached_key(|task| (Reverse(task.run), Reverse(task_health(snapshot, task).0)));
-    tasks
 }
 
 /// Explains the object again after every change of the snapshot.

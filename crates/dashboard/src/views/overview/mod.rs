@@ -1,18 +1,18 @@
 //! The `overview` view: what needs attention, then capacity and recent events. Pure.
 
-mod findings;
 mod problem;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
+use explain::findings;
 use model::{Availability, Node, NodeState};
 use serde::Serialize;
 
 use super::rows::{EventRow, Health, NodeSummary, Reserved, ServiceSummary};
 use crate::cluster::Snapshot;
-use problem::{Finding, Problem};
+use problem::Problem;
 
 /// The maximum number of problems to explain.
 const PROBLEMS_MAX: usize = 20;
@@ -61,13 +61,13 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
     let usable = || nodes.iter().filter(|it| it.state == NodeState::Ready && it.availability != Availability::Drain);
     let active = || services.iter().filter(|service| service.health >= Health::Healthy);
     let managers = snapshot.nodes().filter(|node| node.manager.is_some());
-    let found = most_urgent_first(snapshot, &services);
+    let found = findings::all(snapshot);
 
     Overview {
         swarm: snapshot.is_swarm,
         leader: snapshot.leader.and_then(|id| snapshot.node(id)).map(Node::name),
         omitted_problems: found.len().saturating_sub(PROBLEMS_MAX),
-        problems: found.into_iter().take(PROBLEMS_MAX).map(|finding| finding.explain(snapshot)).collect(),
+        problems: found.into_iter().take(PROBLEMS_MAX).map(|finding| Problem::new(snapshot, finding)).collect(),
         nodes: nodes.iter().map(|node| node.state == NodeState::Ready).collect(),
         managers: managers.map(|node| !snapshot.unreachable.contains(&node.id)).collect(),
         services: services.iter().map(|service| !service.health.needs_attention()).collect(),
@@ -80,16 +80,4 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
         memory: usable().map(|node| node.memory).sum(),
         events: snapshot.events().rev().take(EVENTS_MAX).map(EventRow::from).collect(),
     }
-}
-
-/// Finds all problems. `summaries` has the order of the snapshot's services.
-fn most_urgent_first<'a>(snapshot: &'a Snapshot, summaries: &[ServiceSummary]) -> Vec<Finding<'a>> {
-    let mut found = Vec::from_iter(findings::quorum(snapshot).into_iter().chain(findings::root_ca(snapshot)));
-    found.extend(snapshot.nodes().filter_map(|node| findings::node(snapshot, node)));
-    found.extend(
-        snapshot.services().zip(summaries).filter_map(|(it, summary)| findings::service(snapshot, it, summary)),
-    );
-    found.extend(snapshot.certificates.iter().filter_map(|(host, it)| findings::certificate(host, it, snapshot.now)));
-    found.sort_by(|a, b| a.rank().cmp(&b.rank()));
-    found
 }

@@ -111,7 +111,7 @@ fn reports_certificates_that_will_not_be_renewed_in_time() {
         (never, days(1), "no such host", Some("is missing")),
     ] {
         let status = CertificateStatus { expires_at, next_attempt, error: error.into(), ..Default::default() };
-        let title = findings::certificate("a.com", &status, NOW).map(|finding| finding.title);
+        let title = findings::rules::certificate("a.com", &status, NOW).map(|finding| finding.title);
         assert_eq!(title, expected.map(|what| format!("The certificate for a.com {what}")));
     }
 }

@@ -8,31 +8,10 @@ use api::types::AuditEvent;
 use model::Timestamp;
 use serde::Serialize;
 
+pub use explain::health::{Health, task_health};
 pub use node::{NodeSummary, Reserved};
-pub use service::{ServiceSummary, awaits_promotion, has_failed_run};
-pub use task::{TaskRow, is_outdated, task_health};
-
-/// How an object is doing, from the least to the most urgent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-#[serde(rename_all = "lowercase")]
-pub enum Health {
-    /// Not running, on purpose.
-    Stopped,
-    Complete,
-    Healthy,
-    /// Changing, with no sign of trouble.
-    Starting,
-    Degraded,
-    Failing,
-}
-
-impl Health {
-    /// Returns whether an operator should look at the object.
-    pub fn needs_attention(self) -> bool {
-        self >= Self::Degraded
-    }
-}
+pub use service::ServiceSummary;
+pub use task::{TaskRow, is_outdated};
 
 /// Converts a time to Unix milliseconds. Returns `None` for an event that has not happened.
 pub fn millis(at: Timestamp) -> Option<i64> {

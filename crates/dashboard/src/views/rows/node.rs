@@ -20,6 +20,7 @@ pub struct NodeSummary {
     pub availability: Availability,
     #[cfg_attr(test, ts(type = "'leader' | 'reachable' | 'unreachable' | null"))]
     pub manager: Option<&'static str>,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     pub health: Health,
     pub conditions: Vec<Condition>,
     pub address: String,

@@ -1,10 +1,10 @@
 //! The health of a service, and its row in lists. Pure.
 
 use docker_types::convert::human::display_name;
-use model::{CanaryPhase, RunState, Service, ServiceMode, Task, UpdateState};
+use explain::health::ServiceHealth;
+use model::Service;
 use serde::Serialize;
 
-use super::task::task_health;
 use super::{Health, millis};
 use crate::cluster::Snapshot;
 
@@ -21,30 +21,18 @@ pub struct ServiceSummary {
     pub image: String,
     pub running: usize,
     pub desired: usize,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     pub health: Health,
     /// A word or two for a badge, such as `running`, `updating` or `awaiting promotion`.
     pub status: &'static str,
     pub updated_at: Option<i64>,
 }
 
-/// What the live tasks of a service add up to.
-struct Replicas {
-    running: usize,
-    desired: usize,
-    /// `None` if there are no tasks.
-    worst: Option<Health>,
-}
-
 impl ServiceSummary {
     /// Describes `service`. The counts are those of `orca service ls`.
     pub fn new(snapshot: &Snapshot, service: &Service) -> Self {
         let spec = &service.spec;
-        let replicas = Replicas::count(snapshot, service);
-        let (health, status) = match service.is_scheduled() {
-            _ if service.removing => (Health::Stopped, "removing"),
-            true => schedule_health(service, &replicas),
-            false => service_health(service, &replicas),
-        };
+        let ServiceHealth { running, desired, health, status } = ServiceHealth::new(snapshot, service);
 
         Self {
             id: service.id.to_string(),
@@ -52,8 +40,8 @@ impl ServiceSummary {
             stack: spec.owning_stack().map(str::to_owned),
             mode: spec.mode.as_str(),
             image: display_name(&spec.container.image).to_owned(),
-            running: replicas.running,
-            desired: replicas.desired,
+            running,
+            desired,
             health,
             status,
             updated_at: millis(service.meta.updated_at),
@@ -61,63 +49,9 @@ impl ServiceSummary {
     }
 }
 
-impl Replicas {
-    fn count(snapshot: &Snapshot, service: &Service) -> Self {
-        // The results of a scheduled job are in its runs.
-        let is_current = |task: &&Task| task.is_live() && (task.run.is_none() || !task.status.state.is_terminal());
-        let tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
-        let is_running = |task: &Task| task.counts_as_running(snapshot.node_of(task), snapshot.now);
-        let model::TaskCounts { running, desired, .. } = model::TaskCounts::new(service, &tasks, is_running);
-        let worst = tasks.iter().map(|task| task_health(snapshot, task).0).max();
-        Self { running, worst, desired }
-    }
-}
-
-/// Returns whether a user must promote or roll back the service's canary.
-pub fn awaits_promotion(service: &Service) -> bool {
-    service.unfinished_canary().is_some_and(|it| matches!(it.phase, CanaryPhase::Waiting | CanaryPhase::Inconclusive))
-}
-
-/// Returns whether the last finished run of a scheduled job failed, timed out or could not start.
-pub fn has_failed_run(job: &Service) -> bool {
-    let state = job.runs.last_finished().filter(|_| job.is_scheduled()).map(|run| run.status.state);
-    matches!(state, Some(RunState::Failed | RunState::TimedOut | RunState::Missed))
-}
-
-fn schedule_health(job: &Service, replicas: &Replicas) -> (Health, &'static str) {
-    match replicas.worst {
-        Some(Health::Failing) => (Health::Failing, "failing"),
-        Some(Health::Degraded) => (Health::Degraded, "pending"),
-        None if !job.has_active_schedule() => (Health::Stopped, "stopped"),
-        _ if has_failed_run(job) => (Health::Degraded, "last run failed"),
-        Some(_) => (Health::Healthy, "running"),
-        None => (Health::Healthy, "scheduled"),
-    }
-}
-
-fn service_health(service: &Service, replicas: &Replicas) -> (Health, &'static str) {
-    let is_down = replicas.running == 0;
-    let impaired = if is_down { Health::Failing } else { Health::Degraded };
-    match (replicas.worst, service.update.as_ref().map(|update| update.state)) {
-        (None, _) if service.spec.mode.slots() == Some(0) => (Health::Stopped, "stopped"),
-        (_, Some(UpdateState::Paused)) if !awaits_promotion(service) => (impaired, "update paused"),
-        (_, Some(UpdateState::RollbackPaused)) => (impaired, "rollback paused"),
-        (Some(Health::Failing), _) => (impaired, if is_down { "failing" } else { "degraded" }),
-        (Some(Health::Degraded), _) => (impaired, "pending"),
-        _ if awaits_promotion(service) => (Health::Starting, "awaiting promotion"),
-        (_, Some(UpdateState::Updating)) => (Health::Starting, "updating"),
-        (_, Some(UpdateState::RollbackStarted)) => (Health::Starting, "rolling back"),
-        (None, _) if service.spec.mode == ServiceMode::Global => (Health::Stopped, "no eligible node"),
-        (None | Some(Health::Starting), _) => (Health::Starting, "starting"),
-        (Some(Health::Healthy), _) => (Health::Healthy, "running"),
-        (Some(Health::Complete), _) => (Health::Complete, "complete"),
-        (Some(Health::Stopped), _) => (Health::Stopped, "stopped"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use model::{ContainerPhase, TaskState};
+    use model::{ContainerPhase, ServiceMode, Task, TaskState};
 
     use super::*;
     use crate::cluster::test_fixture::{cluster, node_id, pending_task, running_task, service};

@@ -1,17 +1,11 @@
 //! The health of a task, and its row in lists. Pure.
 
-use std::borrow::Cow;
-use std::time::Duration;
-
 use docker_types::convert::human::display_name;
-use model::{ContainerPhase, Node, NodeState, Service, Task, TaskState};
+use model::{Node, Service, Task};
 use serde::Serialize;
 
-use super::{Health, millis};
+use super::{Health, millis, task_health};
 use crate::cluster::Snapshot;
-
-/// How long a task may stay in one step of its start before it needs attention.
-const SLOW_START: Duration = Duration::from_secs(120);
 
 /// A task in a list.
 #[derive(Debug, Clone, Serialize)]
@@ -27,6 +21,7 @@ pub struct TaskRow {
     pub node: Option<String>,
     pub container: Option<String>,
     pub image: String,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     pub health: Health,
     /// The task's state, or a more specific word such as `restarting`, `unhealthy` or `node down`.
     pub state: String,
@@ -81,32 +76,4 @@ impl TaskRow {
 /// Returns whether `task` runs another spec than the current one of its service.
 pub fn is_outdated(service: &Service, task: &Task) -> bool {
     task.spec_version != service.spec_version
-}
-
-/// Returns the health of a task, and the word that describes its state best.
-pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, str>) {
-    let status = &task.status;
-    let (phase, check) = status.container.as_ref().map(|container| (container.phase, container.health)).unzip();
-    let as_reported = |health| (health, Cow::Owned(status.state.to_string()));
-    let (health, word) = match status.state {
-        TaskState::Complete => return as_reported(Health::Complete),
-        TaskState::Shutdown | TaskState::Remove => return as_reported(Health::Stopped),
-        _ if task.intent.stopped => (Health::Stopped, "stopped"),
-        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => return as_reported(Health::Failing),
-        _ if snapshot.node_of(task).is_some_and(|node| node.state == NodeState::Down) => (Health::Failing, "node down"),
-        _ if !task.is_live() => (Health::Stopped, "stopping"),
-        _ if task.node.is_none() && snapshot.waiting(task.id).is_some() => (Health::Degraded, "pending"),
-        _ if phase == Some(ContainerPhase::Paused) => (Health::Stopped, "paused"),
-        TaskState::Running if phase == Some(ContainerPhase::Exited) => (Health::Stopped, "exited"),
-        _ if phase == Some(ContainerPhase::Restarting) || status.is_crash_looping(snapshot.now) => {
-            (Health::Failing, "restarting")
-        }
-        _ if check == Some(model::Health::Unhealthy) => (Health::Failing, "unhealthy"),
-        _ if status.is_serving() => (Health::Healthy, "running"),
-        _ if status.error.is_some() || task.failed_attempts > 0 => (Health::Failing, "retrying"),
-        TaskState::Running => (Health::Starting, "starting"),
-        _ if snapshot.now.since(task.meta.updated_at) > SLOW_START => return as_reported(Health::Degraded),
-        _ => return as_reported(Health::Starting),
-    };
-    (health, word.into())
 }

@@ -32,6 +32,7 @@ pub(super) struct Rollout {
 struct Replica {
     task: String,
     name: String,
+    #[cfg_attr(test, ts(as = "crate::test_bindings::Health"))]
     health: Health,
     state: String,
     outdated: bool,

@@ -7,10 +7,11 @@ use api::types::AuditEvent;
 use docker_types::convert::human;
 use model::{Availability, CertificateSource, CertificateStatus, Node, NodeState, Service, Timestamp, UpdateState};
 
-use super::problem::Severity::{Critical, Info, Warning};
-use super::problem::{Finding, Target};
-use crate::cluster::Snapshot;
-use crate::views::rows::{Health, ServiceSummary, awaits_promotion, has_failed_run};
+use super::Severity::{Critical, Info, Warning};
+use super::{Finding, Target};
+use crate::conflicts::port_conflicts;
+use crate::health::{Health, ServiceHealth, awaits_promotion, has_failed_run};
+use crate::snapshot::Snapshot;
 
 /// How long before its expiry a certificate is reported, unless it will be renewed in time.
 const EXPIRY_WARNING: Duration = Duration::from_secs(21 * 24 * 3600);
@@ -69,9 +70,10 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
 }
 
 /// Reports a service whose tasks, update, last run or ports need attention.
-pub fn service<'a>(snapshot: &Snapshot, service: &'a Service, summary: &ServiceSummary) -> Option<Finding<'a>> {
-    let ServiceSummary { name, status, health, .. } = summary;
-    let severity = if *health == Health::Failing { Critical } else { Warning };
+pub fn service<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding<'a>> {
+    let name = &service.spec.name;
+    let ServiceHealth { status, health, .. } = ServiceHealth::new(snapshot, service);
+    let severity = if health == Health::Failing { Critical } else { Warning };
     let is_paused = service.update.as_ref().is_some_and(|it| it.state.is_paused()) && !awaits_promotion(service);
     let (severity, title) = match health {
         _ if service.quarantine.is_some() => (Critical, format!("Service {name} is quarantined")),
@@ -83,7 +85,7 @@ pub fn service<'a>(snapshot: &Snapshot, service: &'a Service, summary: &ServiceS
         _ if was_rolled_back(snapshot, service) => {
             (Warning, format!("The update of {name} failed and was rolled back"))
         }
-        _ if !service.spec.ports.is_empty() && !explain::port_conflicts(service, snapshot.nodes()).is_empty() => {
+        _ if !service.spec.ports.is_empty() && !port_conflicts(service, snapshot.nodes()).is_empty() => {
             (Warning, format!("Service {name} cannot publish a port"))
         }
         _ => return None,

@@ -1,0 +1,108 @@
+//! What needs attention in a cluster, and why. Pure.
+
+pub mod rules;
+
+use model::{Node, Service, Task};
+use serde::{Deserialize, Serialize};
+
+use crate::health::{task_health, worst_first};
+use crate::snapshot::Snapshot;
+use crate::why::{Explainer, Explanation};
+
+/// The maximum number of tasks to describe for one problem.
+const ITEMS_MAX: usize = 3;
+
+/// From the most to the least urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    Critical,
+    Warning,
+    Info,
+}
+
+/// The object that needs attention.
+#[derive(Clone, Copy)]
+pub enum Target<'a> {
+    Quorum,
+    RootCa,
+    Node(&'a Node),
+    Service(&'a Service),
+    /// The certificate of this host.
+    Certificate(&'a str),
+}
+
+/// Something that needs attention.
+pub struct Finding<'a> {
+    pub severity: Severity,
+    pub target: Target<'a>,
+    pub title: String,
+    /// Sentences in addition to what `orca why` says about the target.
+    pub notes: Vec<String>,
+}
+
+/// Returns all findings, the most urgent first.
+pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
+    let mut found = Vec::from_iter(rules::quorum(snapshot).into_iter().chain(rules::root_ca(snapshot)));
+    found.extend(snapshot.nodes().filter_map(|node| rules::node(snapshot, node)));
+    found.extend(snapshot.services().filter_map(|service| rules::service(snapshot, service)));
+    found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
+
+    found.sort_by(|a, b| a.rank().cmp(&b.rank()));
+    found
+}
+
+impl Target<'_> {
+    /// Returns what distinguishes the object from others of its type.
+    pub fn id(self) -> String {
+        match self {
+            Self::Quorum | Self::RootCa => String::new(),
+            Self::Node(node) => node.id.to_string(),
+            Self::Service(service) => service.spec.name.clone(),
+            Self::Certificate(host) => host.to_owned(),
+        }
+    }
+}
+
+impl Finding<'_> {
+    /// Returns the sort key. Among findings of one severity, likely causes come before their effects.
+    fn rank(&self) -> (Severity, u8, &str) {
+        let (order, name): (u8, &str) = match self.target {
+            Target::Quorum | Target::RootCa => (0, ""),
+            Target::Node(node) => (1, &node.description.hostname),
+            Target::Service(service) => (2, &service.spec.name),
+            Target::Certificate(host) => (3, host),
+        };
+        (self.severity, order, name)
+    }
+
+    /// Returns what `orca why` says about the target, followed by the notes.
+    pub fn explain(&self, snapshot: &Snapshot) -> Explanation {
+        let mut explainer = Explainer::new(snapshot, snapshot.now);
+        explainer.limit = ITEMS_MAX;
+
+        let explanation = match self.target {
+            Target::Quorum | Target::RootCa | Target::Certificate(_) => Explanation::default(),
+            Target::Node(node) => explainer.node(node),
+            Target::Service(service) => explainer.service(service, &evidence(snapshot, service)),
+        };
+        Explanation { notes: self.notes.clone(), ..explanation }
+    }
+}
+
+/// Returns the tasks that need attention or, if there are none, the last task that failed in the last run or update.
+fn evidence<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
+    let is_troubled = |task: &&Task| task_health(snapshot, task).0.needs_attention();
+    let mut tasks = worst_first(snapshot, service);
+    tasks.retain(is_troubled);
+    if tasks.is_empty() {
+        let run = service.runs.last_finished().map(|run| run.number);
+        let is_relevant = |task: &&Task| task.spec_version == service.newest_version() && task.run == run;
+        // A task that crashed and was then rolled back ends as `shutdown`.
+        let has_crashed = |task: &Task| task.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+        let has_failed = |task: &&Task| is_troubled(task) || has_crashed(task) || task.status.error.is_some();
+        let failed = snapshot.tasks_of(service.id).filter(is_relevant).filter(has_failed);
+        tasks.extend(failed.max_by_key(|task| task.meta.created_at));
+    }
+    tasks
+}

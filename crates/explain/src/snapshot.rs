@@ -1,0 +1,136 @@
+//! One consistent version of the cluster state, and how the messages of `WatchCluster` change it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
+use client::routes::RouteTable;
+use model::{CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
+use tonic::Status;
+
+use crate::state::ClusterState;
+
+/// The cluster state, with the lookups of [`ClusterState`].
+#[derive(Debug, Clone, Default)]
+pub struct Snapshot {
+    /// Whether the managers have sent the state. If not, the lookups find nothing.
+    pub loaded: bool,
+    /// The time at which the snapshot was published.
+    pub now: Timestamp,
+    pub version: u64,
+    /// The node that the reader is connected to. It is also known on a worker.
+    pub local_node: Option<NodeId>,
+    /// What that node reports about its certificate or its session with the managers. Empty if all is well.
+    pub local_error: String,
+    pub is_swarm: bool,
+    pub cluster: Option<Arc<model::Cluster>>,
+    pub leader: Option<NodeId>,
+    /// The managers that the leader has not reached recently.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The certificates of routes, by host.
+    pub certificates: Arc<BTreeMap<String, CertificateStatus>>,
+    pub networks: Arc<BTreeMap<NetworkId, Arc<Network>>>,
+    pub state: ClusterState,
+}
+
+impl Deref for Snapshot {
+    type Target = ClusterState;
+
+    fn deref(&self) -> &ClusterState {
+        &self.state
+    }
+}
+
+impl Snapshot {
+    /// Returns the role of `node`. A node outside a swarm manages itself, whatever its spec says.
+    pub fn role_of(&self, node: &model::Node) -> model::NodeRole {
+        if self.is_swarm { node.spec.role } else { model::NodeRole::Manager }
+    }
+
+    /// Returns the cluster networks, ordered by ID.
+    pub fn networks(&self) -> impl Iterator<Item = &Network> {
+        self.networks.values().map(Arc::as_ref)
+    }
+
+    /// Returns the routes of `services`, as `orca route ls` would.
+    pub fn route_table<'a>(&self, services: impl Iterator<Item = &'a Service>) -> RouteTable {
+        let mut reply = ListRoutesResponse::default();
+        for service in services.filter(|service| !service.removing && service.is_routed()) {
+            let tasks = self.tasks_of(service.id).map(|task| (task, self.node_of(task)));
+            reply.services.push(ServiceRoutes::new(service, tasks));
+            let found = service.active_routes().filter_map(|route| self.certificates.get_key_value(&route.host));
+            reply.certificates.extend(found.map(|(host, status)| (host.clone(), status.clone().into())));
+        }
+
+        if !reply.services.is_empty() {
+            reply.failures = self.nodes().filter_map(ProxyFailure::of).collect();
+            reply.tls_nodes = self.nodes().filter_map(TlsNode::of).collect();
+            reply.ports = self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports.into());
+        }
+
+        // Values that came from the model always convert back.
+        RouteTable::try_from(reply).unwrap_or_default()
+    }
+
+    /// Applies one message of the watch. Returns `false` if it was only a heartbeat.
+    pub fn apply(&mut self, mut update: ClusterUpdate) -> Result<bool, Status> {
+        let unreachable: BTreeSet<NodeId> = parse_ids(&update.unreachable)?.into_iter().collect();
+        let has_changed = !self.loaded
+            || update.version != self.version
+            || unreachable != self.unreachable
+            || !update.tasks.is_empty();
+        (self.loaded, self.version) = (true, update.version);
+        (self.leader, self.unreachable) = (update.leader.parse().ok(), unreachable);
+        self.apply_removals(&update)?;
+
+        if let Some(cluster) = update.cluster {
+            self.is_swarm = cluster.identity.is_some();
+            self.cluster = Some(Arc::new(cluster.try_into()?));
+        }
+
+        for node in update.nodes {
+            self.state.put_node(node.try_into()?);
+        }
+
+        for service in update.services {
+            self.state.put_service(service.try_into()?);
+        }
+
+        for task in update.tasks {
+            let waiting = update.waiting.remove(&task.id);
+            self.state.put_task(task.try_into()?, waiting);
+        }
+
+        for network in update.networks {
+            let network = Network::try_from(network)?;
+            Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
+        }
+
+        for (host, status) in update.certificates {
+            Arc::make_mut(&mut self.certificates).insert(host, status.try_into()?);
+        }
+
+        update.events.into_iter().for_each(|event| self.state.push_event(event));
+        Ok(has_changed)
+    }
+
+    fn apply_removals(&mut self, update: &ClusterUpdate) -> Result<(), Status> {
+        parse_ids(&update.removed_nodes)?.into_iter().for_each(|id| self.state.remove_node(id));
+        parse_ids(&update.removed_services)?.into_iter().for_each(|id| self.state.remove_service(id));
+        parse_ids(&update.removed_tasks)?.into_iter().for_each(|id| self.state.remove_task(id));
+        for id in parse_ids::<NetworkId>(&update.removed_networks)? {
+            Arc::make_mut(&mut self.networks).remove(&id);
+        }
+        for host in &update.removed_certificates {
+            Arc::make_mut(&mut self.certificates).remove(host);
+        }
+        Ok(())
+    }
+}
+
+fn parse_ids<T: FromStr<Err = ParseIdError>>(ids: &[String]) -> Result<Vec<T>, Status> {
+    let invalid = |error: ParseIdError| Status::invalid_argument(format!("the managers sent an invalid ID: {error}"));
+    ids.iter().map(|id| id.parse().map_err(invalid)).collect()
+}
