@@ -42,6 +42,7 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let protos = [
+        "alert.proto",
         "types.proto",
         "control.proto",
         "dispatcher.proto",
@@ -65,6 +66,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.types.v1.SecretSpec",
         "orca.types.v1.AssignmentsDiff",
         "orca.types.v1.HostCredentials",
+        "orca.types.v1.AlertTarget",
         "orca.types.v1.KeyedCertificate",
         "orca.image.v1.Credentials",
         "orca.types.v1.RootCa",

@@ -21,7 +21,7 @@ use crate::ca;
 use crate::autolock::Autolock;
 use crate::ca::external::OptionalSigner;
 use crate::certificates;
-use crate::control::{ControlApi, SwarmStore};
+use crate::control::{ClusterReader, ControlApi, SwarmStore};
 use crate::dispatcher::{AckTracker, DispatcherApi};
 use crate::error::Error;
 use crate::leader::{self, NodeMonitor};
@@ -194,6 +194,18 @@ impl Manager {
     /// Returns this manager's metrics.
     pub fn metrics(&self) -> Vec<model::Metric> {
         crate::metrics::metrics(&self.store)
+    }
+
+    /// Returns a reader that has read nothing yet.
+    pub fn cluster_reader(&self) -> ClusterReader {
+        ClusterReader::new(self.store.clone(), self.nodes.clone())
+    }
+
+    /// Connects to every other manager, and returns the names and addresses of those that do not respond.
+    pub async fn missing_managers(&self) -> std::collections::BTreeMap<NodeId, String> {
+        let tls = self.peers.tls().borrow().clone();
+        let Some(tls) = tls else { return Default::default() };
+        crate::middleware::quorum::missing(&self.store, tls).await
     }
 
     /// Returns whether this manager has no disk space for its Raft log.

@@ -4,7 +4,7 @@
 mod in_flight;
 mod leader_channel;
 mod leader_contact;
-mod quorum;
+pub(crate) mod quorum;
 mod user_limits;
 mod users;
 

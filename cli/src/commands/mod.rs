@@ -1,5 +1,6 @@
 //! Defines the top-level commands and dispatches them.
 
+mod alert;
 mod build;
 mod buildx;
 mod cluster_volumes;
@@ -206,6 +207,9 @@ enum Command {
     /// Manage users and their certificates
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Manage alerts, their targets and silences
+    #[command(subcommand)]
+    Alert(alert::AlertCommand),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::Command),
@@ -458,6 +462,7 @@ fn works_on_any_manager(command: &Command) -> bool {
         | Command::Route(_)
         | Command::Firewall(_)
         | Command::User(_)
+        | Command::Alert(_)
         | Command::Plan(_)
         | Command::Apply(_)
         | Command::Why(_)
@@ -530,6 +535,7 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         Command::Network(subcommand) => network::run(host, subcommand).await,
         Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
         Command::Route(subcommand) => route::run(host, subcommand).await,
+        Command::Alert(subcommand) => alert::run(host, subcommand).await,
         Command::User(subcommand) => user::run(host, subcommand).await,
         Command::Node(subcommand) => node::run(choice, host, subcommand).await,
         Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,

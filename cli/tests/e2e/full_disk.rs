@@ -8,7 +8,7 @@ use crate::leak_check;
 use crate::support::Node;
 
 /// Writes to `path` until the disk is full.
-fn fill_disk(path: &Path) {
+pub fn fill_disk(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 20, 4096, 1] {
         while file.write_all(&vec![0; size]).is_ok() {}

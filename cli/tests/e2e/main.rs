@@ -2,6 +2,7 @@
 //! Debian software. They require root, and fail rather than skip if a privilege is missing.
 #![allow(clippy::unwrap_used)]
 
+mod alerts;
 mod attach;
 mod autolock;
 mod bad_input;

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig, ServerConnection, Stream
 use crate::support::Node;
 
 /// Writes a CA certificate (`ca.pem`), and server and client certificates for localhost (`NAME.pem`, `NAME.key`).
-fn write_certificates(dir: &Path) {
+pub fn write_certificates(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();

@@ -251,6 +251,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListTasks",
     "orca.control.v1.Control/ListRoutes",
     "orca.control.v1.Control/ListGrants",
+    "orca.control.v1.Control/ListAlerts",
     "orca.control.v1.Control/ListDnsZones",
     "orca.control.v1.Control/ListNetworks",
     "orca.control.v1.Control/ListSecrets",

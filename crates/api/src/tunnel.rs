@@ -60,6 +60,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.image.v1.Images/GetRegistries",
     "/orca.image.v1.Builder/Build",
     "/orca.daemon.v1.Daemon/GetState",
+    "/orca.daemon.v1.Daemon/GetProjectAlerts",
     "/orca.daemon.v1.Daemon/GetUpgradeStatus",
     "/orca.daemon.v1.Daemon/Upgrade",
     "/orca.daemon.v1.Daemon/ListAuditEvents",

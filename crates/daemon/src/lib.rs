@@ -7,6 +7,7 @@
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `late_address`, `grpc`: listeners and gRPC servers
 //! - `audit`: records local changes and denied requests
+//! - `alerts`: notifies operators of lasting problems
 //! - `conditions`: monitors the node for problems such as disk pressure
 //! - `start_reserve`: disk space for starting, and for removing projects, on a full disk
 //! - `stop`: stops the whole node
@@ -17,6 +18,7 @@
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod alerts;
 mod audit;
 pub mod backup;
 mod call_limits;

@@ -157,6 +157,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
 
     reload::spawn(Arc::clone(&source), Arc::clone(agent.node()), agent.current_id(), hangups);
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune && !safe_mode);
+    let _alerting = crate::alerts::spawn(cluster.clone(), agent.node().conditions.subscribe());
     let tcp = match &remote {
         Some(remote) => Some(remote.bind(agent.node()).await),
         None => None,

@@ -5,6 +5,7 @@
 //! - [`ClusterState`]: a client's indexed copy of the cluster state
 //! - [`Snapshot`]: that state and the rest of what `WatchCluster` sends
 //! - [`health`], [`findings`]: how objects are doing, and what needs attention
+//! - [`alerts`]: the findings that are sent to operators
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
 //! - [`pulls`]: the progress of image pulls
@@ -13,6 +14,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod alerts;
 pub mod canary;
 mod conflicts;
 pub mod findings;

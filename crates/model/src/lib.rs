@@ -21,6 +21,7 @@
 pub mod access;
 mod address;
 mod address_reservation;
+mod alert;
 pub mod api_socket;
 mod api_user;
 mod assignment;
@@ -108,6 +109,7 @@ mod volume_policy;
 
 pub use address::*;
 pub use address_reservation::*;
+pub use alert::*;
 pub use api_user::*;
 pub use assignment::*;
 pub use audit::*;

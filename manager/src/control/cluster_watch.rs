@@ -16,6 +16,7 @@ use super::blocking;
 use super::cluster_diff::ClusterDiff;
 use crate::leader::NodeMonitor;
 use crate::pacing::Account;
+use crate::state::State;
 use crate::store::Store;
 
 /// The stream of updates sent to a client.
@@ -67,8 +68,7 @@ impl Watcher {
             let scope = self.scope.clone();
             let advance = move || {
                 let state = diff.view(state, &scope);
-                let delays = nodes.orphan_delays(&state);
-                diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
+                advance_to(&mut diff, state, &nodes);
                 diff
             };
 
@@ -79,11 +79,7 @@ impl Watcher {
             tokio::task::yield_now().await;
         }
 
-        Ok(ClusterUpdate {
-            leader: self.store.node().to_string(),
-            unreachable: self.store.unreachable().iter().map(ToString::to_string).collect(),
-            ..self.diff.next_message()
-        })
+        Ok(next_message(&mut self.diff, &self.store))
     }
 
     /// Waits until the next update is due. Fails if this manager's state may be stale.
@@ -98,5 +94,39 @@ impl Watcher {
         let leads = self.store.is_leader()
             && (raft.is_confirmed() || timeout(QUORUM_TIMEOUT, raft.confirm_leadership()).await.unwrap_or(false));
         if leads { Ok(()) } else { Err(Status::unavailable("this manager is no longer the leader")) }
+    }
+}
+
+/// Produces the messages of `WatchCluster` on demand, from this manager's copy of the state. It needs no quorum.
+pub struct ClusterReader {
+    store: Arc<Store>,
+    nodes: Arc<NodeMonitor>,
+    diff: ClusterDiff,
+}
+
+impl ClusterReader {
+    pub(crate) fn new(store: Arc<Store>, nodes: Arc<NodeMonitor>) -> Self {
+        Self { store, nodes, diff: ClusterDiff::default() }
+    }
+
+    /// Returns the next part of what has changed. It may run the scheduler, so call it on a thread that may block.
+    pub fn read(&mut self) -> ClusterUpdate {
+        if self.diff.is_sent() {
+            advance_to(&mut self.diff, self.store.snapshot(), &self.nodes);
+        }
+        next_message(&mut self.diff, &self.store)
+    }
+}
+
+fn advance_to(diff: &mut ClusterDiff, state: Arc<State>, nodes: &NodeMonitor) {
+    let delays = nodes.orphan_delays(&state);
+    diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
+}
+
+fn next_message(diff: &mut ClusterDiff, store: &Store) -> ClusterUpdate {
+    ClusterUpdate {
+        leader: store.node().to_string(),
+        unreachable: store.unreachable().iter().map(ToString::to_string).collect(),
+        ..diff.next_message()
     }
 }

@@ -63,12 +63,13 @@ use api::control::{
     GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
     RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
 };
+use api::control::{ListAlertsRequest, ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{ListDnsZonesRequest, ListDnsZonesResponse, UpdateDnsZoneRequest, UpdateDnsZoneResponse};
-use api::control::{ListGrantsRequest, ListGrantsResponse, StackGrants};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{SetMaintenanceRequest, SetMaintenanceResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use api::read_scope;
+use api::types::{AlertChange, Alerts};
 use model::{ServiceId, TaskId};
 use tokio::sync::{Mutex, RwLock, Semaphore};
 use tonic::{Request, Response, Status};
@@ -86,6 +87,7 @@ use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
 
 pub use crate::grpc_status::to_status;
+pub use cluster_watch::ClusterReader;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
 pub use services::validate as validate_service;
@@ -320,6 +322,17 @@ impl Control for ControlApi {
     async fn list_grants(&self, request: Request<ListGrantsRequest>) -> Result<Response<ListGrantsResponse>, Status> {
         let scope = read_scope::of(&request);
         self.read(request, move |state, request| Ok(grants::list(state.whole(), &scope, request.stack.as_ref()))).await
+    }
+
+    async fn change_alerts(&self, request: Request<AlertChange>) -> Result<Response<Alerts>, Status> {
+        let api = self.for_request(&request);
+        api.propose(Command::ChangeAlerts(Box::new(request.into_inner().try_into()?))).await?;
+        self.list_alerts(Request::new(ListAlertsRequest {})).await
+    }
+
+    async fn list_alerts(&self, request: Request<ListAlertsRequest>) -> Result<Response<Alerts>, Status> {
+        let scope = read_scope::of(&request);
+        self.read(request, move |state, _| Ok(state.whole().alerts.visible(&scope, crate::store::now()).into())).await
     }
 
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {

@@ -92,7 +92,7 @@ pub fn derive_events(
                 id.to_string(),
                 task(before.tasks.get(id).map(AsRef::as_ref), after.tasks.get(id).map(AsRef::as_ref)),
             ),
-            Event::Task(_) => return None,
+            Event::Task(_) | Event::Alerts => return None,
             Event::VolumesAbandoned(id) => ("volume", id.to_string(), abandoned_volumes(before, after, *id)),
             Event::Move(id) => ("volume", id.to_string(), volume_move(after, *id)),
             Event::Certificates if actor.is_empty() => return None,

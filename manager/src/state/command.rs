@@ -253,6 +253,10 @@ pub enum Command {
     RecordBackup,
     /// Changes what the deployers of a stack may use.
     ChangeGrants(Box<model::grants::GrantChange>),
+    /// Changes the targets, silences or delay of alerts.
+    ChangeAlerts(Box<model::AlertChange>),
+    /// Replaces the record of what the leader has found and sent.
+    RecordAlerts(model::AlertLog),
     /// Creates a user, or replaces an expired one.
     CreateUser {
         user: Box<model::ApiUser>,

@@ -80,6 +80,7 @@ pub struct State {
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
     /// The grants of each stack for which they differ from the defaults. They outlive the stack.
     pub grants: OrdMap<String, Arc<model::grants::Grants>>,
+    pub alerts: Arc<model::Alerts>,
     /// IDs of recently applied requests, used to deduplicate retries.
     pub requests: AppliedRequests,
     /// The images that the last backup needs, each with the name of one service that used it.
@@ -102,6 +103,8 @@ pub struct State {
 pub enum Event {
     /// The cluster object changed.
     Cluster,
+    /// The leader has found or sent alerts.
+    Alerts,
     /// A node was added, updated or removed.
     Node(NodeId),
     /// A service was created, updated or removed.

@@ -3,6 +3,7 @@
 //! Oversized or unprintable values are repaired rather than rejected, so an honest node with unusual data keeps its
 //! session. Reports about objects that belong to another node are dropped or rejected.
 
+pub mod alerts;
 mod budget;
 mod canary;
 mod description;
@@ -23,7 +24,7 @@ pub use canary::CanaryLedger;
 pub use description::{truncated_lists, validate_description};
 pub use join::{Join, assign_id, validate_address, validate_move};
 pub use status::validate_status;
-pub(crate) use text::sanitize_line;
+pub use text::{sanitize_line, sanitize_multiline};
 
 /// The authenticated node that sent a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

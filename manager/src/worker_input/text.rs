@@ -9,12 +9,12 @@ pub(super) fn is_control(character: char) -> bool {
 }
 
 /// Returns at most `max_bytes` of `text`, with `?` in place of each control character.
-pub(crate) fn sanitize_line(text: &str, max_bytes: usize) -> String {
+pub fn sanitize_line(text: &str, max_bytes: usize) -> String {
     sanitize(text, max_bytes, is_control)
 }
 
 /// Like [`sanitize_line`], but keeps newlines and tabs, which occur in errors that quote a command's output.
-pub(super) fn sanitize_multiline(text: &str, max_bytes: usize) -> String {
+pub fn sanitize_multiline(text: &str, max_bytes: usize) -> String {
     sanitize(text, max_bytes, |character| is_control(character) && !matches!(character, '\n' | '\t'))
 }
 

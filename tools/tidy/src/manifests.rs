@@ -57,6 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "model",
             "api",
             "docker-api",
+            "explain",
             "manager",
             "agent",
             "builder",

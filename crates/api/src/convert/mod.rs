@@ -13,6 +13,7 @@
 //! - `canary`: the settings, status and request counts of canary releases
 //! - `encoding`: the macro for messages whose fields correspond one to one. The others are converted by hand.
 
+mod alert;
 mod assignment;
 mod audit;
 mod canary;

@@ -50,6 +50,7 @@ macro_rules! redact_debug {
 
 redact_debug!(
     types::HostCredentials,
+    types::AlertTarget,
     types::KeyedCertificate,
     crate::log::UserCa,
     crate::log::PrivateKey,

@@ -460,6 +460,16 @@ impl ClusterNode {
         self.running.lock().await.manager.clone()
     }
 
+    /// Returns a reader of the project manager's state, if that manager is running.
+    pub async fn project_reader(&self) -> Option<manager::control::ClusterReader> {
+        self.running.lock().await.projects.as_ref().map(Manager::cluster_reader)
+    }
+
+    /// Returns the proxies for requests to servers outside the cluster.
+    pub fn proxies(&self) -> registry::Proxies {
+        self.proxies.clone()
+    }
+
     /// Returns whether the agent has a session with a manager.
     pub fn has_session(&self) -> bool {
         self.status.borrow().error.is_none()

@@ -22,6 +22,7 @@ use model::access::{Principal, Role};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+pub use self::redact::Redact;
 use self::rule::Rule;
 use self::size::Limit;
 use crate::audit::Recorder;

@@ -54,6 +54,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.control.v1.Control/WatchCluster", Scoped),
     ("/orca.control.v1.Control/LocateContainer", Scoped),
     ("/orca.control.v1.Control/ListRoutes", Scoped),
+    ("/orca.control.v1.Control/ListAlerts", Scoped),
     ("/orca.control.v1.Control/ListGrants", Scoped),
     ("/orca.control.v1.Control/ListClusterVolumes", Scoped),
     ("/orca.control.v1.Control/ApplyStack", Change),

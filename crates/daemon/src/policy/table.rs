@@ -69,6 +69,8 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/SetFirewallRule", ADMIN),
     ("/orca.control.v1.Control/ChangeGrants", ADMIN),
     ("/orca.control.v1.Control/ListGrants", VIEWER),
+    ("/orca.control.v1.Control/ChangeAlerts", ADMIN),
+    ("/orca.control.v1.Control/ListAlerts", VIEWER),
     ("/orca.control.v1.Control/UpdateNode", ADMIN),
     ("/orca.control.v1.Control/RemoveNode", ADMIN),
     ("/orca.control.v1.Control/AbandonVolume", ADMIN),
@@ -206,6 +208,8 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.daemon.v1.Daemon/GetState", VIEWER),
     ("/orca.daemon.v1.Daemon/GetUpgradeStatus", ADMIN),
     ("/orca.daemon.v1.Daemon/ListAuditEvents", ADMIN),
+    ("/orca.daemon.v1.Daemon/TestAlertTarget", ADMIN),
+    ("/orca.daemon.v1.Daemon/GetProjectAlerts", ADMIN),
     ("/orca.daemon.v1.Daemon/Stop", ADMIN.audited()),
     ("/orca.daemon.v1.Daemon/Upgrade", ADMIN.audited()),
     // Calls from agents.

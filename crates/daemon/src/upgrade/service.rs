@@ -12,7 +12,8 @@ use api::daemon::{
     Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, GetUpgradeStatusRequest,
     ListAuditEventsRequest, StopRequest, StopResponse, UpgradeRequest, UpgradeResponse, UpgradeStatus,
 };
-use api::types::AuditEvent;
+use api::daemon::{GetProjectAlertsRequest, ProjectAlerts, TestAlertTargetResponse};
+use api::types::{AuditEvent, NamedAlertTarget};
 use futures::stream::BoxStream;
 use manager::state::codec;
 use model::Timestamp;
@@ -166,6 +167,18 @@ impl Daemon for DaemonApi {
                 stacks: principal.stacks.iter().cloned().collect(),
             }),
         }))
+    }
+
+    async fn test_alert_target(
+        &self,
+        request: Request<NamedAlertTarget>,
+    ) -> Result<Response<TestAlertTargetResponse>, Status> {
+        crate::alerts::send_test(&self.0.cluster, request.into_inner()).await?;
+        Ok(Response::new(TestAlertTargetResponse {}))
+    }
+
+    async fn get_project_alerts(&self, _: Request<GetProjectAlertsRequest>) -> Result<Response<ProjectAlerts>, Status> {
+        crate::alerts::report_projects(&self.0.cluster).await.map(Response::new)
     }
 
     async fn get_state(&self, _: Request<GetStateRequest>) -> Result<Response<GetStateResponse>, Status> {

@@ -2,7 +2,7 @@
 
 pub mod rules;
 
-use model::{Node, Service, Task};
+use model::{AlertKind, Node, Service, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::health::{task_health, worst_first};
@@ -34,6 +34,7 @@ pub enum Target<'a> {
 
 /// Something that needs attention.
 pub struct Finding<'a> {
+    pub kind: AlertKind,
     pub severity: Severity,
     pub target: Target<'a>,
     pub title: String,
@@ -41,11 +42,13 @@ pub struct Finding<'a> {
     pub notes: Vec<String>,
 }
 
-/// Returns all findings, the most urgent first.
+/// Returns all findings, the most urgent first. An object can have several.
 pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     let mut found = Vec::from_iter(rules::quorum(snapshot).into_iter().chain(rules::root_ca(snapshot)));
     found.extend(snapshot.nodes().filter_map(|node| rules::node(snapshot, node)));
+    found.extend(snapshot.nodes().filter_map(|node| rules::disk(snapshot, node)));
     found.extend(snapshot.services().filter_map(|service| rules::service(snapshot, service)));
+    found.extend(snapshot.services().filter_map(|service| rules::rollback(snapshot, service)));
     found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
 
     found.sort_by(|a, b| a.rank().cmp(&b.rank()));

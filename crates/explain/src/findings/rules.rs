@@ -5,7 +5,9 @@ use std::time::Duration;
 use api::control::ProxyFailure;
 use api::types::AuditEvent;
 use docker_types::convert::human;
-use model::{Availability, CertificateSource, CertificateStatus, Node, NodeState, Service, Timestamp, UpdateState};
+use model::{
+    AlertKind, Availability, CertificateSource, CertificateStatus, Node, NodeState, Service, Timestamp, UpdateState,
+};
 
 use super::Severity::{Critical, Info, Warning};
 use super::{Finding, Target};
@@ -39,7 +41,13 @@ pub fn quorum(snapshot: &Snapshot) -> Option<Finding<'static>> {
 
     let count =
         format!("{reachable} of {total} managers can be reached, and {needed} are needed to change the cluster.");
-    Some(Finding { severity, target: Target::Quorum, title: title.into(), notes: vec![count, advice] })
+    Some(Finding {
+        kind: AlertKind::Quorum,
+        severity,
+        target: Target::Quorum,
+        title: title.into(),
+        notes: vec![count, advice],
+    })
 }
 
 /// Reports a node that is down, has a condition, or reports an error.
@@ -55,18 +63,30 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
         NodeState::Down => (Critical, "is down"),
         _ if conditions.stopping => (Info, "is shutting down"),
         _ if conditions.safe_mode => (Critical, "is in safe mode"),
-        _ if conditions.disk_failed => (Critical, "cannot write to its disk"),
         _ if conditions.assignments_failed => (Critical, "cannot apply its assignments"),
-        _ if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
         _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
         _ if conditions.peer_unreachable => (Warning, "cannot reach another node"),
         _ if conditions.cloned => (Warning, "has a clone"),
-        _ if conditions.disk_pressure => (Warning, "is low on disk space"),
         _ if conditions.memory_pressure => (Warning, "is low on memory"),
         _ if !notes.is_empty() => (Warning, "reports an error"),
         _ => return None,
     };
-    Some(Finding { severity, target: Target::Node(node), title: format!("Node {} {what}", node.name()), notes })
+
+    let kind = if node.state == NodeState::Down { AlertKind::Node } else { AlertKind::Condition };
+    Some(Finding { kind, severity, target: Target::Node(node), title: format!("Node {} {what}", node.name()), notes })
+}
+
+/// Reports a node whose disk is filling, is full or has failed.
+pub fn disk<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
+    let (severity, what) = match snapshot.conditions(node) {
+        conditions if conditions.disk_failed => (Critical, "cannot write to its disk"),
+        conditions if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
+        conditions if conditions.disk_pressure => (Warning, "is low on disk space"),
+        _ => return None,
+    };
+
+    let title = format!("Node {} {what}", node.name());
+    Some(Finding { kind: AlertKind::Disk, severity, target: Target::Node(node), title, notes: Vec::new() })
 }
 
 /// Reports a service whose tasks, update, last run or ports need attention.
@@ -75,22 +95,32 @@ pub fn service<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding<
     let ServiceHealth { status, health, .. } = ServiceHealth::new(snapshot, service);
     let severity = if health == Health::Failing { Critical } else { Warning };
     let is_paused = service.update.as_ref().is_some_and(|it| it.state.is_paused()) && !awaits_promotion(service);
-    let (severity, title) = match health {
-        _ if service.quarantine.is_some() => (Critical, format!("Service {name} is quarantined")),
+    let (kind, severity, title) = match health {
+        _ if service.quarantine.is_some() => (AlertKind::Service, Critical, format!("Service {name} is quarantined")),
         Health::Stopped => return None,
-        _ if is_paused => (severity, format!("The rollout of {name} is paused")),
-        _ if has_failed_run(service) => (severity, format!("The last run of {name} failed")),
-        Health::Degraded | Health::Failing => (severity, format!("Service {name} is {status}")),
-        _ if awaits_promotion(service) => (Info, format!("The canary of {name} is waiting for promotion")),
-        _ if was_rolled_back(snapshot, service) => {
-            (Warning, format!("The update of {name} failed and was rolled back"))
+        _ if is_paused => (AlertKind::Release, severity, format!("The rollout of {name} is paused")),
+        _ if has_failed_run(service) => (AlertKind::Job, severity, format!("The last run of {name} failed")),
+        Health::Degraded | Health::Failing => (AlertKind::Service, severity, format!("Service {name} is {status}")),
+        _ if awaits_promotion(service) => {
+            (AlertKind::Release, Info, format!("The canary of {name} is waiting for promotion"))
         }
         _ if !service.spec.ports.is_empty() && !port_conflicts(service, snapshot.nodes()).is_empty() => {
-            (Warning, format!("Service {name} cannot publish a port"))
+            (AlertKind::Service, Warning, format!("Service {name} cannot publish a port"))
         }
         _ => return None,
     };
-    Some(Finding { severity, target: Target::Service(service), title, notes: Vec::new() })
+    Some(Finding { kind, severity, target: Target::Service(service), title, notes: Vec::new() })
+}
+
+/// Reports an update that was rolled back. It is separate from [`service`], so that neither problem hides the other.
+pub fn rollback<'a>(snapshot: &Snapshot, service: &'a Service) -> Option<Finding<'a>> {
+    (service.wants_containers() && was_rolled_back(snapshot, service)).then(|| Finding {
+        kind: AlertKind::Release,
+        severity: Warning,
+        target: Target::Service(service),
+        title: format!("The update of {} failed and was rolled back", service.spec.name),
+        notes: Vec::new(),
+    })
 }
 
 /// Returns whether the managers recently rolled the service back, and no user has changed it since.
@@ -132,6 +162,7 @@ pub fn certificate<'a>(host: &'a str, status: &CertificateStatus, now: Timestamp
     }
 
     Some(Finding {
+        kind: AlertKind::Certificate,
         severity,
         target: Target::Certificate(host),
         title: format!("The certificate for {host} {what}"),
@@ -145,7 +176,7 @@ pub fn root_ca(snapshot: &Snapshot) -> Option<Finding<'static>> {
     let expires_at = api::identity::not_after(&root).filter(|at| at.since(snapshot.now) <= EXPIRY_WARNING)?;
     let title = format!("The cluster's root certificate {}", expiry(expires_at, snapshot.now));
     let notes = vec!["It signs the certificates of all nodes. Replace it with `orca swarm ca --rotate`.".into()];
-    Some(Finding { severity: Critical, target: Target::RootCa, title, notes })
+    Some(Finding { kind: AlertKind::Certificate, severity: Critical, target: Target::RootCa, title, notes })
 }
 
 fn expiry(at: Timestamp, now: Timestamp) -> String {

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod adoption;
+mod alerts;
 mod canary;
 mod certificates;
 mod cluster;
@@ -237,6 +238,11 @@ impl Draft<'_> {
             Command::CreateUser { user, ca } => self.create_user(user, ca),
             Command::RenewUser { name, certificate, overlap_until, ca } => {
                 self.renew_user(name, certificate, *overlap_until, ca)
+            }
+            Command::ChangeAlerts(change) => self.change_alerts(change),
+            Command::RecordAlerts(log) => {
+                self.record_alerts(log);
+                Ok(())
             }
             Command::RevokeUser { name } => self.revoke_user(name),
             Command::RevokeAllUsers => self.revoke_all_users(),

@@ -216,6 +216,8 @@ impl Command {
             Wire::RevokeUser(name) => Self::RevokeUser { name },
             Wire::RevokeAllUsers(_) => Self::RevokeAllUsers,
             Wire::ChangeCertificates(change) => Self::ChangeCertificates(change.try_into()?),
+            Wire::ChangeAlerts(change) => Self::ChangeAlerts(Box::new(change.try_into()?)),
+            Wire::RecordAlerts(log) => Self::RecordAlerts(log.try_into()?),
             Wire::ChangeGrants(change) => Self::ChangeGrants(Box::new(change.try_into()?)),
             Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
@@ -421,6 +423,7 @@ impl TryFrom<wire::State> for State {
             audit_log,
             releases,
             grants,
+            alerts,
             requests,
             backup_images,
             pull_credentials,
@@ -510,6 +513,7 @@ impl TryFrom<wire::State> for State {
             state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
         }
 
+        state.alerts = Arc::new(alerts.map(model::Alerts::try_from).transpose()?.unwrap_or_default());
         state.backup_images = backup_images.into_iter().collect();
         if let Some(wire::Restore { at, unreported, unmounted, superseded, differences }) = restore {
             state.restore = crate::state::Restore {

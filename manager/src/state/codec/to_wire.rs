@@ -141,6 +141,8 @@ impl Command {
             Command::RevokeUser { name } => Wire::RevokeUser(name),
             Command::RevokeAllUsers => Wire::RevokeAllUsers(true),
             Command::ChangeCertificates(change) => Wire::ChangeCertificates(change.into()),
+            Command::ChangeAlerts(change) => Wire::ChangeAlerts((*change).into()),
+            Command::RecordAlerts(log) => Wire::RecordAlerts(log.into()),
             Command::ChangeGrants(change) => Wire::ChangeGrants((*change).into()),
             Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
@@ -357,6 +359,7 @@ impl From<State> for wire::State {
             audit_log,
             releases,
             grants,
+            alerts,
             requests,
             backup_images,
             pull_credentials,
@@ -392,6 +395,7 @@ impl From<State> for wire::State {
             user_ca: users.ca.as_deref().cloned().map(Into::into),
             certificates: Some(certificates.into()),
             grants: grants.into_iter().map(|(stack, grants)| (stack, types::Grants::from(&*grants))).collect(),
+            alerts: (*alerts != model::Alerts::default()).then(|| model::Alerts::clone(&alerts).into()),
             requests: requests.ids().collect(),
             pull_credentials: pull_credentials
                 .into_iter()

@@ -4,7 +4,7 @@ mod problem;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use explain::findings;
 use model::{Availability, Node, NodeState};
@@ -61,7 +61,11 @@ pub fn overview(snapshot: &Snapshot) -> Overview {
     let usable = || nodes.iter().filter(|it| it.state == NodeState::Ready && it.availability != Availability::Drain);
     let active = || services.iter().filter(|service| service.health >= Health::Healthy);
     let managers = snapshot.nodes().filter(|node| node.manager.is_some());
-    let found = findings::all(snapshot);
+
+    // The explanation of an object's most urgent finding covers its others.
+    let mut listed = HashSet::new();
+    let mut found = findings::all(snapshot);
+    found.retain(|finding| listed.insert((std::mem::discriminant(&finding.target), finding.target.id())));
 
     Overview {
         swarm: snapshot.is_swarm,

@@ -1,0 +1,20 @@
+//! Notifies operators of lasting problems (ADR 120).
+//!
+//! - `sender`: the loop that runs on each manager while there are targets
+//! - `observer`, `projects`: find the problems of the cluster and of its nodes' Compose projects
+//! - `tracker`: decides what to send. Pure
+//! - `outbox`, `message`, `transport`: format and deliver it
+
+mod message;
+mod observer;
+mod outbox;
+mod projects;
+mod sender;
+#[cfg(test)]
+mod tests;
+mod tracker;
+mod transport;
+
+pub use outbox::send_test;
+pub use projects::report_projects;
+pub use sender::spawn;

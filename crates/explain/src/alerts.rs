@@ -1,0 +1,181 @@
+//! Turns findings into alerts, so that one cause is one alert (ADR 120). Pure.
+
+use std::collections::BTreeSet;
+
+use model::{Alert, AlertKind, Availability, Node, NodeState, Service, Task, TaskState};
+
+use crate::findings::{self, Finding, Severity, Target, rules};
+use crate::health::{ServiceHealth, task_health};
+use crate::snapshot::Snapshot;
+
+/// The maximum number of names in a sentence.
+const NAMES_MAX: usize = 12;
+
+/// Returns the current problems. Of those with the same key, the most urgent comes first.
+pub fn find(snapshot: &Snapshot) -> Vec<Alert> {
+    let mut found = findings::all(snapshot);
+    found.retain(|finding| finding.severity != Severity::Info && !is_part_of_node_alert(snapshot, finding));
+
+    let unreachable = snapshot.unreachable.iter().filter_map(|id| snapshot.node(*id));
+    found.extend(unreachable.filter(|node| !is_lost(node)).map(|node| Finding {
+        kind: AlertKind::Node,
+        severity: rules::quorum(snapshot).map_or(Severity::Warning, |quorum| quorum.severity),
+        target: Target::Node(node),
+        title: format!("Manager {} is unreachable", node.name()),
+        notes: Vec::new(),
+    }));
+    found.iter().map(|finding| describe(snapshot, finding)).collect()
+}
+
+/// Returns whether the problem of an earlier alert may persist behind another one, even if [`find`] omits it.
+pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
+    if let Some(id) = alert.node_id() {
+        let is_silent = |node: &Node| node.state != NodeState::Ready && node.spec.availability != Availability::Drain;
+        return snapshot.node(id).is_some_and(is_silent);
+    }
+
+    let service = snapshot.find_service(&alert.service).filter(|_| alert.kind == AlertKind::Service);
+    service.is_some_and(|service| ServiceHealth::new(snapshot, service).health.needs_attention())
+}
+
+/// Joins the first few names, and counts the others.
+pub fn list(names: BTreeSet<String>) -> String {
+    let more = names.len().saturating_sub(NAMES_MAX);
+    let first = Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ");
+    if more == 0 { first } else { format!("{first} and {more} more") }
+}
+
+fn is_lost(node: &Node) -> bool {
+    node.state == NodeState::Down && node.spec.availability != Availability::Drain
+}
+
+fn is_part_of_node_alert(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
+    match finding.target {
+        Target::Quorum => true,
+        Target::Service(service) => finding.kind == AlertKind::Service && only_misses_lost_nodes(snapshot, service),
+        _ => false,
+    }
+}
+
+/// Returns whether each troubled task is on a lost node, or replaces such a task and finds no other node.
+fn only_misses_lost_nodes(snapshot: &Snapshot, service: &Service) -> bool {
+    let is_stranded = |task: &Task| {
+        let placed = snapshot.tasks_in_slot(task).filter(|it| it.node.is_some()).max_by_key(|it| it.meta.created_at);
+        snapshot.node_of(task).or_else(|| snapshot.node_of(placed?)).is_some_and(is_lost)
+    };
+
+    let is_troubled = |task: &&Task| task.is_live() && task_health(snapshot, task).0.needs_attention();
+    let mut troubled = snapshot.tasks_of(service.id).filter(is_troubled).peekable();
+    service.quarantine.is_none() && troubled.peek().is_some() && troubled.all(is_stranded)
+}
+
+fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
+    let text = finding.explain(snapshot).to_string().trim_end().to_owned();
+    let mut alert = Alert::new(finding.kind, &finding.target.id(), finding.title.clone(), text);
+    alert.is_critical = finding.severity == Severity::Critical;
+
+    let node = match finding.target {
+        Target::Quorum | Target::RootCa | Target::Certificate(_) => None,
+        Target::Node(node) => Some(node),
+        Target::Service(service) => {
+            alert.stack = service.spec.owning_stack().unwrap_or_default().into();
+            alert.service.clone_from(&service.spec.name);
+            service.spec.placement.node.and_then(|id| snapshot.node(id))
+        }
+    };
+
+    let Some(node) = node else { return alert };
+    if finding.kind == AlertKind::Node {
+        // They come first, because a long text is truncated.
+        alert.text.insert_str(0, &consequences(snapshot, node));
+    }
+    alert.on_node(node)
+}
+
+/// Describes what the loss of `node` means for its services and the quorum, in complete lines.
+fn consequences(snapshot: &Snapshot, node: &Node) -> String {
+    let was_running = |task: &&Task| !task.status.state.is_terminal() || task.status.state == TaskState::Orphaned;
+    let services = BTreeSet::from_iter(snapshot.tasks_on(node.id).filter(was_running).map(|task| task.service));
+
+    let mut impaired = BTreeSet::new();
+    let mut others = BTreeSet::new();
+    for service in services.into_iter().filter_map(|id| snapshot.service(id)) {
+        let ServiceHealth { running, desired, health, .. } = ServiceHealth::new(snapshot, service);
+        let names = if health.needs_attention() { &mut impaired } else { &mut others };
+        names.insert(format!("{} ({running}/{desired})", service.spec.name));
+    }
+
+    let mut text = String::new();
+    for (label, names) in [("Services below their replicas", impaired), ("Services that still work", others)] {
+        if !names.is_empty() {
+            text += &format!("{label}: {}.\n", list(names));
+        }
+    }
+    if let Some(quorum) = rules::quorum(snapshot).filter(|_| snapshot.unreachable.contains(&node.id)) {
+        text += &format!("{}. {}\n", quorum.title, quorum.notes.join(" "));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Meta, NodeId, RaftMember, ServiceId, ServiceMode, ServiceSpec, Timestamp};
+
+    use super::*;
+    use crate::test_fixture::{node, task};
+
+    const LOST: NodeId = NodeId::from_random(2);
+
+    /// Returns three managers, of which `n2` is down with the only task of `web`.
+    fn cluster() -> Snapshot {
+        let mut snapshot = Snapshot { unreachable: [LOST].into(), ..Snapshot::default() };
+        for number in 1..=3u64 {
+            snapshot.state.put_node(Node {
+                manager: Some(RaftMember { raft: number, address: String::new() }),
+                state: if number == 2 { NodeState::Down } else { NodeState::Ready },
+                ..node(number.into(), &format!("n{number}"))
+            });
+        }
+
+        let spec =
+            ServiceSpec { name: "web".into(), mode: ServiceMode::Replicated { replicas: 1 }, ..Default::default() };
+        snapshot.state.put_service(Service::new(ServiceId::from_random(1), Meta::default(), spec, false));
+        snapshot.state.put_task(task(1, 1, Some(LOST)), None);
+        snapshot
+    }
+
+    fn kinds(snapshot: &Snapshot) -> Vec<AlertKind> {
+        find(snapshot).iter().map(|alert| alert.kind).collect()
+    }
+
+    #[test]
+    fn lost_manager_is_one_alert_that_names_its_effects() {
+        assert_eq!(kinds(&cluster()), [AlertKind::Node]);
+
+        let text = find(&cluster()).remove(0).text;
+        assert!(text.starts_with("Services below their replicas: web (0/1).\nThe quorum is at risk."), "{text}");
+    }
+
+    #[test]
+    fn replacement_gets_its_own_alert_only_if_it_fails_on_another_node() {
+        let mut snapshot = cluster();
+        let mut next = task(2, 1, None);
+        next.meta.created_at = Timestamp(5);
+        next.status.state = TaskState::Pending;
+        snapshot.state.put_task(next.clone(), Some("no node fits".into()));
+        assert_eq!(kinds(&snapshot), [AlertKind::Node]);
+
+        next.node = Some(NodeId::from_random(1));
+        next.status.state = TaskState::Failed;
+        snapshot.state.put_task(next, None);
+        assert_eq!(kinds(&snapshot), [AlertKind::Node, AlertKind::Service]);
+    }
+
+    #[test]
+    fn losing_a_node_resolves_no_earlier_alert() {
+        let alert = |kind| Alert::new(kind, "", String::new(), String::new());
+        assert!(may_persist(&cluster(), &Alert { service: "web".into(), ..alert(AlertKind::Service) }));
+        assert!(may_persist(&cluster(), &alert(AlertKind::Disk).on_node(&node(2, "n2"))));
+        assert!(!may_persist(&cluster(), &alert(AlertKind::Disk).on_node(&node(1, "n1"))));
+    }
+}
