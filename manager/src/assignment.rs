@@ -7,6 +7,7 @@ mod images;
 mod retarget;
 mod routes;
 mod shared;
+mod standbys;
 mod tracker;
 mod volumes;
 
@@ -56,6 +57,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         peers: BTreeMap::new(),
         peer_endpoints: peer_containers(state, shared, node),
         moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
+        standbys: standbys::of_node(state, node),
         volumes: volumes::all_bindings(state, node),
         images: shared.images(state),
         data_path_port: data_path_port(state),

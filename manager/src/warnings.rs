@@ -14,6 +14,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
         match change {
             DiffItem::Add(_, new) => {
                 warnings.extend(overlap(&new.spec));
+                warnings.extend(failover_lease(after, new));
                 warnings.extend(unreachable_ports(after, &new.spec));
                 warnings.extend(no_supported_node(after, &new.spec).or_else(|| no_granted_node(after, new)));
                 warnings.extend(foreign_writer(after, &new.spec));
@@ -24,6 +25,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                 if replaces_tasks || warning != overlap(&old.spec) {
                     warnings.extend(warning);
                 }
+                warnings.extend(failover_lease(after, new).filter(|_| failover_lease(before, old).is_none()));
                 warnings.extend(scale_down(before, old, new));
                 warnings.extend(dropped_volume_policies(&old.spec, &new.spec));
                 warnings.extend(missing_auth_service(after, old, new));
@@ -68,6 +70,24 @@ fn dropped_volume_policies(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> 
         }
     }
     warnings
+}
+
+/// Warns that `failover: auto` makes a service depend on the managers (ADR 119).
+fn failover_lease(state: &State, service: &Service) -> Option<String> {
+    let name = &service.spec.name;
+    if !state.needs_failover_lease(service, &service.spec.container) {
+        return None;
+    }
+
+    let mut warning = format!(
+        "service {name} writes to a volume with `failover: auto`, so it stops whenever its node cannot reach a leader, \
+         and a failover loses its latest writes"
+    );
+    let mut kept = state.tasks_of(service.id).filter(|it| it.is_live() && it.spec_version == service.spec_version);
+    if kept.any(|task| task.node.is_some() && task.fencing_token.is_none()) {
+        warning += &format!("; this takes effect after `orca service update --force {name}`");
+    }
+    Some(warning)
 }
 
 /// Warns if the host cannot forward the service's published ports to any of its networks.

@@ -359,6 +359,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         peer_endpoints,
         // A node acts only on moves that a manager has just sent.
         moves: _,
+        standbys: _,
         volumes,
         images,
     } = assignments.clone();

@@ -266,6 +266,8 @@ mod tests {
             confined_stacks: Default::default(),
             bind_sources: Default::default(),
             host_ports: Vec::new(),
+            standby: None,
+            promotion: None,
             phase: MovePhase::Verifying,
             step: 2,
             error: String::new(),

@@ -38,6 +38,8 @@ pub struct Assignments {
     pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
     /// The moves of volumes from or to this node.
     pub moves: Vec<VolumeMove>,
+    /// The standby copies of which this node is the source or the holder. Like moves, a node does not store them.
+    pub standbys: Vec<crate::StandbyAssignment>,
     /// The volumes that services are bound to, by name.
     pub volumes: BTreeMap<String, VolumeBinding>,
     /// The references of the images that the cluster needs, each with the name of one service that needs it.
@@ -286,6 +288,8 @@ pub struct AssignmentsDiff {
     pub firewall: Option<Firewall>,
     /// The new list of volume moves, if it changed.
     pub moves: Option<Vec<VolumeMove>>,
+    /// The new list of standby copies, if it changed.
+    pub standbys: Option<Vec<crate::StandbyAssignment>>,
 }
 
 impl Assignments {
@@ -311,6 +315,7 @@ impl Assignments {
             firewall,
             peer_endpoints,
             moves,
+            standbys,
             volumes,
             images,
             hosts,
@@ -331,6 +336,7 @@ impl Assignments {
                 firewall: Firewall::default(),
                 peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
                 moves: Vec::new(),
+                standbys: Vec::new(),
                 volumes: upserts(volumes, &next.volumes),
                 images: Arc::new(upserts(images, &next.images)),
                 hosts: upserts(hosts, &next.hosts),
@@ -353,6 +359,7 @@ impl Assignments {
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
             moves: (moves != &next.moves).then(|| next.moves.clone()),
+            standbys: (standbys != &next.standbys).then(|| next.standbys.clone()),
         }
     }
 
@@ -371,6 +378,7 @@ impl Assignments {
             data_path_port,
             firewall,
             moves,
+            standbys,
             removed_hosts,
             removed_volumes,
             removed_images,
@@ -402,6 +410,9 @@ impl Assignments {
         }
         if let Some(moves) = moves {
             self.moves = moves;
+        }
+        if let Some(standbys) = standbys {
+            self.standbys = standbys;
         }
     }
 }

@@ -129,6 +129,8 @@ object_id!(/// The identity of the data in a volume, chosen by the node that fir
     VolumeId, "a volume");
 object_id!(/// The id of a move of volumes to another node.
     MoveId, "a volume move");
+object_id!(/// The id of the standby of a group of volumes, or of one of its copies.
+    StandbyId, "a standby");
 
 /// The id of a container: 64 hex digits, of which the first 12 are the short id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

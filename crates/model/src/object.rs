@@ -304,6 +304,11 @@ pub struct NodeDescription {
     pub proxy: crate::proxy::ProxyStatus,
     /// The node's progress in the volume moves that it works on.
     pub move_reports: Vec<crate::MoveReport>,
+    /// The state of the standby copies that the node holds. The managers store it with the standbys, not with the node.
+    pub standby_reports: Vec<crate::StandbyReport>,
+    /// Whether the daemon is exiting on purpose, as for a restart or an upgrade. That rules out an automatic failover.
+    /// The source of a standby sets it, and waits briefly for a barrier, before its session or its manager stops.
+    pub is_exiting: bool,
     /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
     /// owner, such as `device eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,

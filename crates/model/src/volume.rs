@@ -160,6 +160,11 @@ impl<'a> SlotVolume<'a> {
         self.is_exclusive
     }
 
+    /// Returns the volume's own `x-orca-standby` settings.
+    pub fn standby_policy(&self) -> Option<crate::StandbyPolicy> {
+        self.service.volume_policies().find(|(name, _)| name.as_str() == self.template)?.1.standby
+    }
+
     /// Returns whether each slot has its own name for the volume.
     pub fn is_per_slot(&self) -> bool {
         self.template.contains(".Task.Slot")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{MoveId, Node, NodeId, PortSpec, VolumeClaims};
+use crate::{MoveId, Node, NodeId, PortSpec, StandbyId, VolumeClaims};
 
 /// A move of volumes from one node to another. Volumes that one task mounts move together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,11 +20,33 @@ pub struct VolumeMove {
     pub bind_sources: BTreeSet<String>,
     /// The ports that must be free on the target, because the tasks publish them in host mode.
     pub host_ports: Vec<PortSpec>,
+    /// The target's standby copy of the volumes, if it has one. The target starts from its files, so that only changes
+    /// are transferred. The copy must stay whole until `Releasing`, because the source may still be lost.
+    pub standby: Option<StandbyId>,
+    /// Set if the source is lost, so that the copy `standby` is promoted as it is. Such a move has three phases:
+    ///
+    /// - `Stopping`: the managers wait until no task can write on the source.
+    /// - `Activating`: the target turns its complete copy of `volumes` into volumes with those identities. It reports
+    ///   `Failed` only if it has no such copy and has activated nothing. The source changes nothing yet.
+    /// - `Cleaning`: whenever the source returns, it stops all containers that mount its volumes of those names, and
+    ///   [sets the volumes aside](crate::aside_name). It skips a volume that is missing, or that has the identity in
+    ///   `volumes` or a later one, because restored managers may repeat the step. For a source that has joined again as
+    ///   another node, a move has only this phase, and no `standby`.
+    pub promotion: Option<StandbyPromotion>,
     pub phase: MovePhase,
     /// The number of phase changes so far. A phase can repeat, so reports refer to this number.
     pub step: u32,
     /// Why the move failed. In other phases, what the verified copy lacks, which is usually nothing.
     pub error: String,
+}
+
+/// Who has decided to promote a standby copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StandbyPromotion {
+    /// Whether the leader has, because of `failover: auto`.
+    pub is_automatic: bool,
+    /// Whether an operator has confirmed that the source is switched off.
+    pub is_source_off: bool,
 }
 
 /// The phases of a move, in order.

@@ -52,6 +52,8 @@ pub struct Changes {
     pub hosts: BTreeSet<String>,
     /// Volumes whose bindings changed.
     pub volumes: BTreeSet<String>,
+    /// Whether a standby changed.
+    pub standbys: bool,
     /// Whether any node's standalone containers may have changed.
     pub containers: bool,
     /// Whether the images that the cluster needs may have changed.
@@ -70,7 +72,8 @@ impl Changes {
             return;
         }
 
-        let Self { everything, tasks: _, services, networks, hosts, volumes, containers, images } = &affected.changes;
+        let Self { everything, tasks: _, services, networks, hosts, volumes, standbys, containers, images } =
+            &affected.changes;
         self.tasks.extend(of_node(&affected.tasks, node));
         self.networks.extend(of_node(&affected.leases, node));
         self.everything = *everything;
@@ -78,6 +81,7 @@ impl Changes {
         self.networks.extend(networks);
         self.hosts.extend(hosts.iter().cloned());
         self.volumes.extend(volumes.iter().cloned());
+        self.standbys |= standbys;
         self.containers |= containers;
         self.images |= images;
         self.collapse_if_large();
@@ -129,6 +133,11 @@ impl AffectedNodes {
         for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
             affected.direct.extend([changed.source, changed.target]);
             affected.changes.everything = true;
+            after.standby_of_move(changed).into_iter().for_each(|standby| affected.add_standby(standby));
+        }
+
+        for (old, new) in before.standbys.diff(&after.standbys).map(old_and_new) {
+            old.into_iter().chain(new).for_each(|standby| affected.add_standby(standby));
         }
 
         for (name, node) in before.volumes.changes(&after.volumes) {
@@ -174,6 +183,11 @@ impl AffectedNodes {
     /// Returns the affected nodes, or `None` if all nodes are affected.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.all_nodes).then_some(&self.nodes)
+    }
+
+    fn add_standby(&mut self, standby: &model::Standby) {
+        self.direct.extend(standby.copies.iter().map(|copy| copy.holder).chain([standby.source]));
+        self.changes.standbys = true;
     }
 
     fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {

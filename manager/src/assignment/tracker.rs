@@ -9,7 +9,7 @@ use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
 use super::{
     Changes, SharedTables, View, endpoint_view, is_assigned_to, network_assignments, own_assignments, peer_containers,
-    pull_credentials, routes, secret_and_config_ids, secrets_and_configs, volumes,
+    pull_credentials, routes, secret_and_config_ids, secrets_and_configs, standbys, volumes,
 };
 use crate::state::State;
 
@@ -117,6 +117,11 @@ impl AssignmentTracker {
             let all: Tasks = all.map(|(id, task)| (*id, task.clone())).collect();
             (before.secrets, before.configs) = (sent.secrets.clone(), sent.configs.clone());
             (next.secrets, next.configs) = secrets_and_configs(state, shared, &all);
+        }
+
+        if due.standbys {
+            before.standbys = sent.standbys.clone();
+            next.standbys = standbys::of_node(state, node);
         }
 
         if due.images {

@@ -24,6 +24,7 @@ enum Change {
     Service(ServiceId),
     Task(TaskId),
     Network(NetworkId),
+    Standby(model::StandbyId),
     Certificate(String),
     Event(Box<AuditEvent>),
 }
@@ -85,6 +86,7 @@ impl ClusterDiff {
         unsent.extend((old.cluster != new.cluster).then_some(Change::Cluster));
         unsent.extend(changed_keys(&old.nodes, &new.nodes).into_iter().map(Change::Node));
         unsent.extend(changed_keys(&old.networks, &new.networks).into_iter().map(Change::Network));
+        unsent.extend(changed_keys(&old.standbys, &new.standbys).into_iter().map(Change::Standby));
         unsent.extend(services.into_iter().map(Change::Service));
         unsent.extend(new.audit_log.events_from(old.version + 1).map(|event| Change::Event(Box::new(event.clone()))));
     }
@@ -128,6 +130,10 @@ impl ClusterDiff {
             Change::Node(id) => put(id, state.nodes.get(&id), &mut update.nodes, &mut update.removed_nodes),
             Change::Service(id) => put(id, state.services.get(&id), &mut update.services, &mut update.removed_services),
             Change::Network(id) => put(id, state.networks.get(&id), &mut update.networks, &mut update.removed_networks),
+            Change::Standby(id) => {
+                let standby = state.standbys.get(&id).map(Arc::as_ref).filter(|it| it.is_wanted());
+                put(id, standby, &mut update.standbys, &mut update.removed_standbys)
+            }
             Change::Task(id) => {
                 let delay = self.delays.get(&id).map(ErrorText::public);
                 let reason_bytes = delay.as_ref().or(self.reasons.get(&id)).map_or(0, |reason| {

@@ -306,6 +306,13 @@ impl Control for ControlApi {
         volumes::start_move(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
+    async fn promote_volume(
+        &self,
+        request: Request<api::control::PromoteVolumeRequest>,
+    ) -> Result<Response<api::control::PromoteVolumeResponse>, Status> {
+        volumes::promote(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
     async fn cancel_volume_move(
         &self,
         request: Request<CancelVolumeMoveRequest>,

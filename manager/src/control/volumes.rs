@@ -2,16 +2,17 @@
 
 use api::control::{
     AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
-    ListClusterVolumesResponse, MoveVolumeRequest,
+    ListClusterVolumesResponse, MoveVolumeRequest, PromoteVolumeRequest, PromoteVolumeResponse,
 };
-use model::{ClusterVolume, MoveId, MovePhase, VolumeMove, VolumeUser};
+use model::{ClusterVolume, MoveId, MovePhase, Standby, StandbyPromotion, Timestamp, VolumeMove, VolumeUser};
 use tonic::Status;
 
 use super::{ControlApi, parse};
 use crate::grpc_status::to_status;
+use crate::scheduler::standby::{promotable, promotion, start};
 use crate::scheduler::volume_move::prepare;
 use crate::state::{Command, State};
-use crate::store::id_source;
+use crate::store::{id_source, now};
 
 /// Lists the recorded volumes, without the users that no longer need them.
 pub fn list(state: &State) -> ListClusterVolumesResponse {
@@ -26,6 +27,8 @@ pub fn list(state: &State) -> ListClusterVolumesResponse {
     ListClusterVolumesResponse {
         volumes: state.volumes.values().cloned().map(current).collect(),
         moves: state.moves.iter().map(|it| VolumeMove::clone(it).into()).collect(),
+        standbys: state.standbys.values().filter(|it| it.is_wanted()).map(|it| Standby::clone(it).into()).collect(),
+        now: now().0,
         global: global_copies(state),
         conflicts: state.volume_conflicts().into_iter().cloned().collect(),
     }
@@ -71,6 +74,63 @@ pub async fn start_move(api: &ControlApi, request: MoveVolumeRequest) -> Result<
         api.propose(Command::PutMove(Box::new(requested.clone()))).await?;
     }
     Ok(requested.into())
+}
+
+/// Starts the move to a volume's standby copy. It loses data only if the source is unavailable.
+pub async fn promote(api: &ControlApi, request: PromoteVolumeRequest) -> Result<PromoteVolumeResponse, Status> {
+    let PromoteVolumeRequest { name, source, dry_run, accept_data_loss, is_source_off } = request;
+    let state = api.store.snapshot();
+    let source = parse(&source)?;
+    let standby = state.standby_of(&name, source);
+    let is_lost = standby.is_some_and(|it| state.available_source(it).is_err());
+
+    let is_requested = |it: &&VolumeMove| {
+        it.promotion.is_some() || it.standby.is_some() && (!is_lost || it.phase >= MovePhase::Releasing)
+    };
+    if let Some(started) = state.move_of(&name, source).filter(is_requested) {
+        return Ok(PromoteVolumeResponse { volume_move: Some(started.clone().into()), ..Default::default() });
+    }
+
+    let refused = |reason: String| Status::failed_precondition(format!("cannot promote volume {name}: {reason}"));
+    let standby =
+        standby.ok_or_else(|| refused("it has no standby; `x-orca-standby` in a stack creates one".into()))?;
+    let copy = promotable(&state, standby).map_err(refused)?;
+    let id = MoveId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
+    let new = if is_lost {
+        promotion(standby, id, copy.holder, StandbyPromotion { is_automatic: false, is_source_off })
+    } else {
+        prepare(&state, id, &name, source, Some(copy.holder)).map_err(refused)?
+    };
+
+    let loss = describe_loss(&state, standby, copy.report.as_of).unwrap_or_default();
+    let is_unfenced = state.is_unfenced(standby);
+    if !dry_run {
+        if is_lost && !accept_data_loss {
+            return Err(refused(format!("{loss}. To continue, add --accept-data-loss")));
+        } else if is_unfenced && !is_source_off {
+            let node = state.source_name(standby);
+            return Err(refused(format!(
+                "a task may still be writing on {node}. Switch it off, and add --node-is-off"
+            )));
+        }
+        api.propose_all(start(&state, standby, new.clone())).await?;
+    }
+    Ok(PromoteVolumeResponse { volume_move: Some(new.into()), loss, is_unfenced })
+}
+
+/// States the loss window of a copy from the time `as_of`. Returns `None` if the source is available.
+fn describe_loss(state: &State, standby: &Standby, as_of: Timestamp) -> Option<String> {
+    let cause = state.available_source(standby).err()?;
+    let lost_at = if standby.lost_at.is_set() { standby.lost_at } else { now() };
+    let seconds = lost_at.unix_seconds().saturating_sub(as_of.unix_seconds()).max(0) + 1;
+
+    Some(format!(
+        "node {} {cause}, so the writes to {} since {} will be lost (up to {} before the managers noticed)",
+        state.source_name(standby),
+        standby.names(),
+        model::rfc3339::format_utc(as_of.unix_seconds(), 0),
+        model::duration::format(seconds.saturating_mul(1_000_000_000)),
+    ))
 }
 
 pub async fn cancel_move(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{Acknowledge, AgentMessage, Barrier, Heartbeat, ManagerMessage, TaskReport};
-use model::{NodeDescription, NodeId, NodeState, TaskId, TaskStatus};
+use model::{NodeDescription, NodeId, NodeState, StandbyReport, TaskId, TaskStatus};
 use prost::Message;
 use tokio::sync::mpsc::{self, Permit};
 use tokio::sync::watch;
@@ -26,6 +26,8 @@ use crate::worker_input::{Account, Sender, truncated_lists, validate_description
 
 /// Interval between attempts to write a node's description while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum interval between two writes of a node's standby reports, however many copies it holds.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Validated task statuses that are held back until the rate limit and the status queue allow them. Only the newest
 /// status of each task is kept.
@@ -39,6 +41,8 @@ pub struct Inbound<'a> {
     pub boot_id: u64,
     /// The number of the agent's latest [`Barrier`].
     pub barrier: watch::Sender<u64>,
+    /// The standby reports from the agent's latest description.
+    pub standbys: watch::Sender<Vec<StandbyReport>>,
 }
 
 impl Inbound<'_> {
@@ -87,7 +91,7 @@ impl Inbound<'_> {
                 Some(FromAgent::Description(description)) => {
                     let description = description.try_into()?;
                     has_warned = has_warned || warn_if_truncated(&state, sender, &description);
-                    description_tx.send_replace(Some(validate_description(&state, sender, description)?));
+                    self.accept_description(validate_description(&state, sender, description)?, description_tx);
                 }
                 Some(FromAgent::Barrier(Barrier { number, .. })) => drop(self.barrier.send_replace(number)),
                 Some(FromAgent::CanaryReport(report)) => {
@@ -107,6 +111,41 @@ impl Inbound<'_> {
                     ));
                 }
             }
+        }
+    }
+
+    /// Separates the standby reports from a description. They change with every transfer, and a changed node would
+    /// make the scheduler examine all waiting tasks.
+    fn accept_description(&self, mut description: NodeDescription, latest: &watch::Sender<Option<NodeDescription>>) {
+        let reports = std::mem::take(&mut description.standby_reports);
+        let has_new_reports = *self.standbys.borrow() != reports;
+        if has_new_reports {
+            self.standbys.send_replace(reports);
+        }
+
+        let is_unchanged = has_new_reports && latest.borrow().as_ref() == Some(&description);
+        if !is_unchanged {
+            latest.send_replace(Some(description));
+        }
+    }
+
+    /// Writes the node's standby reports to the store whenever they change. Runs until the session ends.
+    pub async fn sync_standbys(&self) {
+        let node = self.node;
+        let mut latest = self.standbys.subscribe();
+        latest.mark_changed();
+
+        while latest.changed().await.is_ok() {
+            let reports = unrecorded(&self.shared.store.snapshot(), node, &latest.borrow_and_update());
+            if reports.is_empty() {
+                continue;
+            }
+
+            if let Err(error) = self.shared.store.propose(vec![Command::ReportStandbys { node, reports }]).await {
+                tracing::warn!(%node, %error, "failed to record the state of standby copies, will retry");
+                latest.mark_changed();
+            }
+            tokio::time::sleep(STANDBY_INTERVAL).await;
         }
     }
 
@@ -222,6 +261,12 @@ impl Inbound<'_> {
             Err(error) => Err(to_status(&error)),
         }
     }
+}
+
+/// Returns the reports that say something new about a copy that `node` holds.
+fn unrecorded(state: &State, node: NodeId, reports: &[StandbyReport]) -> Vec<StandbyReport> {
+    let held = state.standbys.values().flat_map(|standby| &standby.copies).filter(|copy| copy.holder == node);
+    held.filter_map(|copy| reports.iter().find(|it| it.id == copy.report.id && **it != copy.report)).cloned().collect()
 }
 
 /// Logs a warning if a node's description exceeds the size limits, and returns whether it does.

@@ -66,7 +66,7 @@ pub async fn open(
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
     }
-    let description = {
+    let mut description = {
         let state = shared.store.snapshot();
         let sender = Sender::current(&state, caller, node)?;
         if sender.is_worker() {
@@ -75,6 +75,7 @@ pub async fn open(
         warn_if_truncated(&state, sender, &description);
         validate_description(&state, sender, description)?
     };
+    let standbys = std::mem::take(&mut description.standby_reports);
 
     let is_local = matches!(caller, Caller::Local);
     let applicant = Applicant { node, description: &description, is_clone, is_local, arrived_at: Instant::now() };
@@ -107,7 +108,14 @@ pub async fn open(
     // One extra slot is reserved for the final error status, so it can be queued even if the agent has not read the
     // other messages.
     let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY + 1);
-    tokio::spawn(run(shared, (node, agent, level), (term, caller), (incoming, unsaved_description), outgoing));
+    tokio::spawn(run(
+        shared,
+        (node, agent, level),
+        (term, caller),
+        (incoming, unsaved_description),
+        standbys,
+        outgoing,
+    ));
     Ok(Box::pin(ReceiverStream::new(messages)))
 }
 
@@ -204,6 +212,7 @@ async fn run(
     (node, agent, level): (NodeId, AgentCapabilities, Option<u32>),
     (term, caller): (u64, Caller),
     (incoming, unsaved_description): (Streaming<AgentMessage>, Option<NodeDescription>),
+    standbys: Vec<model::StandbyReport>,
     outgoing: mpsc::Sender<Result<ManagerMessage, Status>>,
 ) {
     let final_permit = outgoing.clone().try_reserve_owned().ok();
@@ -215,13 +224,21 @@ async fn run(
 
     let (heartbeat_channel, heartbeat_rx) = watch::channel(0);
     let (description_tx, description_rx) = watch::channel(unsaved_description);
-    let inbound = Inbound { shared: &shared, caller, node, boot_id: agent.boot_id, barrier: watch::Sender::new(0) };
+    let inbound = Inbound {
+        shared: &shared,
+        caller,
+        node,
+        boot_id: agent.boot_id,
+        barrier: watch::Sender::new(0),
+        standbys: watch::Sender::new(standbys),
+    };
     let end = tokio::select! {
         biased;
         _ = &mut claim.superseded => Some(superseded()),
         () = wait_for_term_end(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
         end = inbound.receive(incoming, (&heartbeat_channel, &description_tx), &record_event) => end.err(),
         end = inbound.sync_description(description_rx, &outgoing) => Some(end),
+        () = inbound.sync_standbys() => None,
         () = inbound.confirm_catch_up(heartbeat_channel.subscribe()) => None,
         end = send(&shared, (node, agent, level), (session, &mut claim.changed, heartbeat_rx), &outgoing, &record_event) => end,
     };
@@ -285,7 +302,8 @@ async fn send(
             shared.sessions.take_changes(&shared.store, &shared.acks, (node, session), |state, tables, due| {
                 tracker.update(state, tables, node, due, |next| recheck_at = shared.acks.delay_shutdowns(state, next))
             });
-        let Some((state, diff)) = updated else { return Some(superseded()) };
+        let Some((state, mut diff)) = updated else { return Some(superseded()) };
+        diff.standbys.iter_mut().flatten().for_each(|standby| standby.leader_time = crate::store::now());
         if let Some(end) = termination_reason(&state, node, timing) {
             return Some(end);
         }

@@ -8,6 +8,7 @@ mod canary;
 mod capacity;
 pub mod dependencies;
 pub mod evacuation;
+mod failover;
 pub mod jobs;
 mod moves;
 mod occurrences;
@@ -24,6 +25,7 @@ mod retire;
 mod rolling;
 mod scheduled;
 mod slots;
+mod standbys;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -48,7 +50,7 @@ pub struct Plan {
     pub wake_at: Option<Timestamp>,
     /// The nearest deadline of each reconciled service.
     pub wakes: BTreeMap<ServiceId, Option<Timestamp>>,
-    /// The nearest deadline of a volume move or a former service.
+    /// The nearest deadline of a volume move, a standby or a former service.
     pub other_wake: Option<Timestamp>,
     /// Objects whose work did not fit into this plan.
     pub remaining: DirtySet,
@@ -184,6 +186,7 @@ pub fn reconcile_some(
 
     rebalance::reconcile(state, now, ids, &mut plan);
     moves::reconcile(state, now, &mut plan);
+    standbys::reconcile(state, now, ids, &mut plan);
     reaper::forget_services(state, now, &mut plan);
     if scope.needs_gc() {
         match plan.is_full() {

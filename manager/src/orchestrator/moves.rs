@@ -88,6 +88,11 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     let error = report.map_or("", |it| &it.error);
     let is_down = source.into_iter().chain(target).any(|node| node.state == NodeState::Down);
     Some(match (current.phase, outcome) {
+        (Stopping, _) if current.promotion.is_some() => match target {
+            Some(target) if target.state != NodeState::Down => continue_promotion(state, current)?,
+            _ => current.failed("the node of the standby copy is unavailable".into()),
+        },
+        (Activating, Some(Failed)) if current.promotion.is_some() => current.failed(error.to_owned()),
         (Copying | Stopping | Verifying, _) if source.is_none() || target.is_none() => {
             current.failed("one of the two nodes has left the cluster".into())
         }
@@ -121,14 +126,32 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
         }
         (Verifying, Some(Done)) => VolumeMove { error: error.to_owned(), ..current.next(Releasing) },
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
-        (Releasing, _) if source.is_none() || outcome == Some(Done) => {
-            // The old identity may come back, with a machine that joins again or with a backup of its disk.
-            let renew = |id: &Option<VolumeId>| id.map(|id| id.successor(current.id.bits()));
-            let volumes = current.volumes.iter().map(|(name, id)| (name.clone(), renew(id))).collect();
-            VolumeMove { volumes, ..current.next(Activating) }
-        }
+        (Releasing, _) if source.is_none() || outcome == Some(Done) => activate(current),
         (Activating, Some(Done)) => current.next(Cleaning),
         (Cleaning, _) if source.is_none() || outcome == Some(Done) => current.next(Complete),
         _ => return None,
     })
+}
+
+fn activate(current: &VolumeMove) -> VolumeMove {
+    // The old identity may come back, with a machine that joins again or with a backup of its disk.
+    let renew = |id: &Option<VolumeId>| id.map(|id| id.successor(current.id.bits()));
+    let volumes = current.volumes.iter().map(|(name, id)| (name.clone(), renew(id))).collect();
+    VolumeMove { volumes, ..current.next(MovePhase::Activating) }
+}
+
+/// Activates a standby copy once nothing writes on its lost source (ADR 119).
+fn continue_promotion(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
+    let Some(standby) = state.standby_of_move(current) else {
+        return Some(current.failed("the volume no longer has a standby".into()));
+    };
+
+    if state.available_source(standby).is_ok() {
+        // An ordinary move loses nothing.
+        Some(VolumeMove { promotion: None, ..current.next(MovePhase::Copying) })
+    } else if state.is_unfenced(standby) && !current.promotion?.is_source_off {
+        Some(current.failed("a task without a lease may still be writing on the old node".into()))
+    } else {
+        writers(state, current).next().is_none().then(|| activate(current))
+    }
 }

@@ -8,6 +8,7 @@ mod node_info;
 mod plugin_tests;
 pub mod rebalance;
 mod spread;
+pub mod standby;
 mod volume_affinity;
 pub mod volume_move;
 

@@ -214,7 +214,12 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
         .iter()
         .filter_map(|id| state.nodes.get(id))
         .any(|it| it.state == NodeState::Ready && !it.has_failed_disk());
-    let remedy = if is_reachable { CHOICES_WITH_DATA } else { CHOICES }.into();
+    let has_standby = recorded.iter().filter_map(|it| state.standby_of(name, it.node)).any(|it| it.newest().is_some());
+    let remedy = match (is_reachable, has_standby) {
+        (true, _) => CHOICES_WITH_DATA.into(),
+        (false, true) => format!("make that node available, or use the standby copy: `orca volume promote {name}`"),
+        (false, false) => CHOICES.into(),
+    };
     VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy }
 }
 

@@ -12,8 +12,8 @@ use super::filter::rejection_reason;
 use super::node_info::AvailableResources;
 use crate::state::State;
 
-/// Builds a move of the volume `name` away from `source`. Without a `target`, it chooses the suitable node with the
-/// fewest tasks, and avoids nodes with conditions.
+/// Builds a move of the volume `name` away from `source`. Without a `target`, it chooses the holder of the standby
+/// copy, or else the suitable node with the fewest tasks, and avoids nodes with conditions.
 ///
 /// # Errors
 /// Returns the reason why the volume cannot move.
@@ -42,12 +42,21 @@ pub fn prepare(
         }
     }
 
+    let standby = volumes.keys().find_map(|name| state.standby_of(name, source.id));
+    let copy_on = |node: NodeId| standby?.live_copies().find(|it| it.holder == node && it.report.as_of.is_set());
+
     let is_wanted = |node: &&Node| node.id != source.id && target.is_none_or(|target| target == node.id);
     let mut candidates: Vec<&Node> = state.nodes.values().filter(is_wanted).collect();
     candidates.sort_by_cached_key(|node| {
         // A node whose volumes are leaving is probably about to be drained.
         let is_emptying = state.moves.iter().any(|it| it.source == node.id && it.involves(node.id));
-        (is_emptying, node.description.conditions.is_impaired(), AvailableResources::new(state, node).tasks())
+        let lacks_copy = copy_on(node.id).is_none_or(|copy| !copy.report.obstacle.is_empty());
+        (
+            lacks_copy,
+            is_emptying,
+            node.description.conditions.is_impaired(),
+            AvailableResources::new(state, node).tasks(),
+        )
     });
 
     let mut reasons = BTreeMap::new();
@@ -68,6 +77,8 @@ pub fn prepare(
                         .collect(),
                     bind_sources: moving.iter().flat_map(|task| bind_sources(state, task, node)).collect(),
                     host_ports: moving.iter().flat_map(|task| host_ports(state, task)).collect(),
+                    standby: copy_on(node.id).map(|copy| copy.report.id),
+                    promotion: None,
                     phase: MovePhase::Copying,
                     step: 0,
                     error: String::new(),
@@ -83,7 +94,7 @@ pub fn prepare(
 }
 
 /// Returns the host paths that `task` would mount on `node`, and that the node does not create.
-fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<String> {
+pub(super) fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<String> {
     let Some(service) = state.services.get(&task.service) else { return Vec::new() };
     let names = TemplateContext {
         node_id: node.id.to_string(),
@@ -99,7 +110,7 @@ fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<String> {
     sources.filter(|path| !model::api_socket::is_source(path)).collect()
 }
 
-fn host_ports(state: &State, task: &Task) -> Vec<PortSpec> {
+pub(super) fn host_ports(state: &State, task: &Task) -> Vec<PortSpec> {
     let ports = state.services.get(&task.service).into_iter().flat_map(|it| &it.spec_for(task.spec_version).ports);
     ports.filter(|port| port.mode == PublishMode::Host).cloned().collect()
 }
@@ -126,7 +137,7 @@ pub fn identity(state: &State, name: &str, node: &Node) -> Option<model::VolumeI
 }
 
 /// Returns `name` and the volumes that share a slot with it, directly or through other volumes.
-fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
+pub(super) fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
     let overlaps = |one: &VolumeUser, other: &VolumeUser| {
         one.service == other.service && (one.slot == other.slot || one.slot.min(other.slot) == 0)
     };
@@ -168,7 +179,7 @@ pub fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl 
     slots.into_values()
 }
 
-fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &Node) -> Result<(), String> {
+pub(super) fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &Node) -> Result<(), String> {
     if target.state != NodeState::Ready {
         return Err("down".into());
     } else if target.spec.availability != Availability::Active {

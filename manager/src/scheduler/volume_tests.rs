@@ -2,6 +2,7 @@
 
 mod moves;
 mod restore;
+mod standbys;
 
 use model::{CACHE_VOLUME_LABEL, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec, TaskState};
 

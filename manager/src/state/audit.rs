@@ -92,7 +92,7 @@ pub fn derive_events(
                 id.to_string(),
                 task(before.tasks.get(id).map(AsRef::as_ref), after.tasks.get(id).map(AsRef::as_ref)),
             ),
-            Event::Task(_) | Event::Alerts => return None,
+            Event::Task(_) | Event::Alerts | Event::Standby(_) => return None,
             Event::VolumesAbandoned(id) => ("volume", id.to_string(), abandoned_volumes(before, after, *id)),
             Event::Move(id) => ("volume", id.to_string(), volume_move(after, *id)),
             Event::Certificates if actor.is_empty() => return None,
@@ -299,6 +299,11 @@ fn abandoned_volumes(before: &State, after: &State, node: model::NodeId) -> Obje
 fn volume_move(state: &State, id: model::MoveId) -> ObjectChange {
     let current = state.volume_move(id)?;
     let action = match current.phase {
+        model::MovePhase::Complete if current.promotion.is_some() && state.nodes.contains_key(&current.source) => {
+            "set-aside"
+        }
+        model::MovePhase::Cleaning if current.step == 0 => return None,
+        model::MovePhase::Cleaning if current.promotion.is_some() => "promote",
         _ if current.step == 0 => "move-start",
         model::MovePhase::Cleaning => "move",
         model::MovePhase::Failed => "move-fail",

@@ -171,6 +171,10 @@ pub enum Command {
     AbandonVolume { name: String, node: NodeId },
     /// Starts a volume move (step 0), or takes its next step.
     PutMove(Box<model::VolumeMove>),
+    /// Stores the next revision of a standby, or removes one that has neither services nor copies.
+    PutStandby(Box<model::Standby>),
+    /// Records what `node` reports about the standby copies that it holds.
+    ReportStandbys { node: NodeId, reports: Vec<model::StandbyReport> },
     /// Records that a node has joined or left the Raft group.
     SetManager {
         node: NodeId,

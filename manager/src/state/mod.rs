@@ -21,6 +21,7 @@ mod ring;
 mod routes;
 pub(crate) mod running;
 pub mod size;
+mod standbys;
 pub(crate) mod succession;
 mod tasks;
 mod users;
@@ -74,6 +75,7 @@ pub struct State {
     pub volumes: Volumes,
     /// The volume moves in progress and the most recently finished ones, oldest first.
     pub moves: Vector<Arc<VolumeMove>>,
+    pub standbys: OrdMap<model::StandbyId, Arc<model::Standby>>,
     /// The audit log of changes and who made them.
     pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
@@ -121,6 +123,8 @@ pub enum Event {
     VolumesAbandoned(NodeId),
     /// A volume move has started or changed its phase.
     Move(MoveId),
+    /// A standby was created, updated or removed.
+    Standby(model::StandbyId),
     /// The certificates of routes or the ACME settings changed.
     Certificates,
 }

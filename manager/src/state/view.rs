@@ -90,12 +90,18 @@ impl State {
         }
     }
 
-    /// Copies the volumes that the view's services need, and their moves.
+    /// Copies the volumes that the view's services need, with their standbys and moves.
     fn copy_volumes(&mut self, whole: &Self) {
         for volume in whole.volumes.values() {
             let users = BTreeSet::from_iter(self.volume_users(volume).cloned());
             if !users.is_empty() {
                 self.volumes.insert(ClusterVolume { users, ..volume.clone() });
+            }
+        }
+
+        for standby in whole.standbys.values().filter(|it| it.is_wanted()) {
+            if standby.services.iter().all(|name| self.service_named(name).is_some()) {
+                self.standbys.insert(standby.id, Arc::clone(standby));
             }
         }
 

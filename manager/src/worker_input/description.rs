@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use model::{
     AddressClaim, MoveReport, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
-    WireGuardEndpoint,
+    StandbyCopy, StandbyReport, WireGuardEndpoint,
 };
 
 use super::text::{is_control, sanitize_line, take_bytes};
@@ -18,6 +18,8 @@ const NAME_MAX: usize = 255;
 const SHORT_FIELD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
 const MOVE_ERROR_MAX: usize = 512;
+/// Maximum total bytes of the volume names of one standby copy.
+const STANDBY_VOLUMES_MAX: usize = 16 << 10;
 const PROXY_ERROR_MAX: usize = 512;
 // Maximum total bytes per list. Together they limit a description to about 1.5 MiB.
 const LABELS_MAX: usize = 64 << 10;
@@ -116,6 +118,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         port_conflicts,
         proxy,
         move_reports,
+        standby_reports,
+        is_exiting,
         subnets,
         attached,
         images,
@@ -163,6 +167,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .take(MOVES_MAX)
             .map(|report| MoveReport { error: sanitize_line(&report.error, MOVE_ERROR_MAX), ..report })
             .collect(),
+        standby_reports: standby_reports.into_iter().take(StandbyCopy::MAX_PER_NODE).map(bound_standby).collect(),
+        is_exiting,
         subnets: subnets
             .iter()
             .take(SUBNETS_MAX / divisor)
@@ -184,6 +190,16 @@ fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEn
     let names = names.into_iter().filter(|name| is_name(name)).take(ALIASES_MAX).collect();
     // One address per family.
     StandaloneEndpoint { network, names, addresses: addresses.iter().take(2).copied().collect() }
+}
+
+fn bound_standby(report: StandbyReport) -> StandbyReport {
+    let names = report.volumes.into_iter().filter(|name| is_name(name));
+    StandbyReport {
+        volumes: take_bytes(names, STANDBY_VOLUMES_MAX, String::len).collect(),
+        error: sanitize_line(&report.error, MOVE_ERROR_MAX),
+        obstacle: sanitize_line(&report.obstacle, MOVE_ERROR_MAX),
+        ..report
+    }
 }
 
 fn bound_claim(claim: AddressClaim) -> AddressClaim {

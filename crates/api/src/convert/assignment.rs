@@ -103,6 +103,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             data_path_port,
             firewall,
             moves,
+            standbys,
             removed_hosts,
             removed_volumes,
             removed_images,
@@ -121,6 +122,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             data_path_port: _,
             firewall: _,
             moves: _,
+            standbys: _,
             peer_endpoints,
             hosts,
             volumes,
@@ -168,6 +170,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             volumes: volumes.into_iter().map(|(name, binding)| (name, binding.into())).collect(),
             images: Arc::unwrap_or_clone(images),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
+            standbys: standbys.map(|list| types::StandbyAssignments { standbys: to_wire_list(list) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
             firewall: firewall
                 .map(|firewall| types::FirewallRules { rules: to_wire_list(firewall.rules().iter().copied()) }),
@@ -197,6 +200,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             peer_endpoints,
             removed_peer_endpoints,
             moves,
+            standbys,
             hosts,
             volumes,
             images,
@@ -237,6 +241,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: None,
             firewall: model::Firewall::default(),
             moves: Vec::new(),
+            standbys: Vec::new(),
             images: Arc::new(images),
             volumes: volumes
                 .into_iter()
@@ -273,6 +278,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
             edge: edge.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
+            standbys: standbys.map(|list| from_wire_list(list.standbys)).transpose()?,
         })
     }
 }

@@ -92,6 +92,8 @@ messages! {
         proxy as proxy_error: ProxyError,
         port_conflicts: Map<Text, Same>,
         move_reports: List<Message>,
+        standby_reports: List<Message>,
+        is_exiting,
         subnets: Map<NodeSubnet, Same>,
         attached: List<Message>,
         claims: List<Message>,

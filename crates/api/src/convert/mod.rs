@@ -30,6 +30,7 @@ mod schedule;
 mod secret;
 mod security;
 mod service;
+mod standby;
 mod table;
 mod task;
 mod volume;
@@ -141,6 +142,7 @@ enums! {
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }
     BackendProtocol { Http, H2c, Https }
+    StandbyMode { Keep, Refresh, Discard }
     MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Cleaning, Complete, Failed }
     MoveOutcome { Working, Retrying, Done, Failed }
     PublishMode { Ingress, Host }

@@ -89,6 +89,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             peer_endpoints,
             removed_peer_endpoints,
             moves,
+            standbys,
             volumes,
             images,
             removed_volumes,
@@ -120,6 +121,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("peer_endpoints", peer_endpoints)
             .field("removed_peer_endpoints", removed_peer_endpoints)
             .field("moves", moves)
+            .field("standbys", standbys)
             .field("volumes", volumes)
             .field("removed_volumes", removed_volumes)
             .field("images", images)

@@ -36,6 +36,8 @@ messages! {
         confined_stacks: List<Same>,
         bind_sources: List<Same>,
         host_ports: List<Message>,
+        standby: Optional<Text>,
+        promotion: Optional<Message>,
         phase: Enum,
         step,
         error,

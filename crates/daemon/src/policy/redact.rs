@@ -35,7 +35,7 @@ macro_rules! redact_fields {
 
 redact_fields! {
     control::GetClusterResponse: cluster, nodes;
-    control::ListClusterVolumesResponse: moves;
+    control::ListClusterVolumesResponse: moves, standbys;
     control::ListConfigsResponse: configs;
     control::ListServicesResponse: services;
     image::ListPullsResponse: pulls;
@@ -48,6 +48,8 @@ redact_fields! {
     types::NodeDescription: move_reports;
     types::Revision: spec;
     types::Release: services;
+    types::Standby: copies;
+    types::StandbyCopy: report;
 }
 
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {
@@ -180,6 +182,7 @@ impl Redact for control::ClusterUpdate {
     fn redact(&mut self, reader: &Principal) {
         self.cluster.iter_mut().for_each(|cluster| cluster.redact(reader));
         self.nodes.iter_mut().for_each(|node| node.redact(reader));
+        self.standbys.iter_mut().for_each(|standby| standby.redact(reader));
         self.events.iter_mut().for_each(|event| event.redact(reader));
         self.services.iter_mut().for_each(|service| service.redact(reader));
         redact_tasks(&mut self.tasks, &mut self.waiting, &mut self.public_waiting, reader);
@@ -196,6 +199,13 @@ impl Redact for types::VolumeMove {
     /// The error may name files in the volume. Only the phase is public.
     fn redact(&mut self, _: &Principal) {
         drop_private(&mut self.error, "");
+    }
+}
+
+impl Redact for types::StandbyReport {
+    fn redact(&mut self, _: &Principal) {
+        drop_private(&mut self.error, "");
+        drop_private(&mut self.obstacle, "");
     }
 }
 

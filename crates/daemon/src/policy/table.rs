@@ -76,6 +76,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/AbandonVolume", ADMIN),
     ("/orca.control.v1.Control/MoveVolume", ADMIN),
     ("/orca.control.v1.Control/CancelVolumeMove", ADMIN),
+    ("/orca.control.v1.Control/PromoteVolume", ADMIN),
     ("/orca.control.v1.Control/CreateUser", ADMIN),
     ("/orca.control.v1.Control/RenewUser", ADMIN),
     ("/orca.control.v1.Control/ListUsers", ADMIN),

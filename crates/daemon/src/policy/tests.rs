@@ -180,6 +180,8 @@ async fn values_in_images_volumes_and_events_are_shown_only_to_admins() {
 async fn viewer_reads_only_the_public_part_of_errors() {
     let viewer = || Principal::new("ann", Role::Viewer);
     let error = || CANARY.to_owned();
+    let report = Some(message!(types::StandbyReport { error: error(), obstacle: error() }));
+    let standbys = vec![message!(types::Standby { copies: vec![message!(types::StandbyCopy { report })] })];
     let moves = vec![message!(types::VolumeMove { error: error() })];
     let move_reports = vec![message!(types::MoveReport { error: error() })];
     let nodes = vec![message!(types::Node { description: Some(message!(types::NodeDescription { move_reports })) })];
@@ -188,6 +190,8 @@ async fn viewer_reads_only_the_public_part_of_errors() {
 
     for (method, message) in [
         ("/ListClusterVolumes", message!(control::ListClusterVolumesResponse { moves }).encode_to_vec()),
+        ("/WatchCluster", message!(control::ClusterUpdate { standbys: standbys.clone() }).encode_to_vec()),
+        ("/ListClusterVolumes", message!(control::ListClusterVolumesResponse { standbys }).encode_to_vec()),
         ("/GetCluster", message!(control::GetClusterResponse { nodes: nodes.clone() }).encode_to_vec()),
         ("/WatchAuditLog", event.encode_to_vec()),
         ("/WatchCluster", message!(control::ClusterUpdate { nodes, events: vec![event] }).encode_to_vec()),

@@ -45,6 +45,7 @@ impl Draft<'_> {
     }
 
     pub(super) fn put_node(&mut self, node: Node) {
+        self.observe_holder(&node);
         self.events.insert(Event::Node(node.id));
         let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));
         let lost_in_outage = node.lost_in_outage && node.state == NodeState::Down;

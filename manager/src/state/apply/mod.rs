@@ -33,6 +33,7 @@ mod services;
 mod size_limits;
 mod stack;
 mod stack_label;
+mod standbys;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -184,6 +185,11 @@ impl Draft<'_> {
             Command::AbandonVolume { name, node } => self.abandon_volume(name, *node),
             Command::ChangeGrants(change) => self.change_grants(change),
             Command::PutMove(next) => self.put_move(next),
+            Command::PutStandby(next) => self.put_standby(next),
+            Command::ReportStandbys { node, reports } => {
+                reports.iter().for_each(|report| self.report_standby(*node, report));
+                Ok(())
+            }
             Command::SetManager { node, manager } => self.set_manager(*node, manager.as_ref()),
             Command::CreateService { spec, ids } => {
                 self.within_cluster_limit([&**spec], |draft| draft.create_service(spec, *ids))

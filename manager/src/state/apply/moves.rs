@@ -15,18 +15,22 @@ impl Draft<'_> {
         let is_busy =
             |name: &String| [next.source, next.target].iter().any(|at| self.state.move_of(name, *at).is_some());
         let is_on_target = |name: &String| self.state.volumes.get(name, next.target).is_some();
-        if next.step != step || step == 0 && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
+        let is_start = step == 0 && next.phase != MovePhase::Cleaning;
+        if next.step != step || is_start && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
             let expected_version = next.step.into();
             let current_version = step.into();
             return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
         }
 
+        self.move_standby(next)?;
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
             (_, MovePhase::Stopping) => self.relax_serving_constraints(next),
             (_, MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
             }
-            (Some(MovePhase::Releasing | MovePhase::Activating), MovePhase::Failed) => self.return_to_source(next),
+            (Some(MovePhase::Releasing | MovePhase::Activating), MovePhase::Failed) if next.promotion.is_none() => {
+                self.return_to_source(next)
+            }
             _ => {}
         }
 
@@ -57,7 +61,7 @@ impl Draft<'_> {
     }
 
     /// Moves a volume's record to the node `to`, where its data has the identity `id`.
-    fn rebind(&mut self, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
+    pub(super) fn rebind(&mut self, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
         let Some(volume) = self.state.volumes.get(name, from).cloned() else { return };
         let hostname = self.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
         let released_id = volume.released_id.map(|old| id.unwrap_or(old));

@@ -71,6 +71,9 @@ impl Draft<'_> {
         self.state.restore = Restore { at: self.now, unreported, ..Restore::default() };
         saved.services.values().for_each(|service| self.resume_from_backup(&saved, service));
 
+        // The sources may run tasks that the backup does not know.
+        self.mark_unfenced(|_| true);
+
         // These may have run since the backup.
         self.withdraw_one_offs(|job| !job.has_started());
         Ok(())

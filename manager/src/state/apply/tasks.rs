@@ -117,7 +117,10 @@ impl Draft<'_> {
 
         let status = TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() };
         let service = self.state.services.get(&task.service);
-        let is_leased = service.is_some_and(|service| service.spec_for(task.spec_version).needs_lease());
+        let is_leased = service.is_some_and(|service| {
+            service.spec_for(task.spec_version).needs_lease()
+                || self.state.needs_failover_lease(service, &task.spec.container)
+        });
         let fencing_token = is_leased.then_some(self.version);
         let volumes = self.bind_volumes(&task, node)?;
         self.put_task(Task { node: Some(node), status, fencing_token, volumes, ..task });
@@ -148,6 +151,7 @@ impl Draft<'_> {
             ..task.status.clone()
         };
         if task.status.accepts(&status) {
+            self.observe_orphan(&task);
             self.put_status(task, status);
         }
     }

@@ -219,6 +219,11 @@ impl Command {
             Wire::ChangeAlerts(change) => Self::ChangeAlerts(Box::new(change.try_into()?)),
             Wire::RecordAlerts(log) => Self::RecordAlerts(log.try_into()?),
             Wire::ChangeGrants(change) => Self::ChangeGrants(Box::new(change.try_into()?)),
+            Wire::PutStandby(next) => Self::PutStandby(Box::new(next.try_into()?)),
+            Wire::ReportStandbys(wire::ReportStandbys { node, reports }) => Self::ReportStandbys {
+                node: parse(node)?,
+                reports: reports.into_iter().map(TryInto::try_into).collect::<Result<_, api::Error>>()?,
+            },
             Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
@@ -433,6 +438,7 @@ impl TryFrom<wire::State> for State {
             volumes,
             abandoned_volumes,
             moves,
+            standbys,
             users,
             user_ca,
             certificates,
@@ -473,6 +479,11 @@ impl TryFrom<wire::State> for State {
 
         for volume_move in moves {
             state.moves.push_back(model::VolumeMove::try_from(volume_move)?.into());
+        }
+
+        for standby in standbys {
+            let standby = model::Standby::try_from(standby)?;
+            state.standbys.insert(standby.id, Arc::new(standby));
         }
 
         for volume in abandoned_volumes {

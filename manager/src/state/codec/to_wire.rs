@@ -144,6 +144,11 @@ impl Command {
             Command::ChangeAlerts(change) => Wire::ChangeAlerts((*change).into()),
             Command::RecordAlerts(log) => Wire::RecordAlerts(log.into()),
             Command::ChangeGrants(change) => Wire::ChangeGrants((*change).into()),
+            Command::PutStandby(next) => Wire::PutStandby((*next).into()),
+            Command::ReportStandbys { node, reports } => Wire::ReportStandbys(wire::ReportStandbys {
+                node: node.to_string(),
+                reports: reports.into_iter().map(Into::into).collect(),
+            }),
             Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
                 Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
@@ -368,6 +373,7 @@ impl From<State> for wire::State {
             restore,
             volumes,
             moves,
+            standbys,
             users,
             certificates,
             index: _,
@@ -388,6 +394,7 @@ impl From<State> for wire::State {
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
             volumes: volumes.values().cloned().map(Into::into).collect(),
             abandoned_volumes: volumes.all_abandoned().cloned().map(Into::into).collect(),
+            standbys: standbys.values().map(|it| model::Standby::clone(it).into()).collect(),
             moves: moves.iter().map(|it| model::VolumeMove::clone(it).into()).collect(),
             audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),

@@ -203,6 +203,7 @@ prop_compose! {
         (attached, claims, images) in (few(attached()), few(claim()), proptest::collection::btree_set(text(), 0..3)),
     ) -> NodeDescription {
         NodeDescription {
+            standby_reports: move_reports.iter().map(standby_report).collect(), is_exiting: memory > boot_id,
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
@@ -419,7 +420,33 @@ prop_compose! {
             id, source, target, volumes, phase, step, error,
             confined_stacks: ["shop".to_owned()].into(),
             images: [image].into(), bind_sources: [path].into(), host_ports: vec![port],
+            standby: Some(model::StandbyId::from_random(id.bits())),
+            promotion: Some(model::StandbyPromotion { is_automatic: false, is_source_off: true }),
         }
+    }
+}
+
+fn standby_report(like: &model::MoveReport) -> model::StandbyReport {
+    model::StandbyReport {
+        as_of: model::Timestamp(like.step.into()),
+        volumes: ["data".to_owned()].into(),
+        bytes: like.bytes,
+        error: like.error.clone(),
+        ..model::StandbyReport::new(model::StandbyId::from_random(like.id.bits()))
+    }
+}
+
+fn standby_assignment(like: &model::VolumeMove) -> model::StandbyAssignment {
+    model::StandbyAssignment {
+        id: model::StandbyId::from_random(like.id.bits()),
+        source: like.source,
+        holder: like.target,
+        volumes: like.volumes.clone(),
+        mode: model::StandbyMode::Refresh,
+        interval: std::time::Duration::from_secs(30),
+        max_pause: std::time::Duration::from_secs(5),
+        needs: model::TaskNeeds { images: like.images.clone(), ..Default::default() },
+        leader_time: model::Timestamp(like.step.into()),
     }
 }
 
@@ -465,6 +492,7 @@ prop_compose! {
             firewall: Firewall::default(),
             peer_endpoints,
             moves: Vec::new(),
+            standbys: Vec::new(),
             volumes: hosts.keys().map(|name| (name.clone(), volume_binding(name))).collect(),
             images: Arc::new(hosts.keys().map(|name| (name.clone(), "web".into())).collect()),
             hosts,
@@ -493,6 +521,7 @@ prop_compose! {
         (removed_hosts, proxy_ports) in (few(text()), maybe((1u16.., 1u16..))).boxed(),
     ) -> AssignmentsDiff {
         AssignmentsDiff {
+            standbys: moves.as_ref().map(|moves| moves.iter().map(standby_assignment).collect()),
             removed_volumes: upserts.volumes.keys().cloned().collect(),
             removed_pull_credentials: upserts.tasks.keys().copied().collect(),
             removed_images: upserts.images.keys().cloned().collect(),

@@ -1,0 +1,220 @@
+//! Tests the managers' part of standby copies.
+
+use std::time::Duration;
+
+use model::{
+    Availability, Failover, MoveId, MoveOutcome, MovePhase, MoveReport, NodeSpec, Standby, StandbyMode, StandbyPolicy,
+    StandbyPromotion, StandbyReport, VolumeMove, VolumePolicy,
+};
+
+use super::*;
+use crate::assignment::assignments;
+use crate::scheduler::may_unblock;
+use crate::scheduler::standby::promotion;
+
+fn protect(spec: &mut ServiceSpec, failover: Failover) {
+    let standby = Some(StandbyPolicy { failover, ..StandbyPolicy::default() });
+    spec.volume_policies.insert("data".into(), VolumePolicy { standby, ..VolumePolicy::default() });
+}
+
+/// Returns a cluster with two services on the first node, and a fresh copy of their volumes on the second.
+fn protected(failover: Failover) -> TestCluster {
+    let mut world = cluster();
+    let mut db = with_volumes("db", 1, &["data", "wal"]);
+    protect(&mut db, failover);
+    deploy(&mut world, [db, with_volumes("archiver", 1, &["wal"])]);
+    transfer(&mut world, 2);
+    world
+}
+
+fn standby(world: &TestCluster) -> &Standby {
+    world.state.standbys.values().next().unwrap()
+}
+
+fn holders(world: &TestCluster) -> Vec<NodeId> {
+    standby(world).live_copies().map(|copy| copy.holder).collect()
+}
+
+fn modes(world: &TestCluster, number: u128) -> Vec<StandbyMode> {
+    assignments(&world.state, node(number)).standbys.iter().map(|it| it.mode).collect()
+}
+
+fn fresh_report(world: &TestCluster, number: u128) -> StandbyReport {
+    let assigned = assignments(&world.state, node(number)).standbys.remove(0);
+    StandbyReport {
+        as_of: world.now,
+        volumes: assigned.volumes.into_keys().collect(),
+        ..StandbyReport::new(assigned.id)
+    }
+}
+
+fn transfer(world: &mut TestCluster, number: u128) {
+    let reports = vec![fresh_report(world, number)];
+    run(world, Command::ReportStandbys { node: node(number), reports });
+}
+
+fn describe(world: &mut TestCluster, number: u128, change: impl FnOnce(&mut NodeDescription)) {
+    let mut description = world.state.nodes[&node(number)].description.clone();
+    change(&mut description);
+    run(world, Command::RegisterNode { node: node(number), description });
+}
+
+fn last_move(world: &TestCluster) -> VolumeMove {
+    VolumeMove::clone(world.state.moves.back().unwrap())
+}
+
+fn activate(world: &mut TestCluster, outcome: MoveOutcome) {
+    let VolumeMove { id, step, phase, volumes, .. } = last_move(world);
+    assert_eq!(phase, MovePhase::Activating);
+    describe(world, 2, |it| {
+        it.move_reports = vec![MoveReport { id, step, outcome, bytes: 0, error: String::new() }];
+        if outcome == MoveOutcome::Done {
+            it.volumes.extend(volumes.keys().cloned());
+            it.volume_ids.extend(volumes.into_iter().map(|(name, id)| (name, id.unwrap())));
+        }
+    });
+}
+
+fn promote(world: &mut TestCluster, is_source_off: bool) -> Command {
+    let id = MoveId::from_random(world.ids.next_id());
+    let new = promotion(standby(world), id, node(2), StandbyPromotion { is_automatic: false, is_source_off });
+    Command::PutMove(Box::new(new))
+}
+
+#[test]
+fn whole_group_fails_over_and_gets_a_new_standby() {
+    let mut world = protected(Failover::Auto);
+    assert_eq!(standby(&world).names(), "data, wal");
+    assert!(world.task("archiver").fencing_token.is_some());
+    let old = standby(&world).volumes["data"].unwrap();
+
+    set_state(&mut world, 1, NodeState::Down);
+    activate(&mut world, MoveOutcome::Done);
+    assert_eq!(["db", "archiver"].map(|key| nodes(&world, key)).concat(), [Some(node(2)); 2]);
+    assert!(standby(&world).volumes["data"].unwrap().supersedes(old));
+    assert_eq!(standby(&world).last_failover.as_ref().unwrap().from, "n1");
+    assert_eq!(holders(&world), [node(3)]);
+    assert_eq!(decode_state(&encode_state(&world.state)).unwrap().standbys, world.state.standbys);
+
+    // The machine joins again as another node.
+    report_volumes(&mut world, 4, &["data"]);
+    describe(&mut world, 4, |it| it.volume_ids = [("data".to_owned(), old)].into());
+    assert_eq!(last_move(&world).actor(), Some(node(4)));
+}
+
+#[test]
+fn failover_waits_and_says_why() {
+    let check = |failover, expected: &str, prepare: fn(&mut TestCluster)| {
+        let mut world = protected(failover);
+        prepare(&mut world);
+        set_state(&mut world, 1, NodeState::Down);
+        assert!(world.state.moves.is_empty(), "{expected}");
+        assert!(standby(&world).waiting.contains(expected), "{}", standby(&world).waiting);
+
+        set_state(&mut world, 1, NodeState::Ready);
+        assert_eq!(standby(&world).waiting, "");
+    };
+
+    check(Failover::Manual, "manual", |_| ());
+    check(Failover::Manual, "without a lease", |world| world.update("db", |spec| protect(spec, Failover::Auto)));
+    check(Failover::Auto, "max_loss", |world| world.now = world.now.plus(Duration::from_secs(301)));
+    check(Failover::Auto, "on purpose", |world| describe(world, 1, |it| it.is_exiting = true));
+    check(Failover::Auto, "on purpose", |world| describe(world, 1, |it| it.conditions.stopping = true));
+}
+
+#[test]
+fn source_has_time_to_boot_after_a_power_cut() {
+    let mut world = protected(Failover::Auto);
+    describe(&mut world, 2, |it| it.boot_id += 1);
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+    world.converge();
+    world.now = world.now.plus(Duration::from_secs(300));
+    world.converge();
+    assert!(world.state.moves.is_empty());
+
+    world.finish();
+    assert_eq!(last_move(&world).phase, MovePhase::Activating);
+}
+
+#[test]
+fn promotion_without_a_lease_needs_a_confirmation_and_a_lost_source() {
+    let mut world = protected(Failover::Manual);
+    let confirmed = promote(&mut world, true);
+    assert!(matches!(world.try_apply([confirmed.clone()]), Err(ApplyError::Stale { .. })));
+
+    set_state(&mut world, 1, NodeState::Down);
+    let unconfirmed = promote(&mut world, false);
+    run(&mut world, unconfirmed);
+    assert_eq!(last_move(&world).phase, MovePhase::Failed);
+
+    run(&mut world, confirmed);
+    activate(&mut world, MoveOutcome::Done);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
+fn failed_activation_keeps_the_slots_bound_to_the_source() {
+    let mut world = protected(Failover::Auto);
+    let before = world.state.volumes.clone();
+    set_state(&mut world, 1, NodeState::Down);
+    activate(&mut world, MoveOutcome::Failed);
+    assert_eq!(world.state.volumes, before);
+    assert_eq!(world.state.moves.len(), 1);
+}
+
+#[test]
+fn lost_holder_is_retired_only_when_its_successor_has_a_copy() {
+    let mut world = protected(Failover::Manual);
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!(holders(&world), [node(2), node(3)]);
+
+    transfer(&mut world, 3);
+    assert_eq!(modes(&world, 2), [StandbyMode::Discard]);
+    let reports = vec![StandbyReport { is_discarded: true, ..fresh_report(&world, 2) }];
+    run(&mut world, Command::ReportStandbys { node: node(2), reports });
+    assert_eq!(standby(&world).copies.len(), 1);
+}
+
+#[test]
+fn copy_is_deleted_only_while_the_source_has_the_data() {
+    let mut world = protected(Failover::Auto);
+    let ids = world.state.nodes[&node(1)].description.volume_ids.clone();
+    describe(&mut world, 1, |it| it.volume_ids.clear());
+    world.update("db", |spec| spec.volume_policies.clear());
+    world.finish();
+    assert_eq!(modes(&world, 2), [StandbyMode::Keep]);
+
+    describe(&mut world, 1, |it| it.volume_ids = ids);
+    assert_eq!(modes(&world, 2), [StandbyMode::Discard]);
+}
+
+#[test]
+fn drain_moves_the_volumes_to_their_standby() {
+    let mut world = protected(Failover::Manual);
+    let spec = NodeSpec { availability: Availability::Drain, ..NodeSpec::default() };
+    let expected_version = world.state.nodes[&node(1)].meta.version;
+    run(&mut world, Command::UpdateNode { node: node(1), spec, expected_version });
+
+    let moving = last_move(&world);
+    assert_eq!(moving.standby, Some(fresh_report(&world, 2).id));
+    assert_eq!(moving.promotion, None);
+}
+
+#[test]
+fn holder_learns_no_identity_and_reports_only_on_its_own_copy() {
+    let mut world = protected(Failover::Manual);
+    assert!(assignments(&world.state, node(2)).standbys[0].volumes.values().all(Option::is_none));
+
+    let before = world.state.clone();
+    let mut report = fresh_report(&world, 2);
+    report.as_of = model::Timestamp(i64::MAX);
+    report.volumes.insert("other".into());
+    world.apply([Command::ReportStandbys { node: node(3), reports: vec![report.clone()] }]);
+    assert_eq!(world.state.version, before.version);
+
+    world.apply([Command::ReportStandbys { node: node(2), reports: vec![report] }]);
+    let stored = &standby(&world).copies[0].report;
+    assert_eq!(stored.as_of, standby(&world).since);
+    assert_eq!(stored.volumes.len(), 2);
+    assert!(!may_unblock(&before, &world.state));
+}
