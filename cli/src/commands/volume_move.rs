@@ -73,8 +73,8 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<Cluster
                 )));
             }
             MovePhase::Complete => break cluster,
-            // The source deletes its copy when it returns.
-            MovePhase::Cleaning if is_source_down => break cluster,
+            // The source deals with its copy when it returns, or when its disk works again.
+            MovePhase::Cleaning if is_source_down || current.promotion.is_some() => break cluster,
             _ => {}
         }
 

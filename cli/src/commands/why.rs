@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::control::ListTasksRequest;
 use client::routes::RouteTable;
+use explain::volumes::ClusterVolumes;
 use explain::why::{Explainer, container, routes};
 use explain::{ClusterState, pulls};
 use model::{Service, ServiceId, Task};
@@ -102,9 +103,14 @@ async fn explainer<'a>(client: &Client, state: &'a ClusterState, tasks: &[&Task]
 
 async fn print_services(client: &mut Client, state: &mut ClusterState, services: &[&Service]) -> Result<()> {
     add_tasks(client, state, of_services(services.iter().map(|service| service.id))).await?;
+    let volumes = ClusterVolumes::fetch_for(client, Vec::new()).await?;
+    volumes.standbys.into_iter().for_each(|standby| state.put_standby(standby));
+
     for service in services {
         let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
-        let mut explanation = explainer(client, state, &tasks).await.service(service, &tasks);
+        let mut explainer = explainer(client, state, &tasks).await;
+        explainer.leader_time = volumes.now;
+        let mut explanation = explainer.service(service, &tasks);
         if !service.spec.routes.is_empty() {
             let table = RouteTable::fetch(client, vec![service.spec.name.clone()]).await?;
             explanation.notes = routes::explain(&table, clock::now());

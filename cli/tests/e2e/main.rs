@@ -110,5 +110,6 @@ mod vm;
 mod volume_backups;
 mod volume_moves;
 mod volume_plugins;
+mod volume_standbys;
 mod volumes;
 mod web_example;

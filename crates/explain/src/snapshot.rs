@@ -103,6 +103,9 @@ impl Snapshot {
             self.state.put_task(task.try_into()?, waiting);
         }
 
+        for standby in update.standbys {
+            self.state.put_standby(standby.try_into()?);
+        }
         for network in update.networks {
             let network = Network::try_from(network)?;
             Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
@@ -120,6 +123,7 @@ impl Snapshot {
         parse_ids(&update.removed_nodes)?.into_iter().for_each(|id| self.state.remove_node(id));
         parse_ids(&update.removed_services)?.into_iter().for_each(|id| self.state.remove_service(id));
         parse_ids(&update.removed_tasks)?.into_iter().for_each(|id| self.state.remove_task(id));
+        parse_ids(&update.removed_standbys)?.into_iter().for_each(|id| self.state.remove_standby(id));
         for id in parse_ids::<NetworkId>(&update.removed_networks)? {
             Arc::make_mut(&mut self.networks).remove(&id);
         }

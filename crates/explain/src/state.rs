@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::types::AuditEvent;
 use imbl::OrdMap;
-use model::{Node, NodeConditions, NodeId, Service, ServiceId, SlotKey, Task, TaskId, Timestamp};
+use model::{Node, NodeConditions, NodeId, Service, ServiceId, SlotKey, Standby, StandbyId, Task, TaskId, Timestamp};
 
 /// The number of audit events to keep, which is the most that the managers retain.
 const EVENTS_MAX: usize = 2000;
@@ -27,6 +27,7 @@ pub struct ClusterState {
     by_service: OrdMap<ServiceId, SortedTasks>,
     by_node: OrdMap<NodeId, SortedTasks>,
     waiting: OrdMap<TaskId, String>,
+    standbys: OrdMap<StandbyId, Arc<Standby>>,
     events: Arc<VecDeque<Arc<AuditEvent>>>,
 }
 
@@ -44,6 +45,11 @@ impl ClusterState {
     /// Returns all tasks, including the task history, ordered by ID.
     pub fn tasks(&self) -> impl Iterator<Item = &Task> {
         self.tasks.values().map(Arc::as_ref)
+    }
+
+    /// Returns the standbys of volumes, ordered by ID.
+    pub fn standbys(&self) -> impl Iterator<Item = &Standby> {
+        self.standbys.values().map(Arc::as_ref)
     }
 
     /// Returns the audit log, oldest first.
@@ -128,6 +134,16 @@ impl ClusterState {
     /// Adds or replaces a service.
     pub fn put_service(&mut self, service: Service) {
         self.services.insert(service.id, Arc::new(service));
+    }
+
+    /// Adds or replaces a standby.
+    pub fn put_standby(&mut self, standby: Standby) {
+        self.standbys.insert(standby.id, Arc::new(standby));
+    }
+
+    /// Removes a standby, if it exists.
+    pub fn remove_standby(&mut self, id: StandbyId) {
+        self.standbys.remove(&id);
     }
 
     /// Adds or replaces a task, together with the reason why it waits.

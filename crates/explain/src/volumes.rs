@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::client::Connection;
 use api::control::ListClusterVolumesRequest;
 use docker_types::convert::human::{self, natural_key};
-use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove, VolumeUser};
+use model::{
+    ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, Standby, Timestamp, VolumeMove, VolumeUser,
+};
 
 /// The named local volumes of a cluster, whether or not a service uses them.
 pub struct ClusterVolumes {
@@ -14,6 +16,9 @@ pub struct ClusterVolumes {
     pub copies: Vec<ClusterVolume>,
     /// The moves in progress and the most recently finished ones, in the order of their last steps.
     pub moves: Vec<VolumeMove>,
+    pub standbys: Vec<Standby>,
+    /// The time on the managers' clock, which dates standby copies.
+    pub now: Timestamp,
     /// The global services that use each copy. They are not bound to it, so it does not move with them.
     global_users: BTreeMap<(NodeId, String), Vec<VolumeUser>>,
     /// The volumes that may have a newer copy than the one in use.
@@ -38,6 +43,7 @@ impl ClusterVolumes {
     pub async fn fetch_for(client: &mut Connection, nodes: Vec<Node>) -> Result<Self, tonic::Status> {
         let records = client.control.list_cluster_volumes(ListClusterVolumesRequest {}).await?.into_inner();
         let moves = records.moves.into_iter().map(VolumeMove::try_from).collect::<Result<_, api::Error>>()?;
+        let standbys = records.standbys.into_iter().map(Standby::try_from).collect::<Result<_, api::Error>>()?;
         let mut copies =
             records.volumes.into_iter().map(ClusterVolume::try_from).collect::<Result<Vec<_>, api::Error>>()?;
         let recorded: BTreeSet<_> = copies.iter().map(|copy| (copy.node, copy.name.clone())).collect();
@@ -57,7 +63,15 @@ impl ClusterVolumes {
         }
 
         let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
-        Ok(Self { nodes, copies, moves, global_users, conflicts: records.conflicts })
+        Ok(Self {
+            nodes,
+            copies,
+            moves,
+            standbys,
+            now: Timestamp(records.now),
+            global_users,
+            conflicts: records.conflicts,
+        })
     }
 
     /// Returns the slots that are bound to a copy, followed by the global services that use it.
@@ -68,6 +82,20 @@ impl ClusterVolumes {
     /// Returns the name of a node, or its ID if it has been removed.
     pub fn node_name(&self, id: NodeId) -> String {
         self.nodes.get(&id).map_or_else(|| id.to_string(), Node::name)
+    }
+
+    /// Returns the standby of a copy.
+    pub fn standby_of(&self, copy: &ClusterVolume) -> Option<&Standby> {
+        self.standbys.iter().find(|it| it.covers(&copy.name, copy.node))
+    }
+
+    /// Describes the node and age of a standby copy for a table, such as `node3 (12s old)`.
+    pub fn describe_standby(&self, standby: &Standby) -> String {
+        let Some(holder) = standby.holder().map(|id| self.node_name(id)) else { return "none".into() };
+        let Some(age) = standby.age(self.now) else { return format!("{holder} (incomplete)") };
+
+        let age = model::duration::format(age.as_secs().cast_signed().saturating_mul(1_000_000_000));
+        format!("{holder} ({age} old{})", if standby.is_stale(self.now) { ", stale" } else { "" })
     }
 
     /// Returns the unfinished move of a copy.
@@ -106,11 +134,15 @@ impl ClusterVolumes {
     pub fn describe_move(&self, current: &VolumeMove) -> String {
         let [source, target] = [current.source, current.target].map(|id| self.node_name(id));
         let nodes = || [current.source, current.target].into_iter().filter_map(|id| self.nodes.get(&id));
-        if let Some(node) = nodes().find(|node| node.state == NodeState::Down) {
+        let is_promotion = current.promotion.is_some();
+        let is_needed = |node: &Node| !is_promotion || current.actor() == Some(node.id);
+        if let Some(node) = nodes().find(|node| node.state == NodeState::Down && is_needed(node)) {
             return format!("Waiting for {}, which is down", node.name());
         }
 
         let phase = match current.phase {
+            MovePhase::Stopping if is_promotion => format!("Waiting until no task can write on {source}"),
+            MovePhase::Cleaning if is_promotion => format!("Setting the copy on {source} aside"),
             MovePhase::Copying => format!("Copying from {source} to {target}"),
             MovePhase::Stopping => "Stopping tasks".to_owned(),
             MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),
@@ -146,6 +178,8 @@ mod tests {
             confined_stacks: BTreeSet::new(),
             bind_sources: BTreeSet::new(),
             host_ports: Vec::new(),
+            standby: None,
+            promotion: None,
             phase: MovePhase::Copying,
             step: 0,
             error: String::new(),
@@ -154,6 +188,8 @@ mod tests {
             nodes: BTreeMap::new(),
             copies: Vec::new(),
             moves: vec![started.failed("Input/output error".into())],
+            standbys: Vec::new(),
+            now: Timestamp::NEVER,
             global_users: BTreeMap::new(),
             conflicts: Vec::new(),
         };

@@ -21,7 +21,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Arguments of `orca node drain`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// First move the volumes that services use to other nodes, one at a time
+    /// First move all volumes that services use to other nodes, not only those with a standby copy
     #[arg(long)]
     move_volumes: bool,
     /// Stop waiting after this long, such as 90s or 10m (default: no limit)
@@ -65,9 +65,7 @@ struct Drain {
 impl Drain {
     async fn run(&mut self, moves_volumes: bool) -> Result<()> {
         // The node is drained only afterwards, so that the tasks run while their volumes are copied.
-        if moves_volumes {
-            self.move_volumes().await?;
-        }
+        self.move_volumes(moves_volumes).await?;
 
         let (tasks, _) = self.tasks().await?;
         self.note_slots(&tasks);
@@ -76,7 +74,7 @@ impl Drain {
 
         // Other volumes may have been created on the node, or moved to it, meanwhile.
         if moves_volumes {
-            self.move_volumes().await?;
+            self.move_volumes(true).await?;
         }
 
         self.wait_for_tasks().await?;
@@ -128,13 +126,22 @@ impl Drain {
         Ok(cluster.copies.into_iter().filter(|copy| copy.node == self.node.id).collect())
     }
 
-    async fn move_volumes(&mut self) -> Result<()> {
+    /// Moves the volumes that have a working standby copy, or `all` that services use.
+    async fn move_volumes(&mut self, all: bool) -> Result<()> {
+        let cluster = persistently(async || ClusterVolumes::fetch_on(&mut self.client, &[self.node.id]).await).await?;
+        let node = self.node.id;
+        let has_standby = |copy: &ClusterVolume| {
+            let newest = cluster.standby_of(copy).filter(|it| !it.lost_at.is_set()).and_then(|it| it.newest());
+            newest.is_some_and(|it| !it.failing_since.is_set())
+        };
+        let used = cluster.copies.iter().filter(|it| it.node == node && !it.users.is_empty() && it.may_have_data);
+
         let mut moved = BTreeSet::new();
-        for copy in self.volumes().await?.into_iter().filter(|it| !it.users.is_empty() && it.may_have_data) {
+        for copy in used.filter(|it| all || has_standby(it)) {
             if moved.contains(&copy.name) {
                 continue;
             }
-            let moving = volume_move::start(&mut self.client, &copy, None).await?;
+            let moving = volume_move::start(&mut self.client, copy, None).await?;
             self.waiting = [(("Volume", moving.names()), "Moving, which continues in the background".into())].into();
             let cluster = volume_move::follow(&mut self.client, &moving).await?;
 

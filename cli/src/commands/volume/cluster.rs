@@ -25,7 +25,7 @@ const CONCURRENCY: usize = 32;
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.volumeContext",
-    columns: "{{.Name}}\t{{.Node}}\t{{.Status}}\t{{.Size}}\t{{.Users}}",
+    columns: "{{.Name}}\t{{.Node}}\t{{.Status}}\t{{.Size}}\t{{.Users}}\t{{.Standby}}",
     headers: &[("Name", "VOLUME NAME"), ("Users", "USED BY")],
 };
 
@@ -130,6 +130,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             && filters.matches("name", &copy.name)
             && filters.matches_labels(&labels);
         let status = match cluster.move_of(copy) {
+            Some(moving) if moving.promotion.is_some() && copy.users.is_empty() => "outdated".to_owned(),
             Some(moving) if moving.source == copy.node => format!("moving to {}", cluster.node_name(moving.target)),
             Some(moving) => format!("moving from {}", cluster.node_name(moving.source)),
             None => cluster.status(copy).to_owned(),
@@ -139,6 +140,13 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             options::warn(&failure);
         }
 
+        let standby = cluster.standby_of(copy);
+        let newest = standby.and_then(|it| it.newest()).map(|it| &it.report);
+        let error = standby.and_then(|it| it.error());
+        if let Some(error) = error.filter(|_| is_selected && !quiet) {
+            options::warn(&format!("standby of volume {}: {error}", copy.name));
+        }
+
         let row = json!({
             "Driver": "local",
             "Labels": format::labels(&labels),
@@ -146,6 +154,12 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             "Node": copy.hostname,
             "NodeID": copy.node,
             "Size": size.map_or_else(|| "N/A".to_owned(), human::total_size),
+            "Standby": standby.map(|it| cluster.describe_standby(it)).unwrap_or_default(),
+            "StandbyBytes": newest.map(|it| it.bytes.to_string()).unwrap_or_default(),
+            "StandbyError": error.unwrap_or_default(),
+            "StandbyNode": standby.and_then(|it| it.holder()).map(|id| cluster.node_name(id)).unwrap_or_default(),
+            "StandbyPause": newest.map(|it| format!("{}ms", it.pause.as_millis())).unwrap_or_default(),
+            "StandbyTime": newest.map(|it| it.as_of.to_rfc3339()).unwrap_or_default(),
             "Status": status,
             "Users": users.join(", "),
         });

@@ -5,6 +5,7 @@ mod cluster;
 mod create;
 mod inspect;
 mod list;
+mod promote;
 mod prune;
 mod relocate;
 mod remove;
@@ -37,6 +38,8 @@ pub enum VolumeCommand {
     /// Move a volume and its tasks to another node
     #[command(alias = "mv")]
     Move(relocate::MoveArgs),
+    /// Switch a volume and its tasks to the standby copy
+    Promote(promote::PromoteArgs),
     /// Manage snapshots of volumes
     #[command(subcommand)]
     Snapshot(snapshot::Command),
@@ -52,7 +55,7 @@ impl VolumeCommand {
         match self {
             Self::Ls(args) => args.cluster,
             Self::Rm(args) => args.cluster,
-            Self::Move(_) => true,
+            Self::Move(_) | Self::Promote(_) => true,
             _ => false,
         }
     }
@@ -67,6 +70,7 @@ pub async fn run_volume(host: &DaemonTarget, command: VolumeCommand) -> Result<(
         VolumeCommand::Rm(args) => remove::remove(host, args).await,
         VolumeCommand::Prune(args) => prune::prune(host, args).await,
         VolumeCommand::Move(args) => relocate::run(host, args).await,
+        VolumeCommand::Promote(args) => promote::run(host, args).await,
         VolumeCommand::Snapshot(command) => snapshot::run(host, command).await,
         VolumeCommand::Export(args) => backup::export(host, args).await,
         VolumeCommand::Import(args) => backup::import(host, args).await,

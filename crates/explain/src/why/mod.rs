@@ -4,6 +4,7 @@ pub mod container;
 mod node;
 pub mod routes;
 mod service;
+mod standby;
 mod task;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use crate::state::ClusterState;
 pub struct Explainer<'a> {
     state: &'a ClusterState,
     now: Timestamp,
+    /// The time on the managers' clock, which dates standby copies. Defaults to `now`.
+    pub leader_time: Timestamp,
     /// Descriptions of the image pulls that tasks are waiting for.
     pub pulls: BTreeMap<TaskId, String>,
     /// The maximum number of items in an explanation.
@@ -26,7 +29,7 @@ pub struct Explainer<'a> {
 impl<'a> Explainer<'a> {
     /// Creates an explainer that knows of no image pulls and omits no items.
     pub fn new(state: &'a ClusterState, now: Timestamp) -> Self {
-        Self { state, now, pulls: BTreeMap::new(), limit: usize::MAX }
+        Self { state, now, leader_time: now, pulls: BTreeMap::new(), limit: usize::MAX }
     }
 
     fn ago(&self, at: Timestamp) -> String {

@@ -20,7 +20,8 @@ impl Explainer<'_> {
         };
 
         Explanation {
-            lines: [self.describe_replicas(service), self.describe_changes(service)].concat(),
+            lines: [self.describe_replicas(service), self.describe_changes(service), self.describe_standbys(service)]
+                .concat(),
             items: tasks.iter().take(self.limit).map(item).collect(),
             omitted: tasks.len().saturating_sub(self.limit),
             notes: Vec::new(),
