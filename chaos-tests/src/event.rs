@@ -54,6 +54,8 @@ pub enum Event {
     Container { node: usize, incarnation: u64, container: ContainerId, event: task::Event },
     /// An agent works on the current steps of its volume moves.
     MoveVolumes { node: usize, incarnation: u64 },
+    /// An agent works on the standby copies that it holds.
+    CopyStandbys { node: usize, incarnation: u64 },
     /// An agent checks the deadlines of its containers.
     Tick { node: usize, incarnation: u64 },
     /// A container's process exits. The shim records the exit even if the daemon is down.
@@ -116,6 +118,7 @@ impl Event {
             | Self::Container { node, .. }
             | Self::Tick { node, .. }
             | Self::MoveVolumes { node, .. }
+            | Self::CopyStandbys { node, .. }
             | Self::Exited { node, .. } => Some(*node),
         }
     }

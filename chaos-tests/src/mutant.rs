@@ -86,6 +86,12 @@ pub enum Mutant {
     SkipsFinalCopy,
     /// The source of a move keeps the identity of its copy.
     KeepsMovedIdentity,
+    /// A holder gives its standby copy a new date without new data. Only [`crate::standby`] detects this.
+    SkipsTransfers,
+    /// A node keeps the copy that a failover has replaced. Only [`crate::standby`] detects this.
+    KeepsReplacedCopy,
+    /// A daemon does not announce that it exits on purpose. Only [`crate::standby`] detects this.
+    ExitsSilently,
     /// A task that fails to start is never replaced.
     NeverRetriesStarts,
     /// A task that moves to another node starts before its predecessor has stopped.

@@ -223,6 +223,24 @@ fn shutdown_evicts_only_what_can_move_and_all_replicas_return() {
 }
 
 #[test]
+fn failover_has_one_writer_and_follows_only_an_unplanned_loss() {
+    let run = |seed, mutant| chaos_tests::standby::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(4, |seed| run(seed, None)));
+
+    for (mutant, reason) in [
+        (Mutant::IgnoresLeases, "has two writers"),
+        (Mutant::OutlivesLease, "has two writers"),
+        (Mutant::SkipsTransfers, "before its stated time"),
+        (Mutant::KeepsReplacedCopy, "was not set aside"),
+        (Mutant::ExitsSilently, "a restart has caused a failover"),
+        (Mutant::Shutdown(chaos_tests::mutant::shutdown::Bug::ForgetsOutage), "an outage has caused a failover"),
+    ] {
+        let mut failures = (0..8).filter_map(|seed| run(seed, Some(mutant)));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{mutant:?} was not detected");
+    }
+}
+
+#[test]
 fn hostile_deployer_does_not_affect_other_stacks() {
     use chaos_tests::mutant::tenants::Bug;
 

@@ -91,9 +91,11 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
         "schedules" => Ok(schedules::simulate),
         "quarantine" => Ok(chaos_tests::quarantine::simulate),
         "shutdown" => Ok(shutdown::simulate),
+        "standby" => Ok(chaos_tests::standby::simulate),
         "tenants" => Ok(chaos_tests::tenants::simulate),
         _ => Err(format!(
-            "unknown scenario {name}; use canary, quarantine, recovery, removal, schedules, shutdown or tenants"
+            "unknown scenario {name}; use canary, quarantine, recovery, removal, schedules, shutdown, standby or \
+             tenants"
         )),
     }
 }

@@ -9,7 +9,7 @@
 //! - `removal`: nodes that are removed from the cluster
 //! - `restore`: restores of old backups
 //! - `shutdown`: nodes that shut down
-//! - `volumes`, `moves`: the contents of volumes, and their moves between nodes
+//! - `volumes`, `moves`, `standbys`: the contents of volumes, their moves and their standby copies
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
 //! - `faults`: fault injection and healing
@@ -28,6 +28,7 @@ mod removal;
 mod restore;
 mod session;
 mod shutdown;
+mod standbys;
 mod users;
 mod volumes;
 
@@ -166,6 +167,9 @@ impl World {
             Event::MoveVolumes { node, incarnation } if self.is_current_daemon(node, incarnation) => {
                 self.work_on_moves(node)
             }
+            Event::CopyStandbys { node, incarnation } if self.is_current_daemon(node, incarnation) => {
+                self.work_on_standbys(node)
+            }
             Event::Tick { node, incarnation } if self.is_current_daemon(node, incarnation) => self.tick(node),
             Event::Execute { node, incarnation, container, action } if self.is_current_daemon(node, incarnation) => {
                 self.execute_action(node, container, action);
@@ -178,6 +182,7 @@ impl World {
             | Event::SendStatuses { .. }
             | Event::Tick { .. }
             | Event::MoveVolumes { .. }
+            | Event::CopyStandbys { .. }
             | Event::Execute { .. }
             | Event::Container { .. } => {}
         }

@@ -28,7 +28,7 @@ impl Node {
         self.move_files.fences.contains_key(name) || self.move_files.copies.keys().any(|(_, copy)| copy == name)
     }
 
-    fn has_writer(&self, name: &str) -> bool {
+    pub(super) fn has_writer(&self, name: &str) -> bool {
         self.running().any(|(_, record)| named_volumes(&record.spec, record.slot).any(|mounted| mounted == name))
     }
 }
@@ -86,6 +86,9 @@ impl World {
     }
 
     fn take_step(&mut self, node: usize, step: &VolumeMove) -> MoveOutcome {
+        if step.promotion.is_some() {
+            return self.take_promotion_step(node, step);
+        }
         if step.phase < MovePhase::Releasing {
             return self.copy_volumes(self.indexes[&step.source], node, step);
         }

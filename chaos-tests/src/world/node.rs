@@ -55,6 +55,7 @@ pub struct Node {
     /// The number of writes that each volume contains. A process writes when it starts and when it exits.
     pub volume_writes: BTreeMap<String, u64>,
     pub move_files: super::moves::MoveFiles,
+    pub standby_files: BTreeMap<model::StandbyId, super::standbys::StandbyFiles>,
     pub membership: Membership,
     pub clock: Clock,
     pub daemon: Daemon,
@@ -107,6 +108,9 @@ pub struct Daemon {
     /// The moves that a manager has sent to this daemon.
     pub moves: Vec<model::VolumeMove>,
     pub move_reports: BTreeMap<model::MoveId, model::MoveReport>,
+    /// The standby copies that a manager has sent to this daemon.
+    pub standbys: Vec<model::StandbyAssignment>,
+    pub transfer_due: bool,
     pub report_due: bool,
     reconcile_due: bool,
     tick_at: Option<Duration>,
@@ -133,6 +137,7 @@ impl Node {
             volume_ids: BTreeMap::new(),
             volume_writes: BTreeMap::new(),
             move_files: Default::default(),
+            standby_files: BTreeMap::new(),
             daemon: Daemon::default(),
         }
     }

@@ -303,6 +303,7 @@ impl World {
         let saved = assignments.clone();
         self.nodes[node].saved_assignments = Some(saved);
         self.assign_moves(node);
+        self.assign_standbys(node);
         self.queue.after(NFTABLES_DELAY, Event::UpdateBackends { node, session, sequence, tasks });
         self.schedule_reconcile(node);
         stopping.into_iter().for_each(|task| self.check_invariants(&Observation::StopRequested(task)));

@@ -41,6 +41,7 @@ mod shared_volumes;
 mod short_outage;
 mod singletons;
 mod stale_replicas;
+mod standbys;
 mod start_first;
 mod stop_first;
 mod unowned_secrets;
@@ -97,6 +98,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(schedules::Schedules::default()),
         Box::new(singletons::Singletons::default()),
         Box::new(stale_replicas::StaleReplicas),
+        Box::new(standbys::Standbys::default()),
         Box::new(stop_first::StopFirst),
         Box::new(volumes::Volumes::default()),
     ]

@@ -29,7 +29,9 @@ impl Invariant for Moves {
                 }
             }
             Observation::Entry { .. } => {
-                for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Activating) {
+                // The `standbys` invariant covers promotions.
+                let moves = || world.state().moves.iter().filter(|it| it.promotion.is_none());
+                for moving in moves().filter(|it| it.phase == MovePhase::Activating) {
                     for ((name, old), writes) in self.writes.clone() {
                         let new = old.successor(moving.id.bits());
                         if moving.volumes.get(&name) == Some(&Some(new)) {
@@ -38,7 +40,7 @@ impl Invariant for Moves {
                     }
                 }
 
-                for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Cleaning) {
+                for moving in moves().filter(|it| it.phase == MovePhase::Cleaning) {
                     let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
                         let left = world.node(moving.source).and_then(|node| node.volume_ids.get(name));
                         id.zip(left).is_some_and(|(id, left)| id == *left || id.supersedes(*left))

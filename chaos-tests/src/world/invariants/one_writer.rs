@@ -1,5 +1,6 @@
 //! No process writes to a volume while its predecessor does. A predecessor is another container of the same slot, or
-//! one that was no longer assigned to the node when the new container was created.
+//! one that was no longer assigned to the node when the new container was created. A standby counts as the same
+//! volume, so no process writes to one generation while another node writes to a different one.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,16 @@ impl Invariant for OneWriter {
                 let precedes = old.service == new.service && old.slot == new.slot || self.0.contains(&(container, id));
                 if precedes && named_volumes(&old.spec, old.slot).any(|name| name == volume) {
                     return Err(format!("volume {volume} has two writers: {} and {}", old.name, new.name));
+                }
+            }
+
+            let own = world.nodes[node].volume_ids.get(&volume).filter(|_| !world.state().standbys.is_empty());
+            let Some(own) = own else { continue };
+            for (index, other) in world.nodes.iter().enumerate() {
+                let is_related =
+                    other.volume_ids.get(&volume).is_some_and(|id| id.supersedes(*own) || own.supersedes(*id));
+                if is_related && other.has_writer(&volume) {
+                    return Err(format!("volume {volume} has two writers: on nodes {index} and {node}"));
                 }
             }
         }

@@ -10,7 +10,10 @@ use crate::world::World;
 /// For each service, the highest fencing token that a container has run with, and the node index and ID of the running
 /// container.
 #[derive(Debug, Default)]
-pub struct Singletons(BTreeMap<ServiceId, (u64, Option<(usize, ContainerId)>)>);
+pub struct Singletons(BTreeMap<Owner, (u64, Option<(usize, ContainerId)>)>);
+
+/// A service, with the slot if each has a lease for its own volumes.
+type Owner = (ServiceId, Option<u32>);
 
 impl Invariant for Singletons {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
@@ -20,7 +23,9 @@ impl Invariant for Singletons {
         };
         let Some(record) = world.nodes[node].containers.get(&container) else { return Ok(()) };
         let Some(fence) = record.fencing_token else { return Ok(()) };
-        let (newest, runs) = self.0.entry(record.service).or_default();
+        let is_per_slot =
+            world.state().services.get(&record.service).is_some_and(|it| !it.spec.volume_policies.is_empty());
+        let (newest, runs) = self.0.entry((record.service, is_per_slot.then_some(record.slot))).or_default();
 
         if matches!(observation, Observation::Exited { .. }) {
             runs.take_if(|known| *known == (node, container));
