@@ -28,8 +28,8 @@ pub enum WebError {
     Interrupted(String),
     #[error("no response within {seconds} s")]
     Timeout { seconds: u64 },
-    #[error("the response is larger than {RESPONSE_MAX} bytes")]
-    TooLarge,
+    #[error("the response is larger than {limit} bytes")]
+    TooLarge { limit: usize },
 }
 
 /// A client for either HTTPS or plain HTTP. It follows no redirects.
@@ -37,6 +37,7 @@ pub struct WebClient {
     client: PooledClient,
     scheme: &'static str,
     allows_truncation: bool,
+    response_limit: usize,
 }
 
 impl WebClient {
@@ -52,7 +53,7 @@ impl WebClient {
     /// Creates an HTTPS client with the CAs and the client certificate of `config`.
     pub fn with_tls(config: ClientConfig, proxies: Proxies) -> Self {
         let client = Connector::new(DnsResolver::default(), proxies, CONNECT_TIMEOUT, config).into_client();
-        Self { client, scheme: "https", allows_truncation: false }
+        Self { client, scheme: "https", allows_truncation: false, response_limit: RESPONSE_MAX }
     }
 
     /// Creates a client for plain HTTP that uses no proxy.
@@ -69,10 +70,16 @@ impl WebClient {
         Self { allows_truncation: true, ..self }
     }
 
+    /// Accepts responses of up to `bytes`, instead of 256 KiB.
+    #[must_use]
+    pub fn with_response_limit(self, bytes: usize) -> Self {
+        Self { response_limit: bytes, ..self }
+    }
+
     /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// Returns the reason if the request fails, takes longer than `timeout` or returns more than 256 KiB.
+    /// Returns the reason if the request fails, takes longer than `timeout` or exceeds the response limit.
     pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, WebError> {
         if request.uri().scheme_str() != Some(self.scheme) {
             return Err(WebError::Scheme(self.scheme));
@@ -96,8 +103,8 @@ impl WebClient {
                 Err(_) if self.allows_truncation => break,
                 Err(error) => return Err(WebError::Interrupted(error_chain(&error))),
             }
-            if body.len() > RESPONSE_MAX {
-                return Err(WebError::TooLarge);
+            if body.len() > self.response_limit {
+                return Err(WebError::TooLarge { limit: self.response_limit });
             }
         }
         Ok(Response::from_parts(parts, body.into()))
