@@ -10,7 +10,7 @@ QUICK_ORCA := $(TARGET)/debug/orca
 BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl debootstrap docker-registry \
 	e2fsprogs git golang-cfssl iperf3 iproute2 iptables iputils-ping jq mount nftables openssh-client openssl pebble python3 \
-	haproxy knot runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget
+	haproxy knot restic runc skopeo tcpdump util-linux bzip2 xz-utils zstd perl wget
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-server postgresql-client-15 qemu-system-x86 \
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk

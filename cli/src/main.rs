@@ -89,6 +89,7 @@ fn run_helper() -> Option<ExitCode> {
         Some("proxy") => proxy::process::main(args),
         Some("unpack") => image::unpack_main(args),
         Some("files") => daemon::files_main(args),
+        Some("backup-helper") => backup::helper_main(),
         Some("changeover") => daemon::upgrade::trampoline::main(args),
         Some("formats") => commands::daemon::print_formats(),
         Some("probe") => commands::daemon::probe::main(),
@@ -107,6 +108,7 @@ fn process_name(subcommand: Option<&str>) -> Option<&'static std::ffi::CStr> {
         Some("proxy") => Some(c"orca-proxy"),
         Some("unpack") => Some(c"orca-unpack"),
         Some("files") => Some(c"orca-files"),
+        Some("backup-helper") => Some(c"orca-backup"),
         // These run in containers, where programs expect names such as `docker-init`.
         Some("init" | "--" | "env" | "demo") => None,
         _ => Some(c"orca"),

@@ -52,6 +52,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "log.proto",
         "agent.proto",
         "files.proto",
+        "store.proto",
         "swarm.proto",
         "daemon.proto",
     ];
@@ -88,6 +89,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let streams = [".orca.node.v1.StreamOutput", ".orca.node.v1.AttachInput", ".orca.node.v1.ExecInput"];
     let build = streams.into_iter().fold(tonic_prost_build::configure(), |build, path| build.bytes(path));
     build
+        .bytes(".orca.store.v1")
         .btree_map(".")
         .boxed(".orca.log.v1.CertificateChange.change.put")
         .skip_debug(secret)

@@ -89,6 +89,11 @@ pub mod wire {
             tonic::include_proto!("orca.files.v1");
         }
     }
+    pub mod store {
+        pub mod v1 {
+            tonic::include_proto!("orca.store.v1");
+        }
+    }
     pub mod network {
         pub mod v1 {
             tonic::include_proto!("orca.network.v1");
@@ -116,6 +121,7 @@ pub mod wire {
     }
 }
 
+pub use wire::store::v1 as store;
 pub use wire::{
     agent::v1 as agent, control::v1 as control, daemon::v1 as daemon, dispatcher::v1 as dispatcher, files::v1 as files,
     image::v1 as image, log::v1 as log, network::v1 as network, node::v1 as node, swarm::v1 as swarm,

@@ -1,0 +1,410 @@
+//! Makes snapshots. One thread reads, cuts and hashes, and others compress, encrypt and upload.
+//!
+//! The snapshot is written last, so an interrupted backup leaves only packs, which the next one uses.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::ops::Range;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use bytes::Bytes;
+use image::archive::{Entry, Kind};
+use image::fs_archive::exact::{Inode, Walk};
+use rustic_core::Id;
+use rustic_core::jiff::tz::TimeZone;
+use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
+use rustix::fs::SeekFrom;
+use rustix::io::Errno;
+
+use super::{BATCH_BYTES, ITEM_BYTES};
+use crate::error::Error;
+use crate::job::{Backup, BackupStreams, Label, ROOT, Saved};
+use crate::layout::{FileKind, hash, id_text, parse_id};
+use crate::repository::chunker::Chunker;
+use crate::repository::index::{self, Index};
+use crate::repository::pack::{self, BlobKind, BlobName, Packer};
+use crate::repository::reader::Reader;
+use crate::repository::tree::{HOLE, HOLE_BYTES, Node, NodeKind, Tree, TreeBuilder, timestamp};
+use crate::repository::{Files, Repository, if_intact};
+use crate::{link, parallel};
+
+/// The holes that a snapshot lists as zeros. A container can create exabytes of them at no cost.
+const MAX_HOLE_BYTES: u64 = 4 << 40;
+
+type Batch = Vec<(BlobName, Vec<u8>)>;
+
+pub fn directory(files: &Files, job: &Backup) -> Result<Saved, Error> {
+    snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
+        let mut walk = Walk::new(&job.directory)?;
+        for item in &mut walk {
+            let (entry, inode) = item?;
+            archiver.add_inode(entry, &inode)?;
+        }
+        walk.omissions().warning().map_or(Ok(()), |warning| Err(Error::failed(warning)))
+    })
+}
+
+pub fn streams(files: &Files, job: &BackupStreams) -> Result<Saved, Error> {
+    let mut by_name = BTreeMap::new();
+    for (number, stream) in job.streams.iter().enumerate() {
+        let name = stream.name.as_str();
+        if matches!(name, "" | "." | "..") || name.contains(['/', '\0']) || by_name.insert(name, number).is_some() {
+            return Err(Error::invalid(format!("the stream name {name:?} is invalid or repeated")));
+        }
+    }
+
+    let node = |name: &str, kind: Kind, mode: u32| {
+        let entry = Entry { path: Vec::new(), kind, mode, uid: 0, gid: 0, mtime: (0, 0), xattrs: Vec::new() };
+        Node::new(name.as_bytes(), &entry)
+    };
+
+    snapshot(&Repository::open(files, &job.password)?, job.parent.as_deref(), &job.label, |archiver| {
+        archiver.enter(node(ROOT, Kind::Directory, 0o700))?;
+        for (name, number) in by_name {
+            let stream = &job.streams[number];
+            let file = node(name, Kind::File(stream.size), 0o600);
+            let mut input = Input { files, name: format!("{}/{number}", link::INPUT), unread: Bytes::new() };
+
+            let known = if stream.immutable { archiver.in_parent(&file) } else { None };
+            let content =
+                archiver.reuse(known, stream.size).map_or_else(|| archiver.read_stream(&mut input, stream.size), Ok);
+            archiver.add_file(file, content.map_err(|error| Error::io(format!("back up {name}"), error))?)?;
+        }
+        Ok(())
+    })
+}
+
+/// A stream that the daemon provides.
+struct Input<'a> {
+    files: &'a Files,
+    name: String,
+    unread: Bytes,
+}
+
+impl Read for Input<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() {
+            self.unread = self.files.wait(self.files.host.read(&self.name, None))?;
+        }
+
+        let length = buffer.len().min(self.unread.len());
+        buffer[..length].copy_from_slice(&self.unread.split_to(length));
+        Ok(length)
+    }
+}
+
+/// Saves the files that `fill` adds.
+fn snapshot(
+    repository: &Repository,
+    parent: Option<&str>,
+    label: &Label,
+    fill: impl FnOnce(&mut Archiver<'_>) -> Result<(), Error>,
+) -> Result<Saved, Error> {
+    let index = Index::load(repository)?;
+    let old = parent.map_or(Ok(None), |parent| if_intact(repository.snapshot(parent)))?;
+    let packer = Packer::new(repository);
+    let upload = |batch: Batch| packer.add(pack::seal(&repository.key, batch)?);
+
+    let tree = std::thread::scope(|scope| -> Result<Id, Error> {
+        let (batches, received) = sync_channel::<Batch>(0);
+        let uploads = scope.spawn(move || parallel::try_map(received, upload));
+        let tree = Archiver::new(repository, &index, batches).run(old.map(|old| *old.tree), fill);
+
+        // A failed upload also stops the archiver, so its error comes first.
+        uploads.join().map_err(|_| Error::failed("the upload has crashed"))??;
+        tree
+    })?;
+
+    packer.flush()?;
+    let adopted = index.packs.iter().filter(|pack| index.unindexed.contains(&pack.id));
+    index::save(repository, adopted.chain(&packer.into_written()))?;
+    save_snapshot(repository, tree, parent, label)
+}
+
+fn save_snapshot(repository: &Repository, tree: Id, parent: Option<&str>, label: &Label) -> Result<Saved, Error> {
+    let activity = *repository.files.activity.lock();
+    let mut summary = SnapshotSummary::default();
+    summary.total_files_processed = activity.progress.files;
+    summary.total_bytes_processed = activity.progress.bytes;
+    summary.data_added_packed = activity.written_bytes;
+
+    let mut file = SnapshotFile {
+        time: timestamp((label.unix_seconds, 0)).to_zoned(TimeZone::UTC),
+        program_version: concat!("orca ", env!("CARGO_PKG_VERSION")).to_owned(),
+        parent: parent.and_then(parse_id).map(Into::into),
+        tree: tree.into(),
+        hostname: label.hostname.clone(),
+        summary: Some(summary),
+        ..SnapshotFile::default()
+    };
+    file.paths.add(format!("/{ROOT}"));
+    for tag in &label.tags {
+        file.tags.add(tag.clone());
+    }
+
+    // Reading it back shows that it is within the limits, and that the target has stored it.
+    let snapshot = id_text(repository.save(FileKind::Snapshot, &file)?);
+    repository.snapshot(&snapshot)?;
+    Ok(Saved {
+        snapshot,
+        files: activity.progress.files,
+        bytes: activity.progress.bytes,
+        added_bytes: activity.written_bytes,
+    })
+}
+
+/// The data of a regular file, as in a [`Node`].
+#[derive(Clone, Default)]
+struct Content {
+    blobs: Vec<Id>,
+    omitted_holes: Vec<(usize, u64)>,
+}
+
+/// A directory whose files are being added.
+#[derive(Default)]
+struct Level {
+    node: Node,
+    tree: TreeBuilder,
+    /// The same directory in the parent snapshot.
+    old: Option<Tree>,
+}
+
+struct Archiver<'a> {
+    files: &'a Files,
+    index: &'a Index,
+    reader: Reader<'a>,
+    chunker: Chunker,
+    current: Level,
+    ancestors: Vec<Level>,
+    /// The files with several names, by device and inode.
+    linked: HashMap<(u64, u64), Content>,
+    hole_bytes_left: u64,
+    added: HashSet<BlobName>,
+    /// The trees of the parent that turned out to be damaged.
+    unreadable: HashSet<BlobName>,
+    batch: Batch,
+    batch_bytes: usize,
+    batches: SyncSender<Batch>,
+}
+
+impl<'a> Archiver<'a> {
+    fn new(repository: &'a Repository, index: &'a Index, batches: SyncSender<Batch>) -> Self {
+        Self {
+            files: &repository.files,
+            index,
+            reader: Reader::new(repository, index),
+            chunker: Chunker::new(&repository.key),
+            current: Level::default(),
+            ancestors: Vec::new(),
+            linked: HashMap::new(),
+            hole_bytes_left: MAX_HOLE_BYTES,
+            added: HashSet::new(),
+            unreadable: HashSet::new(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+            batches,
+        }
+    }
+
+    /// Returns the snapshot's tree.
+    fn run(mut self, old: Option<Id>, fill: impl FnOnce(&mut Self) -> Result<(), Error>) -> Result<Id, Error> {
+        self.current.old = self.old_tree(old)?;
+        fill(&mut self)?;
+        self.leave_until(0)?;
+
+        let top = std::mem::take(&mut self.current.tree);
+        let id = self.store(BlobKind::Tree, top.finish())?;
+        self.send_batch().map(|()| id)
+    }
+
+    fn old_tree(&mut self, id: Option<Id>) -> Result<Option<Tree>, Error> {
+        let Some(id) = id else { return Ok(None) };
+        let tree = if_intact(self.reader.tree(id))?;
+        if tree.is_none() {
+            self.unreadable.insert((BlobKind::Tree, id));
+        }
+        Ok(tree)
+    }
+
+    fn old_node(&mut self, node: &Node) -> Option<Node> {
+        self.current.old.as_mut()?.seek(&node.name())
+    }
+
+    fn enter(&mut self, node: Node) -> Result<(), Error> {
+        let subtree = self.old_node(&node).and_then(|old| old.subtree);
+        let level = Level { node, tree: TreeBuilder::default(), old: self.old_tree(subtree)? };
+        self.ancestors.push(std::mem::replace(&mut self.current, level));
+        Ok(())
+    }
+
+    fn leave_until(&mut self, depth: usize) -> Result<(), Error> {
+        while self.ancestors.len() > depth
+            && let Some(parent) = self.ancestors.pop()
+        {
+            let Level { mut node, tree, .. } = std::mem::replace(&mut self.current, parent);
+            node.subtree = Some(self.store(BlobKind::Tree, tree.finish())?);
+            self.current.tree.push(&node)?;
+        }
+        Ok(())
+    }
+
+    fn add_inode(&mut self, entry: Entry, inode: &Inode) -> Result<(), Error> {
+        let entry = if matches!(entry.kind, Kind::HardLink(_)) { inode.describe(&entry.path)? } else { entry };
+        let mut names = entry.path.rsplit(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        self.leave_until(names.clone().count())?;
+
+        let mut node = Node::new(names.next().unwrap_or(ROOT.as_bytes()), &entry);
+        if node.kind == NodeKind::Dir {
+            return self.enter(node);
+        }
+
+        let stat = inode.stat();
+        node.inode = stat.st_ino;
+        node.ctime = timestamp((stat.st_ctime, stat.st_ctime_nsec as u32));
+        node.links = widen(stat.st_nlink);
+        // Device numbers change between boots, and only hard links need them.
+        node.device_id = if node.links > 1 { stat.st_dev } else { 0 };
+        if node.kind != NodeKind::File {
+            return self.current.tree.push(&node);
+        }
+
+        let failed = |error: io::Error| Error::io(format!("back up {}", String::from_utf8_lossy(&entry.path)), error);
+        let content = self.content_of(&node, inode).map_err(failed)?;
+        self.add_file(node, content)
+    }
+
+    fn content_of(&mut self, node: &Node, inode: &Inode) -> io::Result<Content> {
+        let identity = (node.device_id, node.inode);
+        let known = self.linked.get(&identity).cloned().or_else(|| self.in_parent(node));
+        let content = match self.reuse(known, node.size) {
+            Some(content) => content,
+            None => self.read_file(inode.open()?, node.size)?,
+        };
+
+        if node.links > 1 {
+            self.linked.insert(identity, content.clone());
+        }
+        Ok(content)
+    }
+
+    /// Returns the content of an unchanged file, if the repository still has all of it.
+    fn in_parent(&mut self, node: &Node) -> Option<Content> {
+        let old = self.old_node(node).filter(|old| node.is_unchanged(old))?;
+        let blobs = old.content.filter(|blobs| blobs.iter().all(|id| self.index.has((BlobKind::Data, *id))))?;
+        Some(Content { blobs, omitted_holes: old.orca_holes })
+    }
+
+    /// Accounts for content that need not be read, unless its holes no longer fit.
+    fn reuse(&mut self, known: Option<Content>, size: u64) -> Option<Content> {
+        let content = known?;
+        let holes = content.blobs.iter().filter(|id| **id == *HOLE).count() as u64;
+        self.hole_bytes_left = self.hole_bytes_left.checked_sub(holes * HOLE_BYTES)?;
+        self.files.advance(0, size);
+        Some(content)
+    }
+
+    fn add_file(&mut self, mut node: Node, content: Content) -> Result<(), Error> {
+        node.size -= content.omitted_holes.iter().map(|(_, size)| size).sum::<u64>();
+        node.content = Some(content.blobs);
+        node.orca_holes = content.omitted_holes;
+        self.files.advance(1, 0);
+        self.current.tree.push(&node)
+    }
+
+    fn read_stream(&mut self, source: &mut dyn Read, size: u64) -> io::Result<Content> {
+        let mut content = Content::default();
+        self.read_part(source, size, &mut content)?;
+        expect_end(source).map(|()| content)
+    }
+
+    fn read_file(&mut self, mut file: File, size: u64) -> io::Result<Content> {
+        let mut content = Content::default();
+        let mut position = 0;
+        while position < size {
+            let hole = next_hole(&file, position, size)?;
+            file.seek(io::SeekFrom::Start(position))?;
+            self.read_part(&mut file, hole.start - position, &mut content)?;
+
+            if !hole.is_empty() {
+                self.add_hole(hole.end - hole.start, &mut content)?;
+            }
+            position = hole.end;
+        }
+        Ok(content)
+    }
+
+    fn read_part(&mut self, source: &mut dyn Read, size: u64, content: &mut Content) -> io::Result<()> {
+        let mut part = Read::take(source, size);
+        while let Some(chunk) = self.chunker.next_chunk(&mut part)? {
+            self.files.advance(0, chunk.len() as u64);
+            content.blobs.push(self.store(BlobKind::Data, chunk)?);
+        }
+        if part.limit() == 0 { Ok(()) } else { Err(io::Error::other("it is shorter than its stated size")) }
+    }
+
+    fn add_hole(&mut self, size: u64, content: &mut Content) -> Result<(), Error> {
+        self.files.advance(0, size);
+        let Some(left) = self.hole_bytes_left.checked_sub(size) else {
+            content.omitted_holes.push((content.blobs.len(), size));
+            return Ok(());
+        };
+
+        self.hole_bytes_left = left;
+        content.blobs.extend(std::iter::repeat_n(*HOLE, (size / HOLE_BYTES) as usize));
+        if !self.has((BlobKind::Data, *HOLE)) {
+            self.store(BlobKind::Data, vec![0; HOLE_BYTES as usize])?;
+        }
+        Ok(())
+    }
+
+    fn has(&self, name: BlobName) -> bool {
+        self.added.contains(&name) || (self.index.has(name) && !self.unreadable.contains(&name))
+    }
+
+    /// Uploads a blob unless the repository has it.
+    fn store(&mut self, kind: BlobKind, data: Vec<u8>) -> Result<Id, Error> {
+        let id = hash(&data);
+        if !self.has((kind, id)) {
+            self.added.insert((kind, id));
+            self.batch_bytes += data.len() + ITEM_BYTES;
+            self.batch.push(((kind, id), data));
+        }
+
+        if self.batch_bytes >= BATCH_BYTES {
+            self.send_batch()?;
+        }
+        Ok(id)
+    }
+
+    fn send_batch(&mut self) -> Result<(), Error> {
+        self.batch_bytes = 0;
+        self.batches.send(std::mem::take(&mut self.batch)).map_err(|_| Error::failed("the upload has stopped"))
+    }
+}
+
+/// Widens `st_nlink`, whose type depends on the architecture.
+fn widen(count: impl Into<u64>) -> u64 {
+    count.into()
+}
+
+fn expect_end(source: &mut dyn Read) -> io::Result<()> {
+    if source.read(&mut [0])? == 0 { Ok(()) } else { Err(io::Error::other("it is longer than its stated size")) }
+}
+
+/// Returns the next hole whose size is a multiple of [`HOLE_BYTES`], or the empty range at the end of the file.
+fn next_hole(file: &File, mut position: u64, size: u64) -> io::Result<Range<u64>> {
+    while size.saturating_sub(position) >= HOLE_BYTES {
+        let start = rustix::fs::seek(file, SeekFrom::Hole(position))?.clamp(position, size);
+        let end = match rustix::fs::seek(file, SeekFrom::Data(start)) {
+            Err(Errno::NXIO) if file.metadata()?.len() >= size => size,
+            end => end?.clamp(start, size),
+        };
+
+        if end - start >= HOLE_BYTES {
+            return Ok(start..end - (end - start) % HOLE_BYTES);
+        }
+        position = end.max(position + 1);
+    }
+    Ok(size..size)
+}

@@ -1,0 +1,256 @@
+//! The operations on a repository. IDs of snapshots and keys are restic's: 64 hexadecimal digits.
+//!
+//! Jobs take no locks. The caller must not run [`Init`] or [`Prune`] together with another job on the same repository.
+
+use std::path::PathBuf;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::error::Error;
+use crate::random::random_bytes;
+use crate::store::Entry;
+
+/// The directory in a snapshot that holds the files or streams, as in `restic restore latest:/data`.
+pub const ROOT: &str = "data";
+
+/// A password of a repository. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Password(pub String);
+
+impl Password {
+    /// Generates a password of 256 bits.
+    pub fn random() -> Result<Self, Error> {
+        Ok(Self(hex::encode(random_bytes::<32>()?)))
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Password(..)")
+    }
+}
+
+/// The work that a job has done so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub files: u64,
+    pub bytes: u64,
+}
+
+/// Creates the repository unless it exists, and makes `password` open it. Can be repeated after an interruption.
+///
+/// `operator_password` must open an existing repository. Keys of earlier random passwords stay valid.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Init {
+    pub operator_password: Password,
+    /// Must come from [`Password::random`], because its key file does not slow down guessing.
+    pub password: Password,
+}
+
+/// The result of [`Init`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Initialized {
+    /// The key file that the random password opens, for [`Confined`](crate::Confined).
+    pub key_id: String,
+}
+
+/// What a snapshot says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Label {
+    pub unix_seconds: i64,
+    pub hostname: String,
+    /// Stored as a sorted set.
+    pub tags: Vec<String>,
+}
+
+/// Backs up a directory, which must not change meanwhile. Fails if any file cannot be read.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    pub password: Password,
+    pub directory: PathBuf,
+    /// Files with the same inode, size, mtime and ctime as in this snapshot are not read. It may be missing or damaged.
+    pub parent: Option<String>,
+    pub label: Label,
+}
+
+/// Backs up byte streams as the files of one snapshot.
+#[derive(Serialize, Deserialize)]
+pub struct BackupStreams {
+    pub password: Password,
+    pub streams: Vec<NamedStream>,
+    /// The snapshot for [`NamedStream::immutable`]. It may be missing or damaged.
+    pub parent: Option<String>,
+    pub label: Label,
+}
+
+/// A file of [`BackupStreams`].
+#[derive(Serialize, Deserialize)]
+pub struct NamedStream {
+    /// A file name, without `/`.
+    pub name: String,
+    /// The exact length of `data`.
+    pub size: u64,
+    /// Whether the name determines the content. Then `data` is not polled if the parent has the file.
+    pub immutable: bool,
+    /// Not polled before its turn, so it can open its source lazily.
+    #[serde(skip, default = "no_data")]
+    pub data: BoxStream<'static, io::Result<Bytes>>,
+}
+
+pub(crate) fn no_data() -> BoxStream<'static, io::Result<Bytes>> {
+    Box::pin(futures::stream::empty())
+}
+
+/// The result of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    pub snapshot: String,
+    pub files: u64,
+    /// The total size of the files.
+    pub bytes: u64,
+    /// The growth of the repository.
+    pub added_bytes: u64,
+}
+
+/// Lists the readable snapshots, oldest first. A node with append access may have forged any of them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListSnapshots {
+    pub password: Password,
+}
+
+/// An element of the result of [`ListSnapshots`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub id: String,
+    pub label: Label,
+    pub files: u64,
+    /// The total size of the files.
+    pub bytes: u64,
+}
+
+/// Lists the files of a snapshot that [`BackupStreams`] made.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListStreams {
+    pub password: Password,
+    pub snapshot: String,
+}
+
+/// Sends one file of [`BackupStreams`] to `output`. The data is complete only if the job succeeds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ReadStream {
+    pub password: Password,
+    pub snapshot: String,
+    pub name: String,
+    #[serde(skip, default = "no_output")]
+    pub output: mpsc::Sender<Bytes>,
+}
+
+fn no_output() -> mpsc::Sender<Bytes> {
+    mpsc::channel(1).0
+}
+
+/// Restores a snapshot of [`Backup`] durably. After a failure, the caller deletes the directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Restore {
+    pub password: Password,
+    pub snapshot: String,
+    /// An empty directory whose parent is private. It gets the owner and mode of the directory that was backed up.
+    pub directory: PathBuf,
+}
+
+/// The result of [`Restore`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    pub files: u64,
+    pub bytes: u64,
+    /// What the file system could not store, such as a large xattr. The caller must show it.
+    pub warning: Option<String>,
+}
+
+/// Checks that snapshots can be restored, and marks damaged packs, so that the next backup uploads their data again.
+/// Needs an unconfined store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Verify {
+    pub password: Password,
+    pub snapshots: Vec<String>,
+    /// Whether to read the content of all files, besides the directories.
+    pub read_data: bool,
+}
+
+/// A snapshot that cannot be restored completely.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    pub snapshot: String,
+    pub reason: String,
+}
+
+/// The result of [`Verify`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub damaged: Vec<Damage>,
+}
+
+/// Deletes every snapshot that is not in `keep`, and the data that the others do not need. Can be killed at any time.
+/// Needs an unconfined store.
+///
+/// Fails with [`Damaged`](crate::ErrorKind::Damaged), and deletes no snapshot or data, if all of `keep` are damaged.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Prune {
+    pub password: Password,
+    pub keep: Vec<String>,
+}
+
+/// The result of [`Prune`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pruned {
+    pub freed_bytes: u64,
+    /// The size of the data that remains.
+    pub stored_bytes: u64,
+    /// The damaged snapshots of `keep`. What can be reached of them is kept.
+    pub damaged: Vec<Damage>,
+}
+
+/// An operation for [`run`](crate::run()).
+pub trait Job: Into<AnyJob> + Send {
+    /// The result of a success.
+    type Output: DeserializeOwned + Send;
+}
+
+macro_rules! jobs {
+    ($($job:ident -> $output:ty,)+) => {
+        /// A job as the helper process receives it.
+        #[derive(Serialize, Deserialize)]
+        pub enum AnyJob {
+            $($job($job),)+
+        }
+
+        $(
+            impl Job for $job {
+                type Output = $output;
+            }
+
+            impl From<$job> for AnyJob {
+                fn from(job: $job) -> Self {
+                    Self::$job(job)
+                }
+            }
+        )+
+    };
+}
+
+jobs! {
+    Init -> Initialized,
+    Backup -> Saved,
+    BackupStreams -> Saved,
+    ListSnapshots -> Vec<Snapshot>,
+    ListStreams -> Vec<Entry>,
+    ReadStream -> (),
+    Restore -> Restored,
+    Verify -> Verified,
+    Prune -> Pruned,
+}

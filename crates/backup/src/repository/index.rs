@@ -1,0 +1,117 @@
+//! Finds the copies of a blob.
+//!
+//! Index files only save reading every pack's header. The header decides where they are missing, corrupt or disagree.
+//! So a forged index file cannot hide a pack's blobs, and the packs of an interrupted backup are not uploaded again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustic_core::Id;
+use serde::{Deserialize, Serialize};
+
+use super::pack::{Blob, BlobName, Pack};
+use super::{Repository, if_intact};
+use crate::error::Error;
+use crate::layout::FileKind;
+use crate::parallel;
+
+const BLOBS_PER_FILE: usize = 50_000;
+const MAX_INDEX_BYTES: u64 = 64 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct IndexFile<P> {
+    packs: Vec<P>,
+}
+
+pub struct Index {
+    /// The index files, including the corrupt ones.
+    pub files: Vec<Id>,
+    /// The sizes of all packs, including those whose content is unknown.
+    pub sizes: BTreeMap<Id, u64>,
+    /// The packs that are marked as damaged.
+    pub marked: BTreeSet<Id>,
+    /// The packs that no index file describes.
+    pub unindexed: BTreeSet<Id>,
+    /// The marked packs come last.
+    pub packs: Vec<Pack>,
+    /// Positions in `packs` and in their blobs, sorted by the blob's name.
+    by_name: Vec<(u32, u32)>,
+}
+
+impl Index {
+    pub fn load(repository: &Repository) -> Result<Self, Error> {
+        let files = repository.files.list(FileKind::Index)?;
+        let sizes = repository.files.list(FileKind::Pack)?;
+        let marked: BTreeSet<Id> = repository.files.list(FileKind::Mark)?.into_keys().collect();
+
+        let claims = read_claims(repository, &files, &sizes)?;
+        let unindexed = sizes.keys().filter(|id| !claims.contains_key(*id)).copied().collect();
+        let unknown = sizes.iter().filter(|(id, _)| claims.get(*id).is_none_or(Option::is_none));
+        let headers = parallel::try_map(unknown, |(id, size)| if_intact(Pack::load(repository, *id, *size)))?;
+
+        let mut packs: Vec<Pack> = claims.into_values().chain(headers).flatten().collect();
+        packs.sort_by_key(|pack| marked.contains(&pack.id));
+
+        let mut by_name: Vec<(u32, u32)> = Vec::new();
+        for (position, pack) in packs.iter().enumerate() {
+            by_name.extend((0..pack.blobs.len() as u32).map(|blob| (position as u32, blob)));
+        }
+        by_name.sort_by_key(|(pack, blob)| packs[*pack as usize].blobs[*blob as usize].name());
+
+        Ok(Self { files: files.into_keys().collect(), sizes, marked, unindexed, packs, by_name })
+    }
+
+    fn at(&self, (pack, blob): (u32, u32)) -> (Id, Blob) {
+        let pack = &self.packs[pack as usize];
+        (pack.id, pack.blobs[blob as usize])
+    }
+
+    /// Returns every pack that claims to have the blob. Only reading a copy shows whether that is true.
+    pub fn copies(&self, name: BlobName) -> impl Iterator<Item = (Id, Blob)> {
+        let first = self.by_name.partition_point(|position| self.at(*position).1.name() < name);
+        self.by_name[first..]
+            .iter()
+            .map(move |position| self.at(*position))
+            .take_while(move |(_, blob)| blob.name() == name)
+    }
+
+    /// Returns whether the blob is in a pack that is not known to be damaged.
+    pub fn has(&self, name: BlobName) -> bool {
+        self.copies(name).any(|(pack, _)| !self.marked.contains(&pack))
+    }
+}
+
+/// Returns what the index files say about each existing pack, or `None` where they disagree.
+fn read_claims(
+    repository: &Repository,
+    files: &BTreeMap<Id, u64>,
+    sizes: &BTreeMap<Id, u64>,
+) -> Result<BTreeMap<Id, Option<Pack>>, Error> {
+    let load = |id: Id| if_intact(repository.load::<IndexFile<Pack>>(FileKind::Index, id, MAX_INDEX_BYTES));
+    parallel::map(files.keys().copied(), load, |loaded| {
+        let mut claims: BTreeMap<Id, Option<Pack>> = BTreeMap::new();
+        for file in loaded {
+            for mut pack in file?.map(|file| file.packs).unwrap_or_default() {
+                pack.blobs.sort_by_key(|blob| blob.offset);
+                if sizes.get(&pack.id).is_some_and(|size| pack.fits(*size)) {
+                    claims.entry(pack.id).or_insert_with(|| Some(pack.clone())).take_if(|earlier| *earlier != pack);
+                }
+            }
+        }
+        Ok(claims)
+    })
+}
+
+/// Writes index files that describe `packs`.
+pub fn save<'a>(repository: &Repository, packs: impl IntoIterator<Item = &'a Pack>) -> Result<(), Error> {
+    let mut packs = packs.into_iter().peekable();
+    while packs.peek().is_some() {
+        let mut file = IndexFile { packs: Vec::new() };
+        let mut blobs = 0;
+        while let Some(pack) = packs.next_if(|_| blobs < BLOBS_PER_FILE) {
+            blobs += pack.blobs.len();
+            file.packs.push(pack);
+        }
+        repository.save(FileKind::Index, &file)?;
+    }
+    Ok(())
+}

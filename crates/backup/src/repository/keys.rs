@@ -1,0 +1,198 @@
+//! Encryption, key files, and the creation of a repository.
+
+use aes256ctr_poly1305aes::aead::AeadInPlace;
+use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, Nonce, Tag};
+use bytes::Bytes;
+use rustic_core::Id;
+use rustic_core::repofile::{ConfigFile, KeyFile, MasterKey};
+
+use super::{Files, if_intact};
+use crate::error::{Error, ErrorKind};
+use crate::job::{Init, Initialized, Password};
+use crate::layout::{CONFIG, FileKind, hash, id_text};
+use crate::link::to_json;
+use crate::random::random_bytes;
+
+/// The size of the nonce and the tag around every ciphertext.
+pub const OVERHEAD: usize = 32;
+
+const VERSION: u32 = 2;
+const MAX_DOCUMENT_BYTES: u64 = 16 << 10;
+const MAX_KEY_FILES: usize = 100;
+
+/// restic requires an irreducible polynomial for its chunker. Orca's chunker does not use it.
+const POLYNOMIAL: u64 = 0x003d_a335_8b4d_c173;
+
+/// The user name and the scrypt parameters of a key file.
+struct Role {
+    name: &'static str,
+    n: u32,
+    r: u32,
+    p: u32,
+}
+
+/// OWASP's recommendation for 32 MiB of memory.
+const OPERATOR: Role = Role { name: "operator", n: 1 << 15, r: 8, p: 3 };
+
+/// A random password of 256 bits cannot be guessed at any speed.
+const NODE: Role = Role { name: "orca", n: 1 << 10, r: 1, p: 1 };
+
+/// A key for AES-256-CTR with Poly1305-AES.
+pub struct Key([u8; 64]);
+
+impl Key {
+    fn from_parts(parts: [&[u8]; 3]) -> Option<Self> {
+        parts.concat().try_into().ok().map(Self)
+    }
+
+    fn from_master(master: &MasterKey) -> Option<Self> {
+        Self::from_parts([&master.encrypt, &master.mac.k, &master.mac.r])
+    }
+
+    /// Runs scrypt, unless the file asks for more than 128 MiB or an excessive time.
+    fn from_password(file: &KeyFile, password: &Password) -> Option<Self> {
+        let blocks = u64::from(file.n) * u64::from(file.r);
+        if !(1..=1 << 20).contains(&blocks) || file.r > 64 || file.p > 64 {
+            return None;
+        }
+
+        let (encrypt, k, r) = file.kdf_key(&password.0).ok()?.to_keys();
+        Self::from_parts([&encrypt, &k, &r])
+    }
+
+    fn cipher(&self) -> Aes256CtrPoly1305Aes {
+        Aes256CtrPoly1305Aes::new(&aes256ctr_poly1305aes::Key::from(self.0))
+    }
+
+    pub fn seal(&self, plain: &[u8]) -> Result<Vec<u8>, Error> {
+        let nonce = random_bytes::<16>()?;
+        let mut sealed = Vec::with_capacity(plain.len() + OVERHEAD);
+        sealed.extend_from_slice(&nonce);
+        sealed.extend_from_slice(plain);
+
+        let tag = self.cipher().encrypt_in_place_detached(&Nonce::from(nonce), &[], &mut sealed[nonce.len()..]);
+        sealed.extend_from_slice(&tag.map_err(Error::failed)?);
+        Ok(sealed)
+    }
+
+    pub fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        let (nonce, rest) = sealed.split_first_chunk::<16>()?;
+        let (ciphertext, tag) = rest.split_last_chunk::<16>()?;
+        let mut plain = ciphertext.to_vec();
+        self.cipher().decrypt_in_place_detached(&Nonce::from(*nonce), &[], &mut plain, &Tag::from(*tag)).ok()?;
+        Some(plain)
+    }
+
+    /// Derives the secret number that the chunker assigns to a byte.
+    pub fn gear(&self, byte: u8) -> u64 {
+        let half = |half: u8| u64::from(hash(&[self.0.as_slice(), b"gear", &[byte, half]].concat()).as_u32());
+        (half(0) << 32) | half(1)
+    }
+}
+
+/// The files that open a repository.
+struct Keyring {
+    config: Option<Bytes>,
+    /// The cheapest come first.
+    files: Vec<(Id, KeyFile)>,
+}
+
+impl Keyring {
+    fn load(files: &Files) -> Result<Self, Error> {
+        let mut keyring = Self { config: if_intact(files.read(CONFIG, 0..MAX_DOCUMENT_BYTES))?, files: Vec::new() };
+        for id in files.list(FileKind::Key)?.into_keys().take(MAX_KEY_FILES) {
+            let data = if_intact(files.load(FileKind::Key, id, MAX_DOCUMENT_BYTES))?;
+            keyring.files.extend(data.and_then(|data| Some((id, serde_json::from_slice::<KeyFile>(&data).ok()?))));
+        }
+
+        keyring.files.sort_by_key(|(_, file)| file.n);
+        Ok(keyring)
+    }
+
+    /// Finds a key file that the password opens, and whose master key opens the config.
+    fn find(&self, password: &Password) -> Result<(Id, MasterKey), Error> {
+        let mut error = Error::new(ErrorKind::WrongPassword, "wrong password: it opens none of the repository's keys");
+        for (id, file) in &self.files {
+            let plain = Key::from_password(file, password).and_then(|key| key.open(&file.data));
+            let Some(master) = plain.and_then(|plain| serde_json::from_slice::<MasterKey>(&plain).ok()) else {
+                continue;
+            };
+
+            match self.check_config(&usable(&master)?) {
+                Ok(()) => return Ok((*id, master)),
+                Err(reason) => error = reason,
+            }
+        }
+        Err(error)
+    }
+
+    fn check_config(&self, key: &Key) -> Result<(), Error> {
+        let Some(sealed) = &self.config else { return Ok(()) };
+        match key.open(sealed).and_then(|plain| serde_json::from_slice::<ConfigFile>(&plain).ok()) {
+            Some(config) if config.version == VERSION => Ok(()),
+            Some(config) => Err(Error::invalid(format!("repository version {} is not supported", config.version))),
+            None => Err(Error::damaged("the file config of the repository is corrupt")),
+        }
+    }
+}
+
+fn usable(master: &MasterKey) -> Result<Key, Error> {
+    Key::from_master(master).ok_or_else(|| Error::damaged("the master key of the repository is malformed"))
+}
+
+/// Returns the master key.
+pub fn unlock(files: &Files, password: &Password) -> Result<Key, Error> {
+    let keyring = Keyring::load(files)?;
+    if keyring.config.is_none() {
+        return Err(Error::new(ErrorKind::NotFound, "the repository does not exist in the backup target"));
+    }
+    usable(&keyring.find(password)?.1)
+}
+
+/// Writes whichever of the operator's key, the config and the random key are missing, in this order.
+pub fn init(files: &Files, job: &Init) -> Result<Initialized, Error> {
+    let mut keyring = Keyring::load(files)?;
+    let (new_key, master) = if keyring.config.is_none() && keyring.files.is_empty() {
+        let master = MasterKey::new();
+        (Some(add_key(files, &master, &job.operator_password, &OPERATOR)?), master)
+    } else {
+        (None, keyring.find(&job.operator_password)?.1)
+    };
+
+    if keyring.config.is_none() {
+        let config = to_json(&ConfigFile::new(VERSION, Id::random().into(), POLYNOMIAL))?;
+        let written = files.write(CONFIG, usable(&master)?.seal(&config)?);
+        if written.as_ref().is_err_and(|error| error.kind == ErrorKind::Exists) {
+            // Another leader was faster. restic fails if it finds a key that does not belong to the config.
+            if Keyring::load(files)?.check_config(&usable(&master)?).is_err() {
+                files.delete(FileKind::Key, new_key)?;
+            }
+        }
+        written?;
+    }
+
+    keyring.files.retain(|(_, file)| file.n == NODE.n);
+    let id = match keyring.find(&job.password) {
+        Ok((id, _)) => id,
+        Err(_) => add_key(files, &master, &job.password, &NODE)?,
+    };
+    Ok(Initialized { key_id: id_text(id) })
+}
+
+fn add_key(files: &Files, master: &MasterKey, password: &Password, role: &Role) -> Result<Id, Error> {
+    let mut file = KeyFile {
+        hostname: None,
+        username: Some(role.name.to_owned()),
+        created: None,
+        kdf: "scrypt".to_owned(),
+        n: role.n,
+        r: role.r,
+        p: role.p,
+        data: Vec::new(),
+        salt: random_bytes::<64>()?.to_vec(),
+    };
+
+    let key = Key::from_password(&file, password).ok_or_else(|| Error::failed("cannot derive a key with scrypt"))?;
+    file.data = key.seal(&to_json(master)?)?;
+    files.save(FileKind::Key, to_json(&file)?)
+}

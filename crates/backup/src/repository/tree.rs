@@ -1,0 +1,271 @@
+//! Trees: the JSON listing of one directory, sorted by name. Nodes are parsed one at a time, to save memory.
+//!
+//! Fields that start with `orca_` hold what restic cannot express, and restic ignores them.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::LazyLock;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use image::archive::{Entry, Kind};
+use rustic_core::jiff::Timestamp;
+use rustic_core::{Id, repofile};
+use rustix::fs::{major, makedev, minor};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::pack::BlobKind;
+use crate::error::Error;
+use crate::layout::hash;
+
+const START: &[u8] = br#"{"nodes":["#;
+const END: &[u8] = b"]}\n";
+
+/// The size of the blob of zeros that stands for holes.
+pub const HOLE_BYTES: u64 = 8 << 20;
+pub static HOLE: LazyLock<Id> = LazyLock::new(|| hash(&vec![0; HOLE_BYTES as usize]));
+
+/// The years 1 to 9999, which Go can parse, less a margin for time zones.
+const EARLIEST_SECOND: i64 = -62_135_000_000;
+const LATEST_SECOND: i64 = 253_402_000_000;
+
+/// Setuid, setgid and sticky, in Linux and in Go's `fs.FileMode`.
+const SPECIAL_MODES: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeKind {
+    #[default]
+    File,
+    Dir,
+    Symlink,
+    Dev,
+    Chardev,
+    Fifo,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Attribute {
+    name: String,
+    /// Base64.
+    value: Option<String>,
+    /// Base64, for a name that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    orca_name: Option<String>,
+}
+
+/// A file of any kind.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    /// Escaped like a string of Go.
+    name: String,
+    #[serde(rename = "type")]
+    pub kind: NodeKind,
+    mode: u32,
+    mtime: Timestamp,
+    atime: Timestamp,
+    pub ctime: Timestamp,
+    uid: u32,
+    gid: u32,
+    pub inode: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub device_id: u64,
+    /// The total size of `content`.
+    pub size: u64,
+    pub links: u64,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    linktarget: String,
+    /// Base64, for a target that is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    linktarget_raw: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    extended_attributes: Vec<Attribute>,
+    #[serde(skip_serializing_if = "is_zero")]
+    device: u64,
+    pub content: Option<Vec<Id>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subtree: Option<Id>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    orca_mtime: Option<(i64, u32)>,
+    /// Holes that `content` omits: the position in `content` that each precedes, and its size.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub orca_holes: Vec<(usize, u64)>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// Returns the nearest time that restic can read.
+pub fn timestamp((seconds, nanoseconds): (i64, u32)) -> Timestamp {
+    let seconds = i128::from(seconds.clamp(EARLIEST_SECOND, LATEST_SECOND));
+    Timestamp::from_nanosecond(seconds * 1_000_000_000 + i128::from(nanoseconds)).unwrap_or_default()
+}
+
+/// Returns bytes as text, and also as Base64 if they are not UTF-8.
+fn encode_text(bytes: &[u8]) -> (String, Option<String>) {
+    (String::from_utf8_lossy(bytes).into_owned(), str::from_utf8(bytes).is_err().then(|| BASE64_STANDARD.encode(bytes)))
+}
+
+fn decode_text(text: &str, exact: Option<&String>) -> Result<Vec<u8>, Error> {
+    exact.map_or_else(|| Ok(text.as_bytes().to_vec()), |exact| BASE64_STANDARD.decode(exact).map_err(|_| malformed()))
+}
+
+pub fn malformed() -> Error {
+    Error::damaged("a directory in the snapshot is malformed")
+}
+
+impl Node {
+    /// Describes `entry` without its content. Every name of a file has a full node, so it must not be a hard link.
+    pub fn new(name: &[u8], entry: &Entry) -> Self {
+        let (kind, type_bits, device): (NodeKind, u32, u64) = match entry.kind {
+            Kind::File(_) | Kind::HardLink(_) => (NodeKind::File, 0, 0),
+            Kind::Directory => (NodeKind::Dir, 1 << 31, 0),
+            Kind::Symlink(_) => (NodeKind::Symlink, 1 << 27, 0),
+            Kind::Fifo => (NodeKind::Fifo, 1 << 25, 0),
+            Kind::BlockDevice(major, minor) => (NodeKind::Dev, 1 << 26, makedev(major, minor)),
+            Kind::CharDevice(major, minor) => (NodeKind::Chardev, (1 << 26) | (1 << 21), makedev(major, minor)),
+        };
+        let special: u32 = SPECIAL_MODES.iter().filter(|(linux, _)| entry.mode & linux != 0).map(|(_, go)| go).sum();
+        let (linktarget, linktarget_raw) = match &entry.kind {
+            Kind::Symlink(target) => encode_text(target),
+            _ => (String::new(), None),
+        };
+        let attributes = entry.xattrs.iter().map(|(name, value)| {
+            let (name, orca_name) = encode_text(name);
+            Attribute { name, value: Some(BASE64_STANDARD.encode(value)), orca_name }
+        });
+
+        Self {
+            name: repofile::Node::new_node(OsStr::from_bytes(name), Default::default(), Default::default()).name,
+            kind,
+            mode: type_bits | special | (entry.mode & 0o777),
+            mtime: timestamp(entry.mtime),
+            atime: timestamp(entry.mtime),
+            uid: entry.uid,
+            gid: entry.gid,
+            size: if let Kind::File(size) = entry.kind { size } else { 0 },
+            links: 1,
+            linktarget,
+            linktarget_raw,
+            extended_attributes: attributes.collect(),
+            device,
+            orca_mtime: (!(EARLIEST_SECOND..=LATEST_SECOND).contains(&entry.mtime.0)).then_some(entry.mtime),
+            ..Self::default()
+        }
+    }
+
+    /// Reverses [`Self::new`].
+    pub fn entry(&self, path: Vec<u8>) -> Result<Entry, Error> {
+        let kind = match self.kind {
+            NodeKind::File => Kind::File(self.full_size()),
+            NodeKind::Dir => Kind::Directory,
+            NodeKind::Symlink => Kind::Symlink(decode_text(&self.linktarget, self.linktarget_raw.as_ref())?),
+            NodeKind::Fifo => Kind::Fifo,
+            NodeKind::Dev => Kind::BlockDevice(major(self.device), minor(self.device)),
+            NodeKind::Chardev => Kind::CharDevice(major(self.device), minor(self.device)),
+        };
+        let special: u32 = SPECIAL_MODES.iter().filter(|(_, go)| self.mode & go != 0).map(|(linux, _)| linux).sum();
+
+        let mut xattrs = Vec::new();
+        for Attribute { name, value, orca_name } in &self.extended_attributes {
+            xattrs.push((decode_text(name, orca_name.as_ref())?, decode_text("", value.as_ref())?));
+        }
+
+        let mode = special | (self.mode & 0o777);
+        Ok(Entry { path, kind, mode, uid: self.uid, gid: self.gid, mtime: self.modified(), xattrs })
+    }
+
+    pub fn name(&self) -> Vec<u8> {
+        repofile::Node { name: self.name.clone(), ..Default::default() }.name().as_bytes().to_vec()
+    }
+
+    /// Returns the file's size, including omitted holes.
+    pub fn full_size(&self) -> u64 {
+        self.orca_holes.iter().fold(self.size, |size, (_, hole)| size.saturating_add(*hole))
+    }
+
+    /// Returns whether the file's content cannot have changed since `old`. A program cannot set the ctime.
+    pub fn is_unchanged(&self, old: &Self) -> bool {
+        let version = |node: &Self| (node.kind, node.inode, node.full_size(), node.modified(), node.ctime);
+        version(self) == version(old)
+    }
+
+    fn modified(&self) -> (i64, u32) {
+        let time = self.mtime.as_nanosecond();
+        self.orca_mtime.unwrap_or((time.div_euclid(1_000_000_000) as i64, time.rem_euclid(1_000_000_000) as u32))
+    }
+}
+
+/// The nodes of a tree that have not been read yet.
+pub struct Tree {
+    json: Vec<u8>,
+    position: usize,
+    /// The node at which [`Self::seek`] stopped.
+    ahead: Option<Box<Node>>,
+}
+
+impl Tree {
+    pub fn new(json: Vec<u8>) -> Result<Self, Error> {
+        if json.starts_with(START) { Ok(Self { json, position: START.len(), ahead: None }) } else { Err(malformed()) }
+    }
+
+    /// Parses the next node as `T`, which may have only some of the fields.
+    pub fn next_node<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
+        match self.json.get(self.position) {
+            Some(b']') => return Ok(None),
+            Some(b',') => self.position += 1,
+            _ => {}
+        }
+
+        let mut values = serde_json::Deserializer::from_slice(&self.json[self.position..]).into_iter::<T>();
+        let node = values.next().and_then(Result::ok).ok_or_else(malformed)?;
+        self.position += values.byte_offset();
+        Ok(Some(node))
+    }
+
+    /// Skips to the node with this name. Names must be requested in ascending order.
+    pub fn seek(&mut self, name: &[u8]) -> Option<Node> {
+        loop {
+            if self.ahead.is_none() {
+                self.ahead = self.next_node().ok()?;
+            }
+
+            let node = self.ahead.take_if(|node| node.name().as_slice() <= name)?;
+            if node.name() == name {
+                return Some(*node);
+            }
+        }
+    }
+}
+
+/// Encodes a tree from nodes in ascending order.
+pub struct TreeBuilder(Vec<u8>);
+
+impl Default for TreeBuilder {
+    fn default() -> Self {
+        Self(START.to_vec())
+    }
+}
+
+impl TreeBuilder {
+    pub fn push(&mut self, node: &Node) -> Result<(), Error> {
+        if self.0.len() > START.len() {
+            self.0.push(b',');
+        }
+        serde_json::to_writer(&mut self.0, node).map_err(Error::failed)?;
+
+        if self.0.len() + END.len() > BlobKind::Tree.max_bytes() {
+            let advice = "spread them over subdirectories";
+            return Err(Error::invalid(format!("the directory of {} has too many files; {advice}", node.name)));
+        }
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> Vec<u8> {
+        self.0.extend_from_slice(END);
+        self.0
+    }
+}

@@ -1,0 +1,376 @@
+use std::convert::identity;
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use api::store::{StoreRequest, StoreResponse};
+use bytes::Bytes;
+use futures::StreamExt;
+use image::archive::Kind;
+use image::fs_archive::exact::Walk;
+use rustic_core::repofile::SnapshotFile;
+
+use super::noise;
+use crate::job::*;
+use crate::layout::{FileKind, hash, id_text};
+use crate::repository::index::{self, Index};
+use crate::repository::pack::{self, BlobKind, Packer};
+use crate::repository::tree::{Node, TreeBuilder};
+use crate::repository::{Files, Repository};
+use crate::{Access, Confined, Directory, Entry, Error, ErrorKind, SharedStore, Store, child, link, remote};
+
+async fn run<J: Job>(job: J, store: &SharedStore) -> Result<J::Output, Error> {
+    let (near, far) = tokio::net::UnixStream::pair().unwrap();
+    let (requests, responses) = link::open::<StoreRequest, StoreResponse>(far);
+    tokio::spawn(child::work(remote::connect(requests, identity, responses), |_| Ok(())));
+
+    let result = crate::run::supervise(job.into(), store.clone(), near, &mut |_| {}).await?;
+    link::from_json::<Result<J::Output, Error>>(&result.unwrap())?
+}
+
+fn password() -> Password {
+    Password("random".into())
+}
+
+fn init() -> Init {
+    Init { operator_password: Password("operator".into()), password: password() }
+}
+
+fn ids(snapshots: &[&Saved]) -> Vec<String> {
+    snapshots.iter().map(|saved| saved.snapshot.clone()).collect()
+}
+
+fn prune(keep: &[&Saved]) -> Prune {
+    Prune { password: password(), keep: ids(keep) }
+}
+
+fn entries(root: &Path) -> Vec<image::archive::Entry> {
+    Walk::new(root).unwrap().map(|item| item.unwrap().0).collect()
+}
+
+/// A store that refuses all changes after the first few. For the repository, that is the same as a killed job.
+struct Failing {
+    store: SharedStore,
+    changes: AtomicI64,
+}
+
+impl Failing {
+    fn change(&self) -> Result<(), Error> {
+        if self.changes.fetch_sub(1, Ordering::Relaxed) > 0 { Ok(()) } else { Err(Error::failed("killed")) }
+    }
+}
+
+#[tonic::async_trait]
+impl Store for Failing {
+    async fn list(&self, directory: &str) -> Result<Vec<Entry>, Error> {
+        self.store.list(directory).await
+    }
+
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        self.store.read(name, range).await
+    }
+
+    async fn write(&self, name: &str, data: Bytes) -> Result<(), Error> {
+        self.change()?;
+        self.store.write(name, data).await
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.change()?;
+        self.store.delete(name).await
+    }
+}
+
+/// A directory with `source` and `repository`.
+struct Fixture {
+    temp: tempfile::TempDir,
+    store: SharedStore,
+    key_id: String,
+}
+
+impl Fixture {
+    async fn blank() -> Self {
+        let temp = tempfile::tempdir().unwrap();
+        fs::create_dir(temp.path().join("source")).unwrap();
+        let store = Arc::new(Directory::initialize(temp.path().join(link::REPOSITORY)).await.unwrap());
+        Self { temp, store, key_id: String::new() }
+    }
+
+    async fn new() -> Self {
+        let mut fixture = Self::blank().await;
+        fixture.key_id = run(init(), &fixture.store).await.unwrap().key_id;
+        fixture
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.temp.path().join(name)
+    }
+
+    fn write(&self, name: &str, data: &[u8]) {
+        fs::write(self.path("source").join(name), data).unwrap();
+    }
+
+    fn sh(&self, script: &str) {
+        let mut command = Command::new("bash");
+        command.args(["-ec", script]).current_dir(self.temp.path());
+        command.envs([("RESTIC_REPOSITORY", link::REPOSITORY), ("RESTIC_PASSWORD", "operator")]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    }
+
+    fn check(&self) {
+        self.sh("restic --no-cache --no-lock check --read-data");
+    }
+
+    fn confined(&self, access: Access) -> SharedStore {
+        Arc::new(Confined::new(self.store.clone(), [(String::new(), self.key_id.clone())].into(), access, || true))
+    }
+
+    fn failing(&self, changes: i64) -> SharedStore {
+        Arc::new(Failing { store: self.store.clone(), changes: changes.into() })
+    }
+
+    fn backup_job(&self, parent: Option<&Saved>) -> Backup {
+        let parent = parent.map(|saved| saved.snapshot.clone());
+        Backup { password: password(), directory: self.path("source"), parent, label: Label::default() }
+    }
+
+    async fn backup(&self, parent: Option<&Saved>) -> Saved {
+        run(self.backup_job(parent), &self.confined(Access::Append { max_bytes: u64::MAX })).await.unwrap()
+    }
+
+    async fn restore(&self, snapshot: &str) -> Result<Restored, Error> {
+        self.sh("rm -rf restored; mkdir restored");
+        let job = Restore { password: password(), snapshot: snapshot.to_owned(), directory: self.path("restored") };
+        run(job, &self.confined(Access::ReadOnly)).await
+    }
+
+    async fn assert_restores(&self, saved: &Saved) {
+        self.restore(&saved.snapshot).await.unwrap();
+        assert_eq!(entries(&self.path("restored")), entries(&self.path("source")));
+        self.sh("diff -r --no-dereference -x 'special*' source restored");
+    }
+
+    async fn damaged(&self, snapshots: &[&Saved]) -> Vec<String> {
+        let job = Verify { password: password(), snapshots: ids(snapshots), read_data: true };
+        run(job, &self.store).await.unwrap().damaged.into_iter().map(|damage| damage.snapshot).collect()
+    }
+
+    /// Acts as a worker that has the master key.
+    async fn forge<T: Send + 'static>(&self, attack: impl FnOnce(&Repository) -> T + Send + 'static) -> T {
+        let files = Files::new(Arc::new(Directory::initialize(self.temp.path()).await.unwrap()));
+        crate::store::blocking(move || attack(&Repository::open(&files, &password()).unwrap())).await.unwrap()
+    }
+}
+
+#[tokio::test]
+async fn orca_and_restic_restore_every_kind_of_file() {
+    let fixture = Fixture::new().await;
+    fixture.write("large", &noise(1, 10 << 20));
+    fixture.write("a tree's content", b"{\"nodes\":[]}\n");
+    fixture.sh(r#"cd source; mkdir -p d/empty; echo a > d/f; ln d/f link; ln -s ../x symlink; touch $'\xff\n"\\' d.e
+        mkfifo special-fifo; mknod special-null c 1 3; truncate -s 20M sparse; echo end >> sparse
+        chown 12:34 . d/f; chmod 6751 d/f; chmod 1750 .; touch -d '1960-01-01 00:00:00.25' d"#);
+    rustix::fs::setxattr(fixture.path("source/d"), "user.a", b"\0b", rustix::fs::XattrFlags::empty()).unwrap();
+
+    fixture.assert_restores(&fixture.backup(None).await).await;
+    assert!(fs::metadata(fixture.path("restored/sparse")).unwrap().blocks() < 2048);
+
+    fixture.check();
+    fixture.sh("restic --no-cache restore latest -t plain; diff -r --no-dereference -x 'special*' source plain/data");
+    assert_eq!(entries(&fixture.path("plain/data")), entries(&fixture.path("source")));
+}
+
+#[tokio::test]
+async fn hostile_files_do_not_block_a_backup() {
+    let fixture = Fixture::new().await;
+    fixture.sh(r"cd source; truncate -s 8T special-huge; echo end >> special-huge; ln -s $'\xff' symlink
+        long=special$(printf %0200d 0); for i in {1..30}; do mkdir $long; cd $long; done");
+
+    fixture.assert_restores(&fixture.backup(None).await).await;
+    fixture.sh("test $(tail -c 4 restored/special-huge) = end");
+    fixture.check();
+}
+
+#[tokio::test]
+async fn later_backups_add_only_changes_and_miss_none() {
+    let fixture = Fixture::new().await;
+    let large = noise(1, 24 << 20);
+    fixture.write("large", &large);
+    fixture.sh("echo a > source/f; touch -d @1 source/f");
+
+    assert_eq!(run(fixture.backup_job(None), &fixture.failing(2)).await.unwrap_err().message, "killed");
+    let first = fixture.backup(None).await;
+    assert!(first.added_bytes < 9 << 20, "the packs of the interrupted backup were not used: {first:?}");
+
+    fixture.write("large", &[b"inserted".as_slice(), &large[..]].concat());
+    fixture.sh("echo b > source/f; touch -d @1 source/f");
+    let second = fixture.backup(Some(&first)).await;
+    assert!(second.added_bytes < 20 << 20, "{second:?}");
+
+    fixture.assert_restores(&second).await;
+    fixture.check();
+}
+
+#[tokio::test]
+async fn init_can_be_interrupted_and_repeated() {
+    let fixture = Fixture::blank().await;
+    for _ in 0..2 {
+        assert!(run(init(), &fixture.failing(1)).await.is_err());
+    }
+    let first = run(init(), &fixture.store).await.unwrap();
+    assert_eq!(run(init(), &fixture.failing(0)).await.unwrap(), first);
+
+    let wrong = Init { operator_password: Password("wrong".into()), ..init() };
+    assert_eq!(run(wrong, &fixture.store).await.unwrap_err().kind, ErrorKind::WrongPassword);
+
+    run(Init { password: Password("new".into()), ..init() }, &fixture.store).await.unwrap();
+    fixture.sh("RESTIC_PASSWORD=new restic --no-cache snapshots");
+}
+
+#[tokio::test]
+async fn streams_are_saved_whole_or_not_at_all() {
+    let fixture = Fixture::new().await;
+    let data = noise(1, 3 << 20);
+    let label = Label { unix_seconds: 1_700_000_000, hostname: "h".into(), tags: vec!["a=b".into()] };
+    let job = |data: Bytes, parent: Option<String>| {
+        let data = futures::stream::iter([Ok(data)]).boxed();
+        let streams = vec![NamedStream { name: "blob".into(), size: 3 << 20, immutable: true, data }];
+        BackupStreams { password: password(), streams, parent, label: label.clone() }
+    };
+
+    assert!(run(job(data.slice(1..), None), &fixture.store).await.unwrap_err().message.contains("shorter"));
+    let first = run(job(data.clone(), None), &fixture.store).await.unwrap().snapshot;
+    let listed = run(ListSnapshots { password: password() }, &fixture.store).await.unwrap();
+    assert_eq!(listed, [Snapshot { id: first.clone(), label: label.clone(), files: 1, bytes: 3 << 20 }]);
+
+    // This would fail if the unchanged file were read.
+    let snapshot = run(job(Bytes::new(), Some(first)), &fixture.store).await.unwrap().snapshot;
+    let listed = run(ListStreams { password: password(), snapshot: snapshot.clone() }, &fixture.store).await.unwrap();
+    assert_eq!(listed, [Entry { name: "blob".into(), size: 3 << 20 }]);
+
+    let (output, mut parts) = tokio::sync::mpsc::channel(100);
+    run(ReadStream { password: password(), snapshot, name: "blob".into(), output }, &fixture.store).await.unwrap();
+    let read: Bytes = std::iter::from_fn(|| parts.try_recv().ok()).flatten().collect();
+    assert!(read == data);
+}
+
+#[tokio::test]
+async fn the_backup_after_a_verification_repairs_a_corrupt_pack() {
+    let fixture = Fixture::new().await;
+    let empty = fixture.backup(None).await;
+    fixture.write("f", &noise(1, 100_000));
+    let first = fixture.backup(None).await;
+
+    let largest = fixture.store.list("data").await.unwrap().into_iter().max_by_key(|pack| pack.size).unwrap();
+    let file = fs::File::options().write(true).open(fixture.path(link::REPOSITORY).join(largest.name)).unwrap();
+    file.write_all_at(b"corruption", 1000).unwrap();
+
+    assert_eq!(fixture.restore(&first.snapshot).await.unwrap_err().kind, ErrorKind::Damaged);
+    assert_eq!(fixture.damaged(&[&empty, &first]).await, ids(&[&first]));
+    assert_eq!(run(prune(&[&first]), &fixture.store).await.unwrap_err().kind, ErrorKind::Damaged);
+
+    let second = fixture.backup(Some(&first)).await;
+    fixture.assert_restores(&first).await;
+    assert!(run(prune(&[&empty, &second]), &fixture.store).await.unwrap().damaged.is_empty());
+    assert!(fixture.store.list("damaged").await.unwrap().is_empty());
+    fixture.check();
+}
+
+#[tokio::test]
+async fn prune_can_be_killed_at_every_step() {
+    let fixture = Fixture::new().await;
+    fixture.write("dropped", &noise(1, 300_000));
+    fixture.write("kept", &noise(2, 100_000));
+    fixture.backup(None).await;
+    fixture.sh("rm source/dropped");
+    let kept = fixture.backup(None).await;
+    fixture.sh("cp -a repository before");
+
+    for changes in 0..20 {
+        fixture.sh("rm -r repository; cp -a before repository");
+        if run(prune(&[&kept]), &fixture.failing(changes)).await.is_ok() {
+            return fixture.check();
+        }
+
+        fixture.assert_restores(&kept).await;
+        assert!(run(prune(&[&kept]), &fixture.store).await.unwrap().stored_bytes < 110_000);
+        fixture.assert_restores(&kept).await;
+    }
+    panic!("no prune has succeeded");
+}
+
+/// Adds false copies of all blobs, false descriptions of all packs, and unreadable files.
+fn poison(repository: &Repository) {
+    let mut packs = Index::load(repository).unwrap().packs;
+    let packer = Packer::new(repository);
+    for blob in packs.iter_mut().flat_map(|pack| &mut pack.blobs) {
+        // Packs are tried in the order of their random IDs.
+        for _ in 0..8 {
+            packer.add(pack::seal(&repository.key, vec![(blob.name(), b"forged".to_vec())]).unwrap()).unwrap();
+            packer.flush().unwrap();
+        }
+        blob.id = hash(b"unused");
+    }
+
+    packs.extend(packer.into_written());
+    index::save(repository, &packs).unwrap();
+    for kind in [FileKind::Index, FileKind::Snapshot, FileKind::Pack] {
+        repository.files.save(kind, b"garbage".to_vec()).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn forged_files_neither_damage_a_backup_nor_block_pruning() {
+    let fixture = Fixture::new().await;
+    fixture.write("f", b"genuine");
+    let saved = fixture.backup(None).await;
+
+    fixture.forge(poison).await;
+    fixture.assert_restores(&saved).await;
+
+    run(prune(&[&saved]), &fixture.store).await.unwrap();
+    fixture.assert_restores(&saved).await;
+    assert_eq!(fixture.store.list("data").await.unwrap().len(), 2);
+    fixture.check();
+}
+
+/// Saves a snapshot with a symlink `a` to the parent directory, and a directory with this name that contains `escaped`.
+fn forge_escape(repository: &Repository, name: &str) -> String {
+    let node = |name: &str, kind: Kind, subtree| {
+        let entry =
+            image::archive::Entry { path: vec![], kind, mode: 0o700, uid: 0, gid: 0, mtime: (0, 0), xattrs: vec![] };
+        let mut node = Node::new(name.as_bytes(), &entry);
+        node.subtree = subtree;
+        node
+    };
+    let packer = Packer::new(repository);
+    let save = |nodes: &[Node]| {
+        let mut tree = TreeBuilder::default();
+        nodes.iter().try_for_each(|node| tree.push(node)).unwrap();
+        let json = tree.finish();
+        let id = hash(&json);
+        packer.add(pack::seal(&repository.key, vec![((BlobKind::Tree, id), json)]).unwrap()).unwrap();
+        id
+    };
+
+    let inner = save(&[node("escaped", Kind::File(0), None)]);
+    let root = save(&[node("a", Kind::Symlink(b"..".to_vec()), None), node(name, Kind::Directory, Some(inner))]);
+    let tree = save(&[node(ROOT, Kind::Directory, Some(root))]).into();
+    packer.flush().unwrap();
+    id_text(repository.save(FileKind::Snapshot, &SnapshotFile { tree, ..SnapshotFile::default() }).unwrap())
+}
+
+#[tokio::test]
+async fn forged_snapshot_cannot_leave_the_directory() {
+    let fixture = Fixture::new().await;
+    for name in ["harmless", "a", "..", "a/escaped", "../escaped"] {
+        let snapshot = fixture.forge(move |repository| forge_escape(repository, name)).await;
+        assert_eq!(fixture.restore(&snapshot).await.is_ok(), name == "harmless", "{name}");
+        assert!(!fixture.path("escaped").exists(), "{name}");
+    }
+}
