@@ -37,6 +37,22 @@ fn random_runs_converge() {
 }
 
 #[test]
+fn good_backups_stay_and_the_rest_is_pruned() {
+    use chaos_tests::backups::{Mutant, run};
+
+    assert_eq!(parallel_filter_map(4, |seed| Some((seed, run(seed, None).err()?))), []);
+    for (mutant, reason) in [
+        (Mutant::PrunesUnknown, "was deleted"),
+        (Mutant::NoGrace, "pushed out"),
+        (Mutant::WritesUnannounced, "left behind"),
+        (Mutant::NeverRetries, "overdue"),
+    ] {
+        let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
+    }
+}
+
+#[test]
 fn route_certificates_are_ordered_once_and_stay_in_service() {
     use chaos_tests::certificates::{Mutant, run};
 

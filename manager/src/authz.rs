@@ -49,6 +49,7 @@ const JOIN_RAFT: &str = "/orca.swarm.v1.Membership/JoinRaft";
 const LEAVE_CLUSTER: &str = "/orca.swarm.v1.Membership/LeaveCluster";
 const SESSION: &str = "/orca.dispatcher.v1.Dispatcher/Session";
 const TUNNEL: &str = "/orca.dispatcher.v1.Dispatcher/Tunnel";
+const BACKUPS: &str = "/orca.backup.v1.Backups/";
 const RAFT: &str = "/orca.swarm.v1.Raft/";
 const CONTROL: &str = "/orca.control.v1.Control/";
 const AUDIT_LOG: &str = "/orca.control.v1.Control/WatchAuditLog";
@@ -80,6 +81,11 @@ pub fn needs_dedicated_connection(path: &str) -> bool {
 /// Returns whether the RPC's response stream may stay open for days.
 pub fn is_long_lived(path: &str) -> bool {
     path == AUDIT_LOG || path == WATCH || path == WATCH_CLUSTER
+}
+
+/// Returns whether the RPC streams its response, which a client may leave unread.
+pub fn streams_response(path: &str) -> bool {
+    is_long_lived(path) || path.strip_prefix(BACKUPS).is_some_and(|method| method.contains("Backup"))
 }
 
 /// Returns the largest request body that `caller` may send to the unary call `path`, in bytes.
@@ -195,6 +201,7 @@ pub fn check(path: &str, caller: Caller) -> Result<(), Denial> {
         }
         Caller::Node { role: NodeRole::Manager, .. } => {
             [ISSUE_CERTIFICATE, LEAVE_CLUSTER, SESSION, TUNNEL, JOIN_RAFT].contains(&path)
+                || path.starts_with(BACKUPS)
                 || path.starts_with(RAFT)
                 || path.starts_with(CONTROL)
         }

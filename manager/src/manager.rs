@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::backup::backups_server::BackupsServer;
 use api::client::MESSAGE_MAX;
 use api::control::control_server::ControlServer;
 use api::dispatcher::dispatcher_server::DispatcherServer;
@@ -19,6 +20,7 @@ use crate::allocator;
 use crate::ca;
 
 use crate::autolock::Autolock;
+use crate::backups::{BackupsApi, Runner};
 use crate::ca::external::OptionalSigner;
 use crate::certificates;
 use crate::control::{ClusterReader, ControlApi, SwarmStore};
@@ -47,6 +49,8 @@ pub struct ManagerConfig {
     pub peers: PeerConfig,
     /// The swarm that the node has joined or initialized, or `None` for a standalone node.
     pub joins: Option<ClusterId>,
+    /// The HTTP proxies for backup targets. `None` for a project manager, which leaves backups to the swarm.
+    pub backups: Option<registry::Proxies>,
     /// The unlock key, if the manager's state is locked.
     pub unlock: Option<UnlockKey>,
     /// The client for an external CA.
@@ -63,6 +67,7 @@ pub struct Manager {
     nodes: Arc<NodeMonitor>,
     peers: PeerConfig,
     node_proxy: Arc<NodeProxy>,
+    backups: Option<Arc<Runner>>,
     acks: Arc<AckTracker>,
     leader: Mutex<Option<JoinHandle<()>>>,
     autolock: Autolock,
@@ -77,27 +82,30 @@ impl Manager {
     /// # Errors
     /// Fails with the file's name if a file cannot be read or written. Returns [`Error::NotReady`] on timeout.
     pub async fn start(config: ManagerConfig) -> Result<Self, Error> {
-        let ManagerConfig { data_dir, node, peers, joins, unlock, signers, acme, safe_mode } = config;
+        let ManagerConfig { data_dir, node, peers, joins, backups, unlock, signers, acme, safe_mode } = config;
         let store = Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?;
         let store = Arc::new(store.with_safe_mode(safe_mode));
         let nodes = Arc::new(NodeMonitor::default());
         let acks = Arc::new(AckTracker::default());
+        let node_proxy = Arc::new(NodeProxy::new(store.clone()));
+        let backups = backups.map(|proxies| Runner::new(store.clone(), node_proxy.clone(), proxies));
+        let scheduled_backups = futures::future::OptionFuture::from(backups.clone().map(Runner::run));
         let certificates = certificates::run(store.clone(), acks.clone(), acme);
         let loops = leader::run(store.clone(), nodes.clone());
         let leader = tokio::spawn(async move {
             if safe_mode {
                 loops.await;
             } else {
-                tokio::join!(loops, certificates);
+                tokio::join!(loops, certificates, scheduled_backups);
             }
         });
         let autolock = Autolock::start(store.clone(), unlock);
-        let node_proxy = Arc::new(NodeProxy::new(store.clone()));
         let manager = Self {
             store,
             nodes,
             peers,
             node_proxy,
+            backups,
             acks,
             leader: Mutex::new(Some(leader)),
             autolock,
@@ -215,14 +223,14 @@ impl Manager {
 
     /// Returns the gRPC service for clients.
     pub fn control_service(&self) -> ControlServer<ControlApi> {
-        ControlServer::new(ControlApi::new(
+        let control = ControlApi::new(
             self.store.clone(),
             self.nodes.clone(),
             self.acks.clone(),
             self.signers.clone(),
             self.swarm.clone(),
-        ))
-        .max_decoding_message_size(MESSAGE_MAX)
+        );
+        ControlServer::new(control.with_backup_targets(self.backups.is_some())).max_decoding_message_size(MESSAGE_MAX)
     }
 
     /// Returns the gRPC service for agents. Requires a tokio runtime.
@@ -239,6 +247,10 @@ impl Manager {
         let raft = RaftServer::new(self.store.raft().service()).max_decoding_message_size(MESSAGE_MAX);
         let services = Routes::new(self.control_service()).add_service(self.dispatcher_service());
         let services = services.add_service(membership).add_service(raft);
+        let services = match &self.backups {
+            Some(runner) => services.add_service(BackupsServer::new(BackupsApi(runner.clone()))),
+            None => services,
+        };
         AuthProxyLayer::new(services, self.store.clone(), self.node_proxy.clone(), self.peers.tls())
     }
 

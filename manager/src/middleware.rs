@@ -426,7 +426,7 @@ impl AuthProxyLayer {
     async fn forward(&self, leader: &str, request: Request<Body>) -> Result<Response<Body>, LeaderUnavailable> {
         let failure = |reason: String| LeaderUnavailable::new(Some(leader), reason);
         // A few unread watches would fill the window of the shared connection, which also carries agents' sessions.
-        let may_stall = request.extensions().get::<Scope>().is_some() && authz::is_long_lived(request.uri().path());
+        let may_stall = request.extensions().get::<Scope>().is_some() && authz::streams_response(request.uri().path());
         let channel = if may_stall { self.connect(leader).await } else { self.channel(leader).await };
         let mut channel = channel.map_err(|status| failure(status.message().to_owned()))?;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(api::root_cause(&error)))?;

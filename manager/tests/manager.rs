@@ -43,6 +43,7 @@ impl TestManager {
             node: node(),
             peers: PeerConfig::standalone(),
             joins: None,
+            backups: Some(Default::default()),
             unlock: None,
             signers: None,
             acme: None,

@@ -18,6 +18,7 @@ use tonic::transport::{Channel, Endpoint as Target, Uri};
 use tonic::{Code, GrpcMethod, Request, Status};
 
 use crate::Error;
+use crate::backup::backups_client::BackupsClient;
 use crate::control::control_client::ControlClient;
 use crate::daemon::daemon_client::DaemonClient;
 use crate::dispatcher::dispatcher_client::DispatcherClient;
@@ -257,6 +258,8 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListSecrets",
     "orca.control.v1.Control/ListConfigs",
     "orca.control.v1.Control/ListClusterVolumes",
+    "orca.backup.v1.Backups/ListTargets",
+    "orca.backup.v1.Backups/ListBackups",
     "orca.control.v1.Control/ListUsers",
     "orca.control.v1.Control/WatchStack",
     "orca.control.v1.Control/WatchCluster",
@@ -373,6 +376,12 @@ pub fn daemon_client(channel: impl Into<Transport>, policy: CallPolicy) -> Daemo
 /// Creates a client for the filesystems of a node's containers.
 pub fn files_client(channel: impl Into<Transport>, policy: CallPolicy) -> FilesClient<PolicyChannel> {
     FilesClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
+}
+
+/// Creates a client for backups and their targets. The leader serves it, whichever node or project `policy` selects.
+pub fn backups_client(channel: impl Into<Transport>, policy: CallPolicy) -> BackupsClient<PolicyChannel> {
+    let policy = CallPolicy { read_only: policy.read_only, ..CallPolicy::default() };
+    BackupsClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's networks.

@@ -55,6 +55,7 @@ pub mod tunnel;
 pub mod version;
 
 pub use error::{Error, root_cause};
+pub use wire::backup::v1 as backup;
 
 /// Generated code, with one module per protobuf package.
 #[allow(clippy::all)]
@@ -97,6 +98,11 @@ pub mod wire {
     pub mod network {
         pub mod v1 {
             tonic::include_proto!("orca.network.v1");
+        }
+    }
+    pub mod backup {
+        pub mod v1 {
+            tonic::include_proto!("orca.backup.v1");
         }
     }
     pub mod image {

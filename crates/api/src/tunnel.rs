@@ -43,6 +43,8 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/RemoveVolumeSnapshot",
     "/orca.node.v1.Node/ExportVolume",
     "/orca.node.v1.Node/ImportVolume",
+    "/orca.backup.v1.NodeBackups/Run",
+    "/orca.backup.v1.NodeBackups/ServeDirectory",
     "/orca.node.v1.Node/InspectContainer",
     "/orca.node.v1.Node/WaitContainer",
     "/orca.node.v1.Node/SubscribeWait",

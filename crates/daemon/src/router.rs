@@ -32,9 +32,10 @@ const REMOVALS: [&str; 2] = ["/orca.control.v1.Control/RemoveStack", "/orca.cont
 
 /// Returns whether a gRPC path belongs to a manager service.
 fn is_manager_path(path: &str) -> bool {
-    const SERVICES: [&str; 4] = [
+    const SERVICES: &[&str] = &[
         "/orca.control.v1.Control/",
         "/orca.dispatcher.v1.Dispatcher/",
+        "/orca.backup.v1.Backups/",
         "/orca.swarm.v1.Membership/",
         "/orca.swarm.v1.Raft/",
     ];

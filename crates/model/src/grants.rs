@@ -19,6 +19,8 @@ pub struct Grants {
     pub routes: BTreeSet<RouteGrant>,
     /// The ranges in which the stack may choose subnets and static addresses.
     pub subnets: BTreeSet<IpSubnet>,
+    /// The names of the backup targets that the stack may use.
+    pub backup_targets: BTreeSet<String>,
     /// The constraints that a node must meet to run the stack's confined services.
     pub nodes: Vec<Constraint>,
     pub quota: Quota,
@@ -27,11 +29,12 @@ pub struct Grants {
 impl Grants {
     /// Returns each grant on its own.
     pub fn items(&self) -> impl Iterator<Item = Grant> {
-        let Self { ports, addresses, routes, subnets, nodes, quota: _ } = self;
+        let Self { ports, addresses, routes, subnets, backup_targets, nodes, quota: _ } = self;
         (ports.iter().copied().map(Grant::Port))
             .chain(addresses.iter().copied().map(Grant::Address))
             .chain(routes.iter().cloned().map(Grant::Route))
             .chain(subnets.iter().copied().map(Grant::Subnet))
+            .chain(backup_targets.iter().cloned().map(Grant::BackupTarget))
             .chain(nodes.iter().cloned().map(Grant::Node))
     }
 
@@ -44,6 +47,7 @@ impl Grants {
                 Grant::Address(address) => grants.addresses.extend([address]),
                 Grant::Route(route) => grants.routes.extend([route]),
                 Grant::Subnet(subnet) => grants.subnets.extend([subnet]),
+                Grant::BackupTarget(name) => grants.backup_targets.extend([name]),
                 Grant::Node(constraint) if !grants.nodes.contains(&constraint) => grants.nodes.push(constraint),
                 Grant::Node(_) | Grant::Network(_) => {}
             }
@@ -77,6 +81,7 @@ pub enum Grant {
     Address(IpAddr),
     Route(RouteGrant),
     Subnet(IpSubnet),
+    BackupTarget(String),
     Network(String),
     Node(Constraint),
 }
@@ -122,9 +127,13 @@ impl Grant {
                 Ok(Self::Route(RouteGrant { host: route.host, path: route.path }))
             }
             "subnet" => value.parse().map(Self::Subnet).map_err(invalid),
+            "backup-target" => {
+                crate::check_object_name("backup target", value).map_err(invalid)?;
+                Ok(Self::BackupTarget(value.to_owned()))
+            }
             "network" => Ok(Self::Network(value.to_owned())),
             "node" => value.parse().map(Self::Node).map_err(invalid),
-            _ => Err(invalid("expected port, address, route, subnet, network or node")),
+            _ => Err(invalid("expected port, address, route, subnet, backup-target, network or node")),
         }
     }
 
@@ -135,6 +144,7 @@ impl Grant {
             Self::Address(address) => ("address", address.to_string()),
             Self::Route(RouteGrant { host, path }) => ("route", format!("{host}{path}")),
             Self::Subnet(subnet) => ("subnet", subnet.to_string()),
+            Self::BackupTarget(name) => ("backup-target", name.clone()),
             Self::Network(name) => ("network", name.clone()),
             Self::Node(constraint) => ("node", constraint.to_string()),
         }

@@ -125,6 +125,10 @@ object_id!(/// The id of a secret.
     SecretId, "a secret");
 object_id!(/// The id of a config.
     ConfigId, "a config");
+object_id!(/// The id of the backups that were made of one or more volumes at one moment.
+    BackupId, "a backup");
+object_id!(/// The id of a repository of backups.
+    RepositoryId, "a repository");
 object_id!(/// The identity of the data in a volume, chosen by the node that first stored it.
     VolumeId, "a volume");
 object_id!(/// The id of a move of volumes to another node.

@@ -214,6 +214,12 @@ impl Timetable {
         self.zoned(time).strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
     }
 
+    /// Returns a key for each of the hour, day, ISO week, month and year that contain `time` in the time zone.
+    pub fn periods(&self, time: Timestamp) -> [String; 5] {
+        let zoned = self.zoned(time);
+        ["%Y-%m-%d %H %z", "%Y-%m-%d", "%G-%V", "%Y-%m", "%Y"].map(|format| zoned.strftime(format).to_string())
+    }
+
     fn zoned(&self, time: Timestamp) -> ZonedDateTime {
         Timestamp(time.unix_seconds().saturating_mul(1_000_000_000)).to_jiff().to_zoned_datetime(self.zone.clone())
     }

@@ -193,6 +193,11 @@ impl<'a> SlotVolume<'a> {
         self.expand("{{.Node.ID}}", "{{.Node.Hostname}}", "{{.Node.Platform.Architecture}}")
     }
 
+    /// Returns the volume's backup policy.
+    pub fn backup_policy(&self) -> Option<&'a crate::BackupPolicy> {
+        self.service.backup_policy(self.template)
+    }
+
     /// Returns a key that is equal for services that share the volume, also if each slot has its own.
     pub fn sharing_key(&self) -> String {
         Self { slot: 1, ..*self }.name()

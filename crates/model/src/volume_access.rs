@@ -79,18 +79,23 @@ pub fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
         return BTreeSet::new();
     }
 
-    let context = |revision: &ServiceSpec| TemplateContext {
+    let revisions = [&service.spec, service.serving_spec()].into_iter();
+    revisions.flat_map(|it| data_volumes(it).map(move |name| volume_name(service, it, name, 0, node))).collect()
+}
+
+/// Expands the name of a volume for a task in `slot` on `node`. The slot of a global service is its node.
+pub fn volume_name(service: &Service, revision: &ServiceSpec, template: &str, slot: u32, node: &Node) -> String {
+    let context = TemplateContext {
         node_id: node.id.to_string(),
         node_hostname: node.description.hostname.clone(),
         node_architecture: node.description.architecture.clone(),
         service_id: service.id.to_string(),
         service_name: service.spec.name.clone(),
         service_labels: revision.labels.clone(),
-        task_slot: node.id.to_string(),
+        task_slot: if service.spec.mode.is_global() { node.id.to_string() } else { slot.to_string() },
         ..TemplateContext::default()
     };
-    let revisions = [&service.spec, service.serving_spec()].into_iter();
-    revisions.flat_map(|revision| data_volumes(revision).map(move |name| context(revision).expand(name))).collect()
+    context.expand(template)
 }
 
 /// Returns the unexpanded names of the local volumes of `service` that are not caches.

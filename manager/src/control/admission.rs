@@ -23,6 +23,9 @@ impl ControlApi {
         if let Some(scope) = &self.scope {
             deployer::admit(state, scope, commands, now())?;
         }
+        if self.has_backup_targets {
+            crate::backups::check_targets(state, commands)?;
+        }
         super::certificates::check_user_certificates(state, commands)
     }
 
@@ -143,6 +146,7 @@ mod tests {
             node: node(1),
             peers: PeerConfig::standalone(),
             joins: None,
+            backups: Some(Default::default()),
             unlock: None,
             signers: None,
             acme: None,

@@ -25,6 +25,7 @@ enum Change {
     Task(TaskId),
     Network(NetworkId),
     Standby(model::StandbyId),
+    Repository(model::RepositoryId),
     Certificate(String),
     Event(Box<AuditEvent>),
 }
@@ -85,6 +86,8 @@ impl ClusterDiff {
 
         unsent.extend((old.cluster != new.cluster).then_some(Change::Cluster));
         unsent.extend(changed_keys(&old.nodes, &new.nodes).into_iter().map(Change::Node));
+        let repositories = changed_keys(&old.backups.repositories, &new.backups.repositories);
+        unsent.extend(repositories.into_iter().map(Change::Repository));
         unsent.extend(changed_keys(&old.networks, &new.networks).into_iter().map(Change::Network));
         unsent.extend(changed_keys(&old.standbys, &new.standbys).into_iter().map(Change::Standby));
         unsent.extend(services.into_iter().map(Change::Service));
@@ -133,6 +136,10 @@ impl ClusterDiff {
             Change::Standby(id) => {
                 let standby = state.standbys.get(&id).map(Arc::as_ref).filter(|it| it.is_wanted());
                 put(id, standby, &mut update.standbys, &mut update.removed_standbys)
+            }
+            Change::Repository(id) => {
+                let status = state.backups.repositories.get(&id).map(|it| it.status());
+                put(id, status.as_ref(), &mut update.repositories, &mut update.removed_repositories)
             }
             Change::Task(id) => {
                 let delay = self.delays.get(&id).map(ErrorText::public);

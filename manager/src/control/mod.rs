@@ -114,6 +114,8 @@ pub struct ControlApi {
     /// Serializes updates of the cluster settings, because each one reads the result of the previous one.
     settings_lock: Arc<Mutex<()>>,
     plan_slots: Arc<Semaphore>,
+    /// Whether the state has the backup targets. That of a project manager does not.
+    has_backup_targets: bool,
     signers: OptionalSigner,
     swarm: SwarmStore,
 }
@@ -143,9 +145,15 @@ impl ControlApi {
             admission_lock,
             settings_lock,
             plan_slots,
+            has_backup_targets: false,
             signers,
             swarm,
         }
+    }
+
+    /// Sets whether deployments may name only the backup targets in this manager's state.
+    pub(crate) fn with_backup_targets(self, has_backup_targets: bool) -> Self {
+        Self { has_backup_targets, ..self }
     }
 
     /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC

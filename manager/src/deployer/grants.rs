@@ -49,6 +49,7 @@ pub fn check(before: &State, after: &State, event: Event) -> Result<(), Refusal>
     let attributes = match grant {
         Grant::Port(_) | Grant::Address(_) => "ports",
         Grant::Route(_) => ROUTES_ATTRIBUTE,
+        Grant::BackupTarget(_) => "volumes",
         _ => "networks",
     };
     let (flag, value) = grant.parts();
@@ -102,7 +103,18 @@ impl Claims<'_> {
                     })
                 })
                 .or_else(|| attachments.find_map(|on| self.static_address(on)))
+                .or_else(|| self.backup_target(spec, &held))
         })
+    }
+
+    fn backup_target(&self, spec: &ServiceSpec, held: &[&ServiceSpec]) -> Option<Missing> {
+        let granted = &self.after.grants_of(self.stack).backup_targets;
+        let mut policies = spec.volume_policies.iter().filter_map(|(name, it)| Some((name, it.backup.as_ref()?)));
+        let (_, policy) = policies.find(|&(name, policy)| {
+            let mut former = held.iter().filter_map(|it| it.volume_policies.get(name)?.backup.as_ref());
+            !granted.contains(&policy.target) && former.all(|former| former != policy)
+        })?;
+        Some((Grant::BackupTarget(policy.target.clone()), "by default only admins use backup targets"))
     }
 
     fn address(&self, port: &PortSpec) -> Option<Missing> {

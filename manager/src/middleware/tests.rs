@@ -56,8 +56,17 @@ async fn start(dir: &std::path::Path) -> Manager {
     let node = NodeId::from_random(1);
     let data_dir = dir.to_owned();
     let peers = PeerConfig::standalone();
-    let config =
-        ManagerConfig { data_dir, node, peers, joins: None, unlock: None, signers: None, acme: None, safe_mode: false };
+    let config = ManagerConfig {
+        data_dir,
+        node,
+        peers,
+        joins: None,
+        backups: Some(Default::default()),
+        unlock: None,
+        signers: None,
+        acme: None,
+        safe_mode: false,
+    };
     Manager::start(config).await.unwrap()
 }
 

@@ -31,7 +31,7 @@ impl UserLimits {
         request.extensions_mut().insert(account.clone());
 
         let weight = if request.uri().path().ends_with("/WatchCluster") { CLUSTER_WATCH_WEIGHT } else { 1 };
-        let watch = match authz::is_long_lived(request.uri().path()).then(|| account.try_watch(weight)) {
+        let watch = match authz::streams_response(request.uri().path()).then(|| account.try_watch(weight)) {
             Some(None) => return Ok(too_many_watches().into_http()),
             watch => watch.flatten(),
         };

@@ -86,6 +86,8 @@ pub fn derive_events(
                 let found = service(before.services.get(id), after.services.get(id), !actor.is_empty());
                 ("service", id.to_string(), found.or_else(|| new_credentials(before, after, *id)))
             }
+            Event::BackupTargets => ("backup-target", String::new(), backup_target(before, after)),
+            Event::Repository(id) => ("backup", id.to_string(), repository(before, after, *id, !actor.is_empty())),
             // Task changes that no user requested are reported by the task's node.
             Event::Task(id) if !actor.is_empty() => (
                 "task",
@@ -139,8 +141,47 @@ pub fn changed_stack<'a>(state: &'a State, event: &Event) -> Option<&'a str> {
         Event::Network(id) => state.networks.get(id)?.spec.owning_stack(),
         Event::Secret(id) => state.secret(*id)?.spec.owning_stack(),
         Event::Config(id) => state.config(*id)?.spec.owning_stack(),
+        Event::Repository(id) => state.backups.repositories.get(id)?.stack.as_deref(),
         _ => None,
     }
+}
+
+fn backup_target(before: &State, after: &State) -> ObjectChange {
+    let old = &before.backups.targets;
+    let new = &after.backups.targets;
+    let name = old.keys().chain(new.keys()).find(|name| old.get(*name) != new.get(*name))?;
+    let (action, name, mut changes) = simple_change(old.get(name), new.get(name), |_| name.clone())?;
+
+    if let Some((old, new)) = old.get(&name).zip(new.get(&name)) {
+        changes.record("held", old.target.is_held, new.target.is_held);
+        changes.record_names((old.s3 != new.s3).then_some("credentials").as_slice());
+        changes.record_names((old.target.node != new.target.node).then_some("node").as_slice());
+    }
+    Some((action, name, changes))
+}
+
+/// Describes a user's operation on backups, or the first of a series of failures. Scheduled backups would soon fill
+/// the log.
+fn repository(before: &State, after: &State, id: model::RepositoryId, by_user: bool) -> ObjectChange {
+    let old = before.backups.repositories.get(&id)?;
+    let new = after.backups.repositories.get(&id)?;
+    let mut attributes = BTreeMap::from([("target".to_owned(), new.target.clone())]);
+
+    let failure = new.failures.iter().find(|it| !old.failures.contains(it) && (by_user || it.count == 1));
+    let action = if let Some(failure) = failure {
+        attributes.insert("operation".into(), failure.operation.to_string());
+        attributes.insert("error".into(), failure.error.clone());
+        "fail"
+    } else {
+        let actions = [
+            ("create", new.backups.len() > old.backups.len()),
+            ("remove", new.backups.len() < old.backups.len()),
+            ("restore", new.restored_at != old.restored_at),
+            ("verify", new.verified_at != old.verified_at),
+        ];
+        actions.into_iter().find(|(_, has_happened)| by_user && *has_happened)?.0
+    };
+    Some((action, new.volume.clone(), Changes(attributes)))
 }
 
 /// Describes a change that only gives a service new registry credentials.

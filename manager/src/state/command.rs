@@ -255,6 +255,8 @@ pub enum Command {
     FinishRotation,
     /// Keeps the images that the services use now until the next backup, so that this one can be restored.
     RecordBackup,
+    /// Changes a backup target, or the records of backups.
+    ChangeBackups(super::backups::BackupChange),
     /// Changes what the deployers of a stack may use.
     ChangeGrants(Box<model::grants::GrantChange>),
     /// Changes the targets, silences or delay of alerts.

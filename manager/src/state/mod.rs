@@ -5,6 +5,7 @@
 
 mod apply;
 mod audit;
+pub mod backups;
 pub mod certificates;
 pub mod codec;
 mod command;
@@ -92,6 +93,7 @@ pub struct State {
     pub former_services: OrdMap<String, Arc<Service>>,
     /// The routes that ended during maintenance, by `HOST[/PATH]`.
     pub vacant_routes: OrdMap<String, VacantRoute>,
+    pub backups: backups::Backups,
     pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,
@@ -119,6 +121,10 @@ pub enum Event {
     Secret(SecretId),
     /// A config was created, updated or removed.
     Config(ConfigId),
+    /// A backup target was created, updated or removed.
+    BackupTargets,
+    /// The record of a repository of backups changed.
+    Repository(model::RepositoryId),
     /// A user has given up the data of volumes on this node.
     VolumesAbandoned(NodeId),
     /// A volume move has started or changed its phase.
@@ -274,6 +280,12 @@ impl State {
             let service = self.service_named(&user.service);
             service.is_some_and(|service| SlotVolume::needed_by(service, user.slot).any(|it| it.matches(volume)))
         })
+    }
+
+    /// Returns whether the node of `volume` is up, and is not known to have lost the data.
+    pub fn is_copy_available(&self, volume: &ClusterVolume) -> bool {
+        let node = self.nodes.get(&volume.node).filter(|node| node.state != model::NodeState::Down);
+        node.is_some_and(|node| volume.id.is_none() || self.holds_volume(node, volume))
     }
 
     /// Returns whether `node` is a member that last reported data with the identity of `volume`.

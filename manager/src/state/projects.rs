@@ -72,10 +72,11 @@ impl State {
         let configs = self.configs.values().filter(|it| it.spec.stack.is_none() && !kept.configs.contains_key(&it.id));
 
         let owner = |it: &Service| it.spec.stack.as_ref().map_or(&it.spec.name, |member| &member.stack).clone();
-        let kinds: [(&str, BTreeSet<String>); 5] = [
+        let kinds: [(&str, BTreeSet<String>); _] = [
             ("stacks and services", services.map(owner).collect()),
             ("alert targets", self.alerts.targets.keys().cloned().collect()),
             ("networks", networks.map(|it| it.spec.name.clone()).collect()),
+            ("backup targets", self.backups.targets.keys().cloned().collect()),
             ("secrets", secrets.map(|it| it.spec.name.clone()).collect()),
             ("configs", configs.map(|it| it.spec.name.clone()).collect()),
         ];

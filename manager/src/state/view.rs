@@ -27,6 +27,7 @@ impl State {
             version: self.version,
             cluster: self.cluster.clone(),
             restore: self.restore.clone(),
+            backups: self.visible_backups(scope),
             // A certificate is found only through a route.
             certificates: self.certificates.clone(),
             ..Self::default()

@@ -26,6 +26,7 @@ const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
 const VOLUME_IDS_MAX: usize = 256 << 10;
+const PROJECT_BACKUPS_MAX: usize = 64 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
 /// Number of nodes up to which the full list size limits apply. In larger clusters the limits shrink proportionally, so
@@ -80,6 +81,7 @@ pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) ->
         ("generic resources", kept.generic.len() < sent.generic.len()),
         ("volume plugins", kept.volume_plugins.len() < sent.volume_plugins.len()),
         ("volume names", kept.volumes.len() < sent.volumes.len()),
+        ("backup policies of projects", kept.project_backups.len() < sent.project_backups.len()),
         ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
         ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
         ("local subnets", kept.subnets.len() < sent.subnets.len()),
@@ -114,6 +116,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         authority,
         volume_plugins,
         volumes,
+        project_backups,
         volume_ids,
         port_conflicts,
         proxy,
@@ -134,6 +137,10 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         _ => 64 + claim.container.len(),
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
+    let project_backups = project_backups.into_iter().filter(|it| {
+        [&it.volume, &it.service, &it.policy.target].into_iter().all(|name| is_name(name))
+            && it.policy.to_schedule().check_limits().is_ok()
+    });
 
     NodeDescription {
         hostname: sanitize_line(&hostname, NAME_MAX),
@@ -154,6 +161,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volume_plugins: volume_plugins.into_iter().filter(|name| is_name(name)).take(VOLUME_PLUGINS_MAX).collect(),
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
+        project_backups: take_bytes(project_backups, PROJECT_BACKUPS_MAX / divisor, project_backup_size).collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
         port_conflicts: port_conflicts
@@ -184,6 +192,21 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
 /// identify something else.
 fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.contains(is_control)
+}
+
+fn project_backup_size(model::ProjectBackup { volume, service, policy }: &model::ProjectBackup) -> usize {
+    let hooks = &policy.hooks;
+    let texts = [
+        volume,
+        service,
+        &policy.target,
+        &policy.schedule,
+        &policy.timezone,
+        &hooks.service,
+        &hooks.before,
+        &hooks.after,
+    ];
+    96 + texts.into_iter().map(String::len).sum::<usize>()
 }
 
 fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEndpoint) -> StandaloneEndpoint {

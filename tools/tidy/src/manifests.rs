@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-api", &["model", "api", "client", "docker-types", "oci", "request-target"]),
     ("compose", &["model", "api", "client", "compose-spec", "docker-types", "oci", "registry", "sys"]),
     ("explain", &["model", "api", "client", "docker-types", "oci"]),
-    ("manager", &["model", "api", "oci", "sys"]),
+    ("manager", &["model", "api", "backup", "oci", "registry", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-types", "explain"]),
     ("histogram", &[]),
     ("migrate", &["model", "docker-types", "image", "sys"]),

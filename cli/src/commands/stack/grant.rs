@@ -37,6 +37,12 @@ pub struct GrantArgs {
     /// Remove a granted subnet
     #[arg(long, requires = "stack", value_name = "CIDR", value_parser = parser("subnet"))]
     subnet_rm: Vec<Grant>,
+    /// Allow backups to this target, and restores from it
+    #[arg(long, requires = "stack", value_name = "TARGET", value_parser = parser("backup-target"))]
+    backup_target: Vec<Grant>,
+    /// Remove a granted backup target
+    #[arg(long, requires = "stack", value_name = "TARGET", value_parser = parser("backup-target"))]
+    backup_target_rm: Vec<Grant>,
     /// Share a network with the stack
     #[arg(long, requires = "stack", value_name = "NETWORK", value_parser = parser("network"))]
     network: Vec<Grant>,
@@ -105,9 +111,18 @@ impl GrantArgs {
         let change = GrantChange {
             stack: self.stack?,
             reset: self.reset,
-            remove: [self.port_rm, self.address_rm, self.route_rm, self.subnet_rm, self.network_rm, self.node_rm]
+            remove: [
+                self.port_rm,
+                self.address_rm,
+                self.route_rm,
+                self.subnet_rm,
+                self.backup_target_rm,
+                self.network_rm,
+                self.node_rm,
+            ]
+            .concat(),
+            add: [self.port, self.address, self.route, self.subnet, self.backup_target, self.network, self.node]
                 .concat(),
-            add: [self.port, self.address, self.route, self.subnet, self.network, self.node].concat(),
             limits: limits.into_iter().filter_map(|(resource, limit)| Some((resource, limit?))).collect(),
         };
 

@@ -3,9 +3,10 @@
 use tonic::metadata::AsciiMetadataValue;
 
 use super::{
-    CallPolicy, PolicyChannel, Transport, builder_client, control_client, daemon_client, files_client, images_client,
-    networks_client, node_client,
+    CallPolicy, PolicyChannel, Transport, backups_client, builder_client, control_client, daemon_client, files_client,
+    images_client, networks_client, node_client,
 };
+use crate::backup::backups_client::BackupsClient;
 use crate::control::control_client::ControlClient;
 use crate::daemon::daemon_client::DaemonClient;
 use crate::files::files_client::FilesClient;
@@ -22,6 +23,8 @@ pub struct Connection {
     pub node: NodeClient<PolicyChannel>,
     /// The API for files in containers.
     pub files: FilesClient<PolicyChannel>,
+    /// The API for backups and their targets.
+    pub backups: BackupsClient<PolicyChannel>,
     /// The API for the node's networks.
     pub networks: NetworksClient<PolicyChannel>,
     /// The API for the cluster's desired state.
@@ -45,6 +48,7 @@ impl Connection {
         let policy = CallPolicy { read_only, ..CallPolicy::default() };
         Self {
             node: node_client(channel.clone(), policy.clone()),
+            backups: backups_client(channel.clone(), policy.clone()),
             files: files_client(channel.clone(), policy.clone()),
             networks: networks_client(channel.clone(), policy.clone()),
             control: control_client(channel.clone(), policy.clone()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::SecretData;
 
 use super::encoding::{
-    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Same, Text, Time, messages,
+    Encoding, Enum, List, Map, Message, Nanos, OmitDefault, Optional, OrDefault, Required, Same, Text, Time, messages,
 };
 use super::secret::Redacted;
 use super::{WireEnum, parse_field, parse_optional, port, to_wire_list};
@@ -70,6 +70,8 @@ messages! {
 
     NodeSpec as "node_spec" { role: Enum, availability: Enum, labels, name }
 
+    ProjectBackup as "project_backup" { volume, service, policy: Required }
+
     NodeDescription as "node_description" {
         hostname,
         architecture,
@@ -88,6 +90,7 @@ messages! {
         authority,
         volume_plugins: List<Same>,
         volumes: List<Same>,
+        project_backups: List<Message>,
         volume_ids: Map<Same, Text>,
         proxy as proxy_error: ProxyError,
         port_conflicts: Map<Text, Same>,

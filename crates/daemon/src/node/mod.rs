@@ -343,6 +343,7 @@ impl ClusterNode {
             node: self.node_id(),
             peers: PeerConfig::new(self.tls.subscribe(), self.advertised_address.subscribe(), self.feature_level),
             joins: membership.map(|membership| membership.cluster),
+            backups: Some(self.proxies.clone()),
             unlock,
             signers: self.signers(None),
             acme: Some(Arc::new(acme::Connector(self.proxies.clone()))),

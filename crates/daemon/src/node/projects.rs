@@ -60,6 +60,7 @@ impl ClusterNode {
             node: self.local_id,
             peers: PeerConfig::new(watch::channel(None).1, watch::channel(String::new()).1, self.feature_level),
             joins: None,
+            backups: None,
             unlock: None,
             signers: None,
             acme: Some(Arc::new(acme::Connector(self.proxies.clone()))),

@@ -45,7 +45,7 @@ redact_fields! {
     types::Cluster: identity;
     types::Config: spec;
     types::Node: description;
-    types::NodeDescription: move_reports;
+    types::NodeDescription: project_backups, move_reports;
     types::Revision: spec;
     types::Release: services;
     types::Standby: copies;
@@ -183,9 +183,24 @@ impl Redact for control::ClusterUpdate {
         self.cluster.iter_mut().for_each(|cluster| cluster.redact(reader));
         self.nodes.iter_mut().for_each(|node| node.redact(reader));
         self.standbys.iter_mut().for_each(|standby| standby.redact(reader));
+        self.repositories.iter_mut().for_each(|repository| repository.redact(reader));
         self.events.iter_mut().for_each(|event| event.redact(reader));
         self.services.iter_mut().for_each(|service| service.redact(reader));
         redact_tasks(&mut self.tasks, &mut self.waiting, &mut self.public_waiting, reader);
+    }
+}
+
+impl Redact for api::backup::BackupRepository {
+    fn redact(&mut self, reader: &Principal) {
+        if !owns(reader, self.stack.as_ref()) {
+            self.failures.iter_mut().for_each(|failure| hide(&mut failure.error));
+        }
+    }
+}
+
+impl Redact for types::ProjectBackup {
+    fn redact(&mut self, _: &Principal) {
+        self.policy.iter_mut().for_each(hide_backup_commands);
     }
 }
 

@@ -148,6 +148,18 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/RemoveVolumeSnapshot", ADMIN.audited()),
     ("/orca.node.v1.Node/ExportVolume", ADMIN.audited()),
     ("/orca.node.v1.Node/ImportVolume", ADMIN.audited()),
+    // Backups. The leader limits a deployer to its stacks' volumes and targets.
+    ("/orca.backup.v1.Backups/ListTargets", VIEWER),
+    ("/orca.backup.v1.Backups/ListBackups", VIEWER.redact::<api::backup::BackupRepository>()),
+    ("/orca.backup.v1.Backups/CreateBackup", DEPLOYER),
+    ("/orca.backup.v1.Backups/RemoveBackup", DEPLOYER),
+    ("/orca.backup.v1.Backups/RestoreBackup", DEPLOYER),
+    ("/orca.backup.v1.Backups/VerifyBackups", DEPLOYER),
+    ("/orca.backup.v1.Backups/CreateTarget", ADMIN),
+    ("/orca.backup.v1.Backups/UpdateTarget", ADMIN),
+    ("/orca.backup.v1.Backups/RemoveTarget", ADMIN),
+    ("/orca.backup.v1.NodeBackups/Run", ADMIN),
+    ("/orca.backup.v1.NodeBackups/ServeDirectory", ADMIN),
     // Files of containers, which include mounted secrets.
     ("/orca.files.v1.Files/StatPath", ADMIN),
     ("/orca.files.v1.Files/CopyFrom", ADMIN),

@@ -41,6 +41,16 @@ fn shared_things_need_the_grant_that_the_refusal_names() {
             it.services[0].ports = vec![PortSpec { host_ip: "127.0.0.1".parse().ok(), ..port(Some(8080)) }];
         }),
         ("subnet 10.200.0.0/24", |it| it.networks[0].subnets = vec!["10.200.0.0/24".parse().unwrap()]),
+        ("backup-target offsite", |it| {
+            let spec =
+                model::VolumeSpec { labels: [(model::STACK_LABEL.into(), STACK.into())].into(), ..Default::default() };
+            let source =
+                model::MountSource::Volume { name: Some("shop_data".into()), no_copy: false, subpath: None, spec };
+            let web = &mut it.services[0];
+            web.container.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }];
+            web.volume_policies.entry("shop_data".into()).or_default().backup =
+                Some(model::BackupPolicy::new("offsite"));
+        }),
         ("route a.blog.test", |it| it.services[0].routes = vec!["a.blog.test:80".parse().unwrap()]),
     ];
 

@@ -3,6 +3,7 @@
 mod addresses;
 mod adoption;
 mod alerts;
+mod backups;
 mod canary;
 mod certificates;
 mod cluster;
@@ -238,6 +239,7 @@ impl Draft<'_> {
                 self.record_backup();
                 Ok(())
             }
+            Command::ChangeBackups(change) => self.change_backups(change),
             Command::FinishRotation => self.finish_rotation(),
             Command::SetLevel { level } => self.set_level(*level),
             Command::SetAgentKey { node, key } => self.set_agent_key(*node, key),

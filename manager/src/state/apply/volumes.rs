@@ -247,6 +247,36 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Binds `user`, and the slots that shared its lost copy, to a copy that was restored on `node`. That copy gets the
+    /// next generation of the lost one's identity when its first task starts.
+    pub(super) fn bind_restored_copy(&mut self, name: &str, user: &VolumeUser, node: NodeId) -> Result<(), ApplyError> {
+        let hostname = self.state.nodes.get(&node).map(|it| it.description.hostname.clone());
+        let hostname = hostname.ok_or_else(|| ApplyError::NotFound { kind: "node", name: node.to_string() })?;
+
+        let mut users = BTreeSet::from([user.clone()]);
+        let old = self.state.volumes.named(name).find(|it| it.node != node && it.users.contains(user)).cloned();
+        if let Some(old) = old {
+            if self.state.is_copy_available(&old) {
+                let reason = format!(
+                    "its copy on {} became available during the restore, so services do not use the one on {hostname}",
+                    old.hostname
+                );
+                return Err(ApplyError::Invalid { kind: "volume", name: name.to_owned(), reason });
+            }
+
+            self.stop_users(&old);
+            self.abandon_volume(name, old.node)?;
+            users.extend(old.users);
+        }
+
+        let known = self.state.volumes.get(name, node).cloned();
+        let mut copy = known.unwrap_or_else(|| ClusterVolume::new(name.to_owned(), node, hostname));
+        copy.users.extend(users);
+        self.state.volumes.insert(ClusterVolume { may_have_data: true, released_id: None, ..copy });
+        self.events.insert(Event::Node(node));
+        Ok(())
+    }
+
     /// Lets slots run on the copies that the one on `node` had replaced, and that lost their identity at that time.
     fn accept_older_copies(&mut self, name: &str, node: &Node) {
         let volumes = self.state.volumes.clone();

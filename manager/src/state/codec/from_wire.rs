@@ -14,7 +14,7 @@ use crate::state::{
     ScheduleStep, State, UserCa,
 };
 
-fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
+pub(super) fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
     text.parse().map_err(|_| CodecError::InvalidValue(text.chars().take(100).collect()))
 }
 
@@ -326,6 +326,7 @@ impl Command {
             Wire::SetPullCredentials(wire::SetPullCredentials { services, credentials }) => {
                 Self::SetPullCredentials { services, credentials: required_field(credentials, "credentials")?.into() }
             }
+            Wire::ChangeBackups(change) => Self::ChangeBackups(change.try_into()?),
             Wire::RecordBackup(_) => Self::RecordBackup,
             Wire::FinishRotation(_) => Self::FinishRotation,
             Wire::SetLevel(level) => Self::SetLevel { level },
@@ -431,6 +432,8 @@ impl TryFrom<wire::State> for State {
             alerts,
             requests,
             backup_images,
+            backup_targets,
+            backup_repositories,
             pull_credentials,
             former_services,
             vacant_routes,
@@ -522,6 +525,16 @@ impl TryFrom<wire::State> for State {
             let maintenance = model::Maintenance::try_from(maintenance.unwrap_or_default())?;
             let expires_at = model::Timestamp(expires_at);
             state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
+        }
+
+        for stored in backup_targets {
+            let stored = crate::state::backups::StoredTarget::try_from(stored)?;
+            state.backups.targets.insert(stored.target.name.clone(), Arc::new(stored));
+        }
+
+        for repository in backup_repositories {
+            let repository = model::BackupRepository::try_from(repository)?;
+            state.backups.repositories.insert(repository.id, Arc::new(repository));
         }
 
         state.alerts = Arc::new(alerts.map(model::Alerts::try_from).transpose()?.unwrap_or_default());

@@ -1,6 +1,7 @@
 //! Protobuf encoding of entries and states, for the Raft log and snapshots. The current format is 1. Any other format
 //! is rejected with an error that names it.
 
+mod backups;
 mod certificates;
 mod from_wire;
 #[cfg(test)]

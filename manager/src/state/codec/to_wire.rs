@@ -254,6 +254,7 @@ impl Command {
             Command::SetPullCredentials { services, credentials } => {
                 Wire::SetPullCredentials(wire::SetPullCredentials { services, credentials: Some(credentials.into()) })
             }
+            Command::ChangeBackups(change) => Wire::ChangeBackups(change.into()),
             Command::RecordBackup => Wire::RecordBackup(true),
             Command::FinishRotation => Wire::FinishRotation(true),
             Command::SetLevel { level } => Wire::SetLevel(level),
@@ -367,6 +368,7 @@ impl From<State> for wire::State {
             alerts,
             requests,
             backup_images,
+            backups,
             pull_credentials,
             former_services,
             vacant_routes,
@@ -409,6 +411,8 @@ impl From<State> for wire::State {
                 .map(|(id, stored)| (id.to_string(), credentials_list(stored)))
                 .collect(),
             backup_images: backup_images.into_iter().collect(),
+            backup_repositories: backups.all().cloned().map(Into::into).collect(),
+            backup_targets: backups.targets.values().map(|it| (**it).clone().into()).collect(),
             vacant_routes: vacant_routes
                 .into_iter()
                 .map(|(name, it)| {

@@ -209,6 +209,9 @@ prop_compose! {
             boot_id, rejected_clone, assignment_error, unreachable_peers: peers.into_iter().collect(),
             proxy: model::proxy::ProxyStatus { error },
             volume_plugins: plugins.into_iter().collect(),
+            project_backups: vec![model::ProjectBackup {
+                volume: "data".into(), service: "db".into(), policy: model::BackupPolicy::new("offsite"),
+            }],
         }
     }
 }

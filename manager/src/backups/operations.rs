@@ -1,0 +1,367 @@
+//! The operations on repositories. Each runs under a claim, and may be cancelled at any point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::backup::leader_message::Message as ToNode;
+use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, VolumeResult};
+use backup::job::{Damage, Init, Prune, Verify};
+use backup::{Access, Confined, SharedStore};
+use model::{Backup, BackupId, BackupOperation, BackupRepository, RepositoryId, Timestamp};
+use tonic::Status;
+
+use super::guard::{Guard, is_snapshot_id};
+use super::plan::Item;
+use super::records::{self, DAY, VERIFY_INTERVAL};
+use super::restore::Restore;
+use super::session::Session;
+use super::sources::Source;
+use super::{nodes, requests, targets};
+use crate::grpc_status::to_status;
+use crate::state::State;
+use crate::store::{id_source, now};
+use crate::worker_input::sanitize_line;
+
+/// The most that a node may upload in one run.
+const RUN_BYTES_MAX: u64 = 16 << 40;
+/// The number of a volume's labels that a restore brings back, and the size limit of each in bytes.
+const LABELS_MAX: usize = 16;
+const LABEL_BYTES_MAX: usize = 512;
+
+/// Returns the result of an operation on these repositories.
+fn outcome(repositories: impl IntoIterator<Item = BackupRepository>, notes: Vec<String>) -> Outcome {
+    Outcome { repositories: repositories.into_iter().map(Into::into).collect(), notes }
+}
+
+/// Backs up a set of volumes. Either all get a backup, or none.
+pub async fn back_up(session: Session, set: Vec<Item>) -> Result<Outcome, Status> {
+    let ids = Vec::from_iter(set.iter().map(|item| item.repository));
+    session.attempt(BackupOperation::Backup, &ids, try_back_up(&session, &set, &ids)).await?;
+    Ok(outcome(ids.iter().filter_map(|id| session.repository(*id).ok()).map(|it| it.status()), Vec::new()))
+}
+
+async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<(), Status> {
+    let Some(Item { source: first, .. }) = set.first() else { return Ok(()) };
+    set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
+    let guard = Guard::open(session, &first.policy.target).await?;
+    for id in ids {
+        prepare(session, &guard, *id).await?;
+    }
+
+    let id = BackupId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
+    let at = now();
+    let order = backup_order(session, &guard, set, id, at)?;
+    let sources = Vec::from_iter(set.iter().map(|item| item.source.clone()));
+    let is_held = move |state: &State| sources.iter().all(|source| source.is_current(state));
+    let store = confine(session, &guard, ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
+    let results = nodes::run(session, first.node, ToNode::Backup(order), store).await?.volumes;
+
+    let mut checked = BTreeMap::new();
+    for item in set {
+        let result = results.iter().find(|it| it.name == item.source.volume).cloned().unwrap_or_default();
+        check_snapshot(session, &guard, item.repository, &result.snapshot).await?;
+        checked.insert(item.repository, (item, result));
+    }
+
+    let may_expire = session.state().backups.may_prune(&first.policy.target);
+    let record = |repository: &mut BackupRepository| {
+        let Some((Item { source, kind, .. }, result)) = checked.get(&repository.id) else { return };
+        let VolumeResult { snapshot, files, bytes, added_bytes, labels, .. } = result.clone();
+        let grace = Duration::ZERO;
+        let backup = Backup { id, at, snapshot, kind: *kind, files, bytes, added_bytes, is_damaged: false, grace };
+
+        records::add(repository, backup, &source.policy, source.id, may_expire);
+        repository.node = source.node;
+        repository.hostname.clone_from(&source.hostname);
+        repository.upkeep.labels = bound_labels(labels);
+    };
+    session.update(ids, record).await
+}
+
+fn bound_labels(labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    labels.into_iter().filter(|(key, value)| key.len() + value.len() <= LABEL_BYTES_MAX).take(LABELS_MAX).collect()
+}
+
+fn check_source(state: &State, source: &Source) -> Result<(), Status> {
+    source.policy.to_schedule().validate().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if !source.is_current(state) {
+        return Err(Status::failed_precondition(format!(
+            "volume {} is no longer available on {}: `orca volume ls --cluster` shows where it is",
+            source.volume, source.hostname
+        )));
+    }
+    requests::check_not_moving(state, &source.volume, source.node)
+}
+
+/// Makes a repository ready for a backup, and plans the pruning that cleans up if the backup is interrupted.
+pub async fn prepare(session: &Session, guard: &Arc<Guard>, id: RepositoryId) -> Result<(), Status> {
+    let repository = session.repository(id)?;
+    records::check_new_backup(&session.state().backups, &repository).map_err(Status::resource_exhausted)?;
+
+    let files = guard.files_of(&repository);
+    let mut key_id = repository.upkeep.key_id.clone();
+    // The files are also missing if the target was emptied.
+    let is_missing = key_id.is_empty() || files.list("keys").await?.iter().all(|key| !key.name.ends_with(&key_id));
+    if is_missing {
+        session.begin(&repository.volume, "Creating the repository");
+        let target = &guard.target;
+        targets::mark_location(target, guard.clone()).await;
+        let job = Init { operator_password: target.password.clone(), password: target.password_of(&repository.path) };
+        key_id = backup::run(job, files).await?.key_id;
+    }
+
+    let record = |it: &mut BackupRepository| {
+        it.upkeep.key_id.clone_from(&key_id);
+        records::prune_by(it, now().plus(DAY));
+        if is_missing && !it.backups.is_empty() {
+            it.upkeep.verify_at = now();
+        }
+    };
+    session.update(&[id], record).await
+}
+
+fn ordered(guard: &Guard, name: &str, repository: &BackupRepository) -> OrderedVolume {
+    OrderedVolume {
+        name: name.to_owned(),
+        repository: repository.path.clone(),
+        password: guard.target.password_of(&repository.path).0,
+        snapshot: repository.last_good().map(|backup| backup.snapshot.clone()),
+        ..OrderedVolume::default()
+    }
+}
+
+fn backup_order(
+    session: &Session,
+    guard: &Guard,
+    set: &[Item],
+    id: BackupId,
+    at: Timestamp,
+) -> Result<BackupOrder, Status> {
+    let mut volumes = Vec::new();
+    for Item { repository, source, .. } in set {
+        let repository = session.repository(*repository)?;
+        volumes.push(OrderedVolume {
+            id: source.id.map(|id| id.to_string()),
+            policy: Some(source.policy.clone().into()),
+            confined_stack: source.confined_stack.clone(),
+            ..ordered(guard, &source.volume, &repository)
+        });
+    }
+    Ok(BackupOrder { volumes, unix_seconds: at.unix_seconds(), tags: vec![format!("orca-backup={id}")] })
+}
+
+/// Returns the store for a node: the repositories `ids`, while they are recorded and `is_allowed` holds.
+fn confine(
+    session: &Session,
+    guard: &Arc<Guard>,
+    ids: &[RepositoryId],
+    access: Access,
+    is_allowed: impl Fn(&State) -> bool + Send + Sync + 'static,
+) -> Result<SharedStore, Status> {
+    let mut keys = BTreeMap::new();
+    for id in ids {
+        let repository = session.repository(*id)?;
+        keys.insert(repository.path.clone(), repository.upkeep.key_id.clone());
+    }
+
+    let ids = ids.to_vec();
+    let store = session.runner.store.clone();
+    let lasts = move || {
+        let state = store.snapshot();
+        ids.iter().all(|id| state.backups.repositories.contains_key(id)) && is_allowed(&state)
+    };
+    Ok(Arc::new(Confined::new(guard.clone(), keys, access, lasts)))
+}
+
+/// Checks that this run has written `snapshot`, and that the target has everything that it refers to.
+pub async fn check_snapshot(
+    session: &Session,
+    guard: &Arc<Guard>,
+    id: RepositoryId,
+    snapshot: &str,
+) -> Result<(), Status> {
+    let repository = session.repository(id)?;
+    let subject = requests::subject(&repository);
+    if guard.snapshot_in(id).await.as_deref() != Some(snapshot) {
+        return Err(Status::data_loss(format!("the node reported a backup of {subject} that it has not written")));
+    }
+
+    session.begin(&repository.volume, "Checking");
+    let password = guard.target.password_of(&repository.path);
+    let job = Verify { password, snapshots: vec![snapshot.to_owned()], read_data: false };
+    let damaged = backup::run(job, guard.files_of(&repository)).await?.damaged;
+    let Some(damage) = damaged.first() else { return Ok(()) };
+
+    // Earlier backups may share the missing data.
+    session.update(&[id], |it| it.upkeep.verify_at = it.verified_at.plus(DAY)).await?;
+    Err(Status::data_loss(format!("the new backup of {subject} is incomplete: {}", sanitize_line(&damage.reason, 500))))
+}
+
+/// Writes the volumes, and then binds the slots of lost copies to them. Repeating it completes an interrupted one.
+pub async fn restore(session: Session, restore: Restore) -> Result<Outcome, Status> {
+    let ids = Vec::from_iter(restore.volumes.iter().map(|(_, repository)| repository.id));
+    let results = session.attempt(BackupOperation::Restore, &ids, try_restore(&session, &restore, &ids)).await?;
+
+    let Restore { volumes, mut notes, .. } = restore;
+    for (name, _) in &volumes {
+        if let Some(result) = results.iter().find(|it| it.name == *name && !it.replaced.is_empty()) {
+            let snapshot = sanitize_line(&result.replaced, 255);
+            notes.push(format!("The previous files of volume {name} are in its snapshot {snapshot}."));
+        }
+    }
+    Ok(outcome(volumes.into_iter().map(|(_, repository)| repository), notes))
+}
+
+async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId]) -> Result<Vec<VolumeResult>, Status> {
+    let Some((_, first)) = restore.volumes.first() else { return Ok(Vec::new()) };
+    let guard = Guard::open(session, &first.target).await?;
+
+    let mut volumes = Vec::new();
+    for (name, chosen) in &restore.volumes {
+        // The labels would make a volume with another name part of the project or stack.
+        let labels = session.repository(chosen.id)?.upkeep.labels.clone();
+        let labels = if *name == chosen.volume { labels } else { BTreeMap::new() };
+        volumes.push(OrderedVolume { labels, ..ordered(&guard, name, chosen) });
+    }
+
+    let node = restore.node;
+    let names = Vec::from_iter(volumes.iter().map(|volume| volume.name.clone()));
+    let stays = move |state: &State| names.iter().all(|name| state.move_of(name, node).is_none());
+    let store = confine(session, &guard, ids, Access::ReadOnly, stays)?;
+    let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
+
+    if !session.commit(restore.rebinds.clone()).await? {
+        return Err(Status::aborted("the volumes have changed during the restore: run the command again"));
+    }
+    let record = |it: &mut BackupRepository| {
+        it.restored_at = now();
+        records::clear_failure(it, BackupOperation::Restore);
+    };
+    session.update(ids, record).await?;
+    Ok(result.volumes)
+}
+
+/// Forgets the backups in `chosen`, and asks for pruning.
+pub async fn remove(session: Session, chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
+    let ids = Vec::from_iter(chosen.iter().map(|it| it.id));
+    let snapshots = BTreeSet::from_iter(chosen.iter().flat_map(|it| &it.backups).map(|it| it.snapshot.clone()));
+    let record = |it: &mut BackupRepository| {
+        records::remove(it, now(), |backup| snapshots.contains(&backup.snapshot));
+        records::prune_by(it, now());
+        records::clear_failure(it, BackupOperation::Prune);
+    };
+
+    session.update(&ids, record).await?;
+    Ok(outcome(chosen, Vec::new()))
+}
+
+/// Verifies the backups of a repository that are not known to be damaged.
+pub async fn verify_good(session: Session, id: RepositoryId) -> Result<Outcome, Status> {
+    let chosen = session.repository(id)?.public(|backup| !backup.is_damaged);
+    verify(session, vec![chosen]).await
+}
+
+/// Reads all data of the backups in `chosen`. A failure does not stop the other repositories.
+pub async fn verify(session: Session, mut chosen: Vec<BackupRepository>) -> Result<Outcome, Status> {
+    let mut failures: Vec<Status> = Vec::new();
+    for repository in &mut chosen {
+        let result = session.attempt(BackupOperation::Verify, &[repository.id], try_verify(&session, repository)).await;
+        failures.extend(result.err());
+        repository.backups.iter_mut().for_each(|backup| backup.is_damaged = false);
+    }
+
+    let Some(first) = failures.first() else { return Ok(outcome(chosen, Vec::new())) };
+    let others = if failures.len() > 1 { "; other volumes have failed too" } else { "" };
+    Err(Status::new(first.code(), format!("{}{others}", first.message())))
+}
+
+async fn try_verify(session: &Session, chosen: &BackupRepository) -> Result<(), Status> {
+    let guard = Guard::open(session, &chosen.target).await?;
+    let snapshots = Vec::from_iter(chosen.backups.iter().map(|backup| backup.snapshot.clone()));
+
+    session.begin(&chosen.volume, "Verifying");
+    let job =
+        Verify { password: guard.target.password_of(&chosen.path), snapshots: snapshots.clone(), read_data: true };
+    let damaged = backup::run(job, guard.files_of(chosen)).await?.damaged;
+
+    let record = |it: &mut BackupRepository| {
+        for snapshot in &snapshots {
+            records::set_damaged(it, snapshot, damaged.iter().any(|damage| damage.snapshot == *snapshot));
+        }
+
+        if it.good().all(|backup| snapshots.contains(&backup.snapshot)) {
+            it.verified_at = now();
+            it.upkeep.verify_at = now().plus(VERIFY_INTERVAL);
+            records::clear_failure(it, BackupOperation::Verify);
+        }
+        // In the same entry, so that no interruption can hide the damage.
+        if let Some(damage) = damaged.first() {
+            records::fail(it, BackupOperation::Verify, &describe(chosen, damage), now());
+        }
+    };
+    session.update(&[chosen.id], record).await?;
+    damaged.first().map_or(Ok(()), |damage| Err(Status::data_loss(describe(chosen, damage))))
+}
+
+fn describe(repository: &BackupRepository, damage: &Damage) -> String {
+    format!(
+        "backups of {} in target {} are damaged: {}; `orca backup ls` shows which. Check the target's storage",
+        requests::subject(repository),
+        repository.target,
+        sanitize_line(&damage.reason, 500)
+    )
+}
+
+/// Deletes the discarded snapshots, and the data that no other snapshot needs.
+pub async fn prune(session: Session, id: RepositoryId) -> Result<Outcome, Status> {
+    session.attempt(BackupOperation::Prune, &[id], try_prune(&session, id)).await?;
+    Ok(Outcome::default())
+}
+
+async fn try_prune(session: &Session, id: RepositoryId) -> Result<(), Status> {
+    let repository = session.repository(id)?;
+    let guard = Guard::open(session, &repository.target).await?;
+    if guard.target.target.is_held {
+        return Ok(());
+    }
+
+    let files = guard.files_of(&repository);
+    let keep = Vec::from_iter(records::kept_snapshots(&repository, stored_snapshots(&files).await?));
+    let mut damaged = Vec::new();
+    if keep.is_empty() {
+        delete_repository(session, id, &files).await?;
+    } else {
+        let job = Prune { password: guard.target.password_of(&repository.path), keep };
+        damaged = backup::run(job, files).await?.damaged;
+        damaged.retain(|damage| repository.good().any(|backup| backup.snapshot == damage.snapshot));
+    }
+
+    let record = |it: &mut BackupRepository| {
+        records::pruned(it);
+        damaged.iter().for_each(|damage| records::set_damaged(it, &damage.snapshot, true));
+        if let Some(damage) = damaged.first() {
+            records::fail(it, BackupOperation::Verify, &describe(&repository, damage), now());
+        }
+    };
+    session.update(&[id], record).await
+}
+
+async fn stored_snapshots(files: &SharedStore) -> Result<BTreeSet<String>, Status> {
+    let entries = files.list("snapshots").await?;
+    let names = entries.iter().filter_map(|entry| entry.name.strip_prefix("snapshots/"));
+    Ok(names.filter(|name| is_snapshot_id(name)).map(str::to_owned).collect())
+}
+
+/// Deletes all files. In this order, a backup can use or recreate whatever an interruption leaves.
+async fn delete_repository(session: &Session, id: RepositoryId, files: &SharedStore) -> Result<(), Status> {
+    session.update(&[id], |it| it.upkeep.key_id.clear()).await?;
+
+    let mut entries = files.list("").await?;
+    let order = ["snapshots/", "index/", "data/", "config", "keys/"];
+    entries.sort_by_key(|entry| order.iter().position(|prefix| entry.name.starts_with(prefix)));
+    for entry in entries {
+        files.delete(&entry.name).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! Decides what a restore writes where, and which slots follow it.
+
+use std::collections::BTreeSet;
+
+use api::backup::{RestoreBackupRequest, Selector};
+use model::access::Scope;
+use model::{BackupOwner, BackupPolicy, BackupRepository, ClusterVolume, Node, NodeId, NodeState, SlotVolume};
+use tonic::Status;
+
+use super::requests::{self, admin_only};
+use super::sources::Source;
+use crate::state::State;
+use crate::state::backups::BackupChange;
+
+/// A restore that may go ahead.
+#[derive(Debug)]
+pub struct Restore {
+    pub node: NodeId,
+    /// The name of each volume on the node, and its repository with only the chosen backup.
+    pub volumes: Vec<(String, BackupRepository)>,
+    /// The changes that follow once the files are in place.
+    pub rebinds: Vec<BackupChange>,
+    pub notes: Vec<String>,
+}
+
+/// Resolves and checks a request.
+pub fn prepare(state: &State, scope: Option<&Scope>, request: &RestoreBackupRequest) -> Result<Restore, Status> {
+    if scope.is_some() && (!request.name.is_empty() || !request.node.is_empty()) {
+        return Err(admin_only("restoring under another name or on another node"));
+    }
+
+    let set = chosen_set(state, scope, request)?;
+    let node = destination(state, &set, &request.node)?;
+    let mut restore = Restore { node: node.id, volumes: Vec::new(), rebinds: Vec::new(), notes: Vec::new() };
+    for repository in &set {
+        let name = if request.name.is_empty() { &repository.volume } else { &request.name };
+        model::check_object_name("volume", name).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        requests::check_not_moving(state, name, node.id)?;
+
+        // The name may have passed to another stack since the backup.
+        if !requests::owns(scope, Source::find(state, name, node, BackupPolicy::new("")).stack.as_ref()) {
+            return Err(admin_only("restoring a volume that none of your services uses"));
+        }
+        if *name == repository.volume {
+            restore.follow(state, repository, node, request.accept_data_loss)?;
+        }
+
+        restore.notes.extend(shrinkage(state, repository));
+        restore.volumes.push((name.clone(), repository.clone()));
+    }
+
+    restore.note_volumes_left_behind(state);
+    Ok(restore)
+}
+
+/// Returns the repositories to restore from, each with only the chosen backup.
+fn chosen_set(
+    state: &State,
+    scope: Option<&Scope>,
+    request: &RestoreBackupRequest,
+) -> Result<Vec<BackupRepository>, Status> {
+    let selector = request.selector.clone().unwrap_or_default();
+    let is_alone = request.alone || !request.name.is_empty();
+    if selector.volume.is_empty() && selector.backup.is_empty() {
+        return Err(Status::invalid_argument("name the volume or the backup to restore"));
+    }
+
+    let found = requests::select_own(state, scope, &selector)?;
+    if found.iter().any(|it| it.owner == BackupOwner::Cluster) {
+        return Err(Status::invalid_argument("this is a backup of the cluster, not of a volume"));
+    }
+    let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, &it.owner)));
+    if copies.len() > 1 && (selector.backup.is_empty() || is_alone) {
+        let names = Vec::from_iter(found.iter().take(10).map(|it| format!("{} of {}", it.volume, it.copy_name())));
+        return Err(Status::invalid_argument(format!(
+            "several volumes match ({}): name one volume and a backup from `orca backup ls`",
+            names.join(", ")
+        )));
+    }
+
+    let newest = found.iter().filter_map(BackupRepository::last_good).max_by_key(|backup| backup.at);
+    let newest = newest.ok_or_else(|| damaged("the backup"))?;
+    let rest = if is_alone { selector } else { Selector::default() };
+    let set = requests::select_own(state, scope, &Selector { backup: newest.id.to_string(), ..rest })?;
+    if let Some(broken) = set.iter().find(|it| it.last_good().is_none()) {
+        return Err(damaged(&format!("backup {} of volume {}", newest.id, broken.volume)));
+    }
+    Ok(set)
+}
+
+fn damaged(what: &str) -> Status {
+    Status::data_loss(format!(
+        "{what} is damaged: choose another one, or repair the target's files and run `orca backup verify`"
+    ))
+}
+
+/// Returns the copy that the repository's slot is bound to now.
+fn bound_copy<'a>(state: &'a State, repository: &'a BackupRepository) -> Option<&'a ClusterVolume> {
+    let BackupOwner::Slot(user) = &repository.owner else { return None };
+    state.volumes.named(&repository.volume).find(|copy| copy.users.contains(user))
+}
+
+fn destination<'a>(state: &'a State, set: &[BackupRepository], requested: &str) -> Result<&'a Node, Status> {
+    if !requested.is_empty() {
+        return requests::node(state, requested);
+    }
+
+    let homes = BTreeSet::from_iter(set.iter().map(|it| bound_copy(state, it).map_or(it.node, |copy| copy.node)));
+    if homes.len() > 1 {
+        return Err(Status::failed_precondition("the backup's volumes are on different nodes now: restore each alone"));
+    }
+
+    let home = homes.first().and_then(|home| state.nodes.get(home)).filter(|home| home.state != NodeState::Down);
+    home.ok_or_else(|| Status::failed_precondition("the volume's node is down or removed: choose another with --node"))
+}
+
+/// Points to an earlier backup if the chosen one may be that of an emptied volume.
+fn shrinkage(state: &State, chosen: &BackupRepository) -> Option<String> {
+    let backup = chosen.last_good()?;
+    let mut earlier = state.backups.repositories.get(&chosen.id)?.good().rev().skip_while(|it| it.id != backup.id);
+    let larger = earlier.find(|it| !it.grace.is_zero() && backup.bytes < it.bytes / 2)?;
+    Some(format!("The earlier backup {} of volume {} is more than twice as large.", larger.id, chosen.volume))
+}
+
+impl Restore {
+    /// Lets the repository's slot follow to `node`, if its own copy is lost.
+    fn follow(
+        &mut self,
+        state: &State,
+        repository: &BackupRepository,
+        node: &Node,
+        is_confirmed: bool,
+    ) -> Result<(), Status> {
+        let BackupOwner::Slot(user) = &repository.owner else { return Ok(()) };
+        let name = &repository.volume;
+        let old = bound_copy(state, repository);
+        if old.is_some_and(|old| old.node == node.id) {
+            return Ok(());
+        }
+
+        let host = node.name();
+        let other = state.volumes.get(name, node.id).and_then(|copy| state.volume_users(copy).next());
+        let service = state.service_named(&user.service);
+        if let Some(other) = other.filter(|_| service.is_some()) {
+            let message = format!("volume {name} on {host} has the data of {other}, not of {user}: use another node");
+            return Err(Status::failed_precondition(message));
+        }
+
+        if let Some(old) = old {
+            if state.is_copy_available(old) {
+                let hostname = &old.hostname;
+                self.notes.push(format!("Services keep using volume {name} on {hostname}, not the copy on {host}."));
+                return Ok(());
+            }
+
+            let mut mounts = service.into_iter().flat_map(|service| SlotVolume::of_slot(service, user.slot));
+            let new_name = mounts.find(|it| it.matches(old)).map(|it| it.name_on(node));
+            check_replaceable(state, old, new_name, is_confirmed)?;
+            self.notes
+                .push(format!("{user} now uses volume {name} on {host}, and never the copy on {}.", old.hostname));
+        }
+
+        self.rebinds.push(BackupChange::Rebind { volume: name.clone(), user: user.clone(), node: node.id });
+        Ok(())
+    }
+
+    /// Names the other volumes that still tie the rebound slots to their old node.
+    fn note_volumes_left_behind(&mut self, state: &State) {
+        let mut left = BTreeSet::new();
+        for rebind in &self.rebinds {
+            let BackupChange::Rebind { user, .. } = rebind else { continue };
+            let copies = state.volumes.of_service(&user.service).filter(|copy| copy.users.contains(user));
+            left.extend(copies.filter(|it| it.node != self.node && it.id.is_some()).map(|it| (user, &it.name)));
+        }
+
+        for (user, name) in left.into_iter().filter(|(_, name)| self.volumes.iter().all(|(own, _)| own != *name)) {
+            self.notes.push(format!(
+                "{user} still waits for volume {name}. Restore it on the same node, or run \
+                 `orca volume rm --cluster --accept-data-loss {name}`."
+            ));
+        }
+    }
+}
+
+/// Checks that a restored copy may take the place of `old`. The slot would mount it as `new_name`.
+fn check_replaceable(
+    state: &State,
+    old: &ClusterVolume,
+    new_name: Option<String>,
+    is_confirmed: bool,
+) -> Result<(), Status> {
+    let ClusterVolume { name, hostname, .. } = old;
+    if let Some(new_name) = new_name.filter(|new_name| new_name != name) {
+        return Err(Status::failed_precondition(format!(
+            "volume {name} is named after its node: restore it under the name {new_name}, and then run \
+             `orca volume rm --cluster --accept-data-loss {name}`"
+        )));
+    }
+
+    let standby = state.standby_of(name, old.node);
+    if !is_confirmed && standby.is_some_and(|it| it.live_copies().any(|copy| copy.report.as_of.is_set())) {
+        return Err(Status::failed_precondition(format!(
+            "volume {name} has a standby copy, which may be newer than the backup: run `orca volume promote {name}`, \
+             or use --accept-data-loss"
+        )));
+    }
+
+    if !is_confirmed && state.nodes.get(&old.node).is_some_and(|node| !state.has_left(node)) {
+        return Err(Status::failed_precondition(format!(
+            "volume {name} on {hostname} is unavailable, but may have newer data, and its task may still be running: \
+             make sure that it has stopped, and use --accept-data-loss to give that copy up"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! The gRPC service for users.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::backup::backups_server::Backups;
+use api::backup::{
+    BackupRepository, CreateBackupRequest, CreateTargetRequest, CreateTargetResponse, ListTargetsRequest,
+    ListTargetsResponse, Outcome, Progress, RemoveBackupRequest, RemoveTargetRequest, RemoveTargetResponse,
+    RestoreBackupRequest, Selector, UpdateTargetRequest, UpdateTargetResponse,
+};
+use api::read_scope;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use model::access::Scope;
+use model::{BackupKind, RepositoryId};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+use super::claims::{Claim, Claimant};
+use super::plan::Item;
+use super::session::{Session, interrupted};
+use super::sources::Source;
+use super::{Runner, operations, records, requests, restore, targets};
+use crate::grpc_status::to_status;
+use crate::middleware::{Actor, RequestId};
+use crate::state::State;
+use crate::state::backups::BackupChange;
+use crate::store::{RequestMeta, id_source};
+
+/// The number of progress messages that wait for a client. Further ones are dropped.
+const QUEUED_PROGRESS: usize = 64;
+
+type ProgressStream = BoxStream<'static, Result<Progress, Status>>;
+
+/// Serves the users' API for backups. The daemon's policy has checked the caller's role.
+pub struct BackupsApi(pub Arc<Runner>);
+
+/// A user's operation before it starts.
+struct Call {
+    session: Session,
+    /// The caller's stacks, unless it is an admin.
+    scope: Option<Scope>,
+    claimant: Claimant,
+    progress: mpsc::Receiver<Progress>,
+}
+
+fn meta_of<T>(request: &Request<T>) -> RequestMeta {
+    RequestMeta {
+        actor: request.extensions().get::<Actor>().map(|actor| actor.0.clone()).unwrap_or_default(),
+        request_id: request.extensions().get::<RequestId>().map_or(0, |id| id.0),
+    }
+}
+
+impl Call {
+    fn new<T>(runner: &Arc<Runner>, request: &Request<T>) -> Result<Self, Status> {
+        let actor = meta_of(request).actor;
+        let scope = request.extensions().get::<Scope>().cloned();
+        let claimant = if scope.is_some() { Claimant::Deployer(actor.clone()) } else { Claimant::Admin };
+
+        let (sender, progress) = mpsc::channel(QUEUED_PROGRESS);
+        let mut session = Session::new(runner.clone(), actor)?;
+        session.progress = Some(sender);
+        Ok(Self { session, scope, claimant, progress })
+    }
+
+    fn claim(&self, repositories: BTreeSet<RepositoryId>) -> Result<Claim, Status> {
+        self.session.runner.claims.claim(self.claimant.clone(), repositories)
+    }
+
+    /// Starts the operation, and streams its progress and its result.
+    fn start<F: Future<Output = Result<Outcome, Status>> + Send + 'static>(
+        self,
+        claim: Claim,
+        operation: impl FnOnce(Session, Option<Scope>) -> F,
+    ) -> Response<ProgressStream> {
+        let task = self.session.spawn(claim, operation(self.session.clone(), self.scope));
+        let result = async move {
+            let outcome = task.await.map_err(|_| interrupted())??;
+            Ok::<_, Status>(Progress { outcome: Some(outcome), ..Progress::default() })
+        };
+        Response::new(ReceiverStream::new(self.progress).map(Ok).chain(stream::once(result)).boxed())
+    }
+}
+
+/// Finds the repositories of a manual backup. Also returns the changes that create the missing ones.
+fn manual_items(state: &State, set: Vec<Source>) -> Result<(Vec<Item>, Vec<BackupChange>), Status> {
+    let mut ids = id_source().map_err(|error| to_status(&error))?;
+    let mut items = Vec::new();
+    let mut changes = Vec::new();
+    for source in set {
+        let known = state.backups.all().find(|it| source.matches(it)).map(|it| it.id);
+        let repository = known.unwrap_or_else(|| RepositoryId::from_random(ids.next_id()));
+        if known.is_none() {
+            let new = records::new_repository(state, &source, repository);
+            records::check_new_repository(&state.backups, &new).map_err(Status::resource_exhausted)?;
+            changes.push(BackupChange::PutRepository(Box::new(new)));
+        }
+        items.push(Item { repository, source, kind: BackupKind::Manual });
+    }
+    Ok((items, changes))
+}
+
+#[tonic::async_trait]
+impl Backups for BackupsApi {
+    type ListBackupsStream = BoxStream<'static, Result<BackupRepository, Status>>;
+    type CreateBackupStream = ProgressStream;
+    type RemoveBackupStream = ProgressStream;
+    type RestoreBackupStream = ProgressStream;
+    type VerifyBackupsStream = ProgressStream;
+
+    async fn create_target(
+        &self,
+        request: Request<CreateTargetRequest>,
+    ) -> Result<Response<CreateTargetResponse>, Status> {
+        targets::create(&self.0, &meta_of(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn update_target(
+        &self,
+        request: Request<UpdateTargetRequest>,
+    ) -> Result<Response<UpdateTargetResponse>, Status> {
+        targets::update(&self.0, &meta_of(&request), request.into_inner()).await?;
+        Ok(Response::new(UpdateTargetResponse {}))
+    }
+
+    async fn list_targets(
+        &self,
+        request: Request<ListTargetsRequest>,
+    ) -> Result<Response<ListTargetsResponse>, Status> {
+        let state = self.0.store.snapshot().view(&read_scope::of(&request));
+        let targets = state.backups.targets.values().map(|stored| stored.target.clone().into()).collect();
+        Ok(Response::new(ListTargetsResponse { targets }))
+    }
+
+    async fn remove_target(
+        &self,
+        request: Request<RemoveTargetRequest>,
+    ) -> Result<Response<RemoveTargetResponse>, Status> {
+        targets::remove(&self.0, &meta_of(&request), request.into_inner()).await?;
+        Ok(Response::new(RemoveTargetResponse {}))
+    }
+
+    async fn list_backups(&self, request: Request<Selector>) -> Result<Response<Self::ListBackupsStream>, Status> {
+        let state = self.0.store.snapshot().view(&read_scope::of(&request));
+        let found = requests::select(&state, request.get_ref());
+        Ok(Response::new(stream::iter(found).map(|it| Ok(BackupRepository::from(it))).boxed()))
+    }
+
+    async fn create_backup(&self, request: Request<CreateBackupRequest>) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        loop {
+            let state = call.session.state();
+            let set = requests::manual_set(&state, call.scope.as_ref(), request.get_ref())?;
+            let (items, changes) = manual_items(&state, set)?;
+
+            // The claim comes first, because the planner removes an empty repository that nothing uses.
+            let claim = call.claim(items.iter().map(|item| item.repository).collect())?;
+            if call.session.commit(changes).await? {
+                return Ok(call.start(claim, |session, _| operations::back_up(session, items)));
+            }
+        }
+    }
+
+    async fn remove_backup(&self, request: Request<RemoveBackupRequest>) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        let request = request.into_inner();
+        let chosen = requests::removal(&call.session.state(), call.scope.as_ref(), &request)?;
+
+        let claim = call.claim(chosen.iter().map(|it| it.id).collect())?;
+        Ok(call.start(claim, |session, scope| async move {
+            // One of them may have become the last good backup during the wait.
+            requests::removal(&session.state(), scope.as_ref(), &request)?;
+            operations::remove(session, chosen).await
+        }))
+    }
+
+    async fn restore_backup(&self, request: Request<RestoreBackupRequest>) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        let mut request = request.into_inner();
+        let volumes = restore::prepare(&call.session.state(), call.scope.as_ref(), &request)?.volumes;
+
+        // A backup that finishes during the wait may already contain what the user wants to undo.
+        if let Some(backup) = volumes.first().and_then(|(_, repository)| repository.last_good()) {
+            request.selector.get_or_insert_default().backup = backup.id.to_string();
+        }
+
+        let claim = call.claim(volumes.iter().map(|(_, repository)| repository.id).collect())?;
+        Ok(call.start(claim, |session, scope| async move {
+            let restore = restore::prepare(&session.state(), scope.as_ref(), &request)?;
+            operations::restore(session, restore).await
+        }))
+    }
+
+    async fn verify_backups(&self, request: Request<Selector>) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        let selector = request.into_inner();
+        let chosen = requests::select_own(&call.session.state(), call.scope.as_ref(), &selector)?;
+
+        let ids = BTreeSet::from_iter(chosen.iter().map(|it| it.id));
+        let claim = call.claim(ids.clone())?;
+        Ok(call.start(claim, |session, scope| async move {
+            let mut chosen = requests::select_own(&session.state(), scope.as_ref(), &selector)?;
+            chosen.retain(|it| ids.contains(&it.id));
+            operations::verify(session, chosen).await
+        }))
+    }
+}

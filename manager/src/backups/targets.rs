@@ -1,0 +1,225 @@
+//! Creates, tests, changes and removes targets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::backup::{
+    CreateTargetRequest, CreateTargetResponse, OpenDirectory, RemoveTargetRequest, S3Access, UpdateTargetRequest,
+};
+use backup::job::{Init, ListSnapshots};
+use backup::{ErrorKind, Password, Prefix, S3, S3Config, SharedStore};
+use bytes::Bytes;
+use model::BackupTarget;
+use prost::Message;
+use tonic::Status;
+
+use super::{Runner, nodes, requests};
+use crate::grpc_status::to_status;
+use crate::state::backups::{BackupChange, StoredTarget};
+use crate::state::{Command, State};
+use crate::store::{RequestMeta, now};
+
+/// An empty repository that the operator's password opens. All clusters that use a location share it.
+const PASSWORD_CHECK: &str = "password-check";
+const TEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// The size limit of a target's settings, in bytes.
+const SETTINGS_MAX: usize = 512 << 10;
+
+fn s3(runner: &Runner, stored: &StoredTarget) -> Result<S3, backup::Error> {
+    let S3Access { access_key, secret_key, endpoint, region, path_style, ca_pem } = stored.s3.clone();
+    let config = S3Config { url: stored.url.clone(), endpoint, region, path_style, ca_pem, access_key, secret_key };
+    S3::with_proxies(&config, runner.http_proxies.clone())
+}
+
+/// Returns the files of a target. `initialize` creates its directory.
+pub async fn connect(runner: &Runner, stored: &StoredTarget, initialize: bool) -> Result<SharedStore, Status> {
+    let Some(node) = stored.target.node else { return Ok(Arc::new(s3(runner, stored)?)) };
+    let opened = nodes::directory(runner, node, OpenDirectory { path: stored.url.clone(), initialize }).await;
+    opened.map_err(|status| about(stored, &status))
+}
+
+fn about(stored: &StoredTarget, status: &Status) -> Status {
+    Status::new(status.code(), format!("backup target {}: {}", stored.target.name, status.message()))
+}
+
+async fn commit(runner: &Runner, meta: &RequestMeta, change: BackupChange) -> Result<(), Status> {
+    let applied = runner.store.propose_for(meta, vec![Command::ChangeBackups(change)]).await;
+    applied.map(drop).map_err(|error| to_status(&error))
+}
+
+/// Tests and stores a new target.
+pub async fn create(
+    runner: &Runner,
+    meta: &RequestMeta,
+    request: CreateTargetRequest,
+) -> Result<CreateTargetResponse, Status> {
+    let name = request.name.clone();
+    let is_generated = request.password.is_none();
+    let state = runner.store.snapshot();
+    if !state.requests.contains(meta.request_id) {
+        let stored = new_target(runner, &state, request)?;
+        let store = test(runner, &stored, true).await?;
+        commit(runner, meta, BackupChange::PutTarget(Box::new(stored))).await?;
+
+        // Only now, so that a failed request cannot lock the location with a password that was never shown.
+        let stored = requests::target(&runner.store.snapshot(), &name)?.clone();
+        mark_location(&stored, store).await;
+    }
+
+    let stored = requests::target(&runner.store.snapshot(), &name)?.clone();
+    let generated_password = is_generated.then_some(stored.password.0);
+    Ok(CreateTargetResponse { target: Some(stored.target.into()), generated_password })
+}
+
+fn check_size(request: &impl Message) -> Result<(), Status> {
+    if request.encoded_len() > SETTINGS_MAX {
+        return Err(Status::invalid_argument(format!("a target's settings can have at most {SETTINGS_MAX} bytes")));
+    }
+    Ok(())
+}
+
+fn new_target(runner: &Runner, state: &State, request: CreateTargetRequest) -> Result<StoredTarget, Status> {
+    check_size(&request)?;
+    let CreateTargetRequest { name, url, node, s3: access, password } = request;
+    model::check_object_name("backup target", &name).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if state.backups.targets.contains_key(&name) {
+        return Err(Status::already_exists(format!("backup target {name} already exists")));
+    }
+    // restic trims what it reads from a password file.
+    if password.as_ref().is_some_and(|it| it.is_empty() || it.trim().len() != it.len()) {
+        return Err(Status::invalid_argument("the password must not be empty, or start or end with white space"));
+    }
+
+    let mut stored = StoredTarget {
+        target: BackupTarget { name, location: url.clone(), node: None, is_held: false, created_at: now() },
+        url,
+        s3: access.unwrap_or_default(),
+        password: password.map_or_else(Password::random, |given| Ok(Password(given)))?,
+        seed: Password::random()?,
+        version: 0,
+    };
+    if stored.url.starts_with('/') {
+        stored.target.node = Some(requests::node(state, &node)?.id);
+    } else if node.is_empty() {
+        stored.target.location = s3(runner, &stored)?.location();
+    } else {
+        return Err(Status::invalid_argument("a target on a node needs the absolute path of a directory"));
+    }
+    Ok(stored)
+}
+
+/// Checks the access and the password, and returns the target's files.
+async fn test(runner: &Runner, stored: &StoredTarget, initialize: bool) -> Result<SharedStore, Status> {
+    let tests = async {
+        let store = connect(runner, stored, initialize).await?;
+        probe(&store).await.map_err(|status| about(stored, &status))?;
+        check_password(stored, store.clone()).await.map_err(|status| about(stored, &status))?;
+        Ok::<_, Status>(store)
+    };
+    let tested = tokio::time::timeout(TEST_TIMEOUT, tests).await;
+    tested.map_err(|_| about(stored, &Status::deadline_exceeded("it does not respond")))?
+}
+
+/// Tries every operation that backups need.
+async fn probe(store: &SharedStore) -> Result<(), Status> {
+    let name = format!("{PASSWORD_CHECK}/probe-{:.16}", Password::random()?.0);
+    store.write(&name, Bytes::from_static(b"orca")).await?;
+    let read = store.read(&name, Some(1..3)).await;
+    let listed = store.list(PASSWORD_CHECK).await;
+    store.delete(&name).await?;
+
+    if read? != "rc" || listed?.iter().all(|entry| entry.name != name) {
+        return Err(Status::failed_precondition("it does not return a file that was just written"));
+    }
+    Ok(())
+}
+
+async fn is_marked(check: &SharedStore) -> Result<bool, backup::Error> {
+    Ok(check.list("").await?.iter().any(|entry| entry.name == "config"))
+}
+
+async fn check_password(stored: &StoredTarget, store: SharedStore) -> Result<(), Status> {
+    let check: SharedStore = Arc::new(Prefix::new(store, PASSWORD_CHECK));
+    if !is_marked(&check).await? {
+        return Ok(());
+    }
+
+    match backup::run(ListSnapshots { password: stored.password.clone() }, check).await {
+        Err(error) if error.kind == ErrorKind::WrongPassword => Err(Status::invalid_argument(format!(
+            "wrong password: Orca already uses {} with another one; give that password with --password-file, or \
+             choose another location",
+            stored.target.location
+        ))),
+        result => result.map(drop).map_err(Status::from),
+    }
+}
+
+/// Ties the location to the operator's password. A failure is only logged, because each new repository repeats this.
+pub async fn mark_location(stored: &StoredTarget, store: SharedStore) {
+    let check: SharedStore = Arc::new(Prefix::new(store, PASSWORD_CHECK));
+    let mark = async {
+        if !is_marked(&check).await? {
+            let job = Init { operator_password: stored.password.clone(), password: stored.password_of(PASSWORD_CHECK) };
+            backup::run(job, check.clone()).await?;
+        }
+        Ok::<_, backup::Error>(())
+    };
+
+    if let Ok(Err(error)) = tokio::time::timeout(TEST_TIMEOUT, mark).await {
+        tracing::warn!(name = %stored.target.name, %error, "failed to write the password check of a backup target");
+    }
+}
+
+/// Changes the credentials, the node or the hold of a target.
+pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRequest) -> Result<(), Status> {
+    check_size(&request)?;
+    let UpdateTargetRequest { name, access_key, secret_key, ca_pem, node, is_held } = request;
+    let state = runner.store.snapshot();
+    let current = requests::target(&state, &name)?;
+
+    let mut next = current.clone();
+    next.s3.access_key = access_key.unwrap_or(next.s3.access_key);
+    next.s3.secret_key = secret_key.unwrap_or(next.s3.secret_key);
+    next.s3.ca_pem = ca_pem.or(next.s3.ca_pem).filter(|pem| !pem.is_empty());
+    next.target.is_held = is_held.unwrap_or(next.target.is_held);
+    if let Some(node) = node {
+        next.target.node = Some(requests::node(&state, &node)?.id);
+    }
+
+    let has_new_access = next.s3 != current.s3;
+    let has_new_node = next.target.node != current.target.node;
+    let is_mismatch = if current.target.node.is_some() { has_new_access } else { has_new_node };
+    if is_mismatch {
+        return Err(Status::invalid_argument("only an S3 target has credentials, and only a directory has a node"));
+    }
+    if has_new_access || has_new_node {
+        test(runner, &next, false).await?;
+    }
+    commit(runner, meta, BackupChange::PutTarget(Box::new(next))).await
+}
+
+/// Forgets a target and its backups.
+pub async fn remove(runner: &Runner, meta: &RequestMeta, request: RemoveTargetRequest) -> Result<(), Status> {
+    if !request.force {
+        check_unused(&runner.store.snapshot(), &request.name)?;
+    }
+    commit(runner, meta, BackupChange::RemoveTarget(request.name)).await
+}
+
+fn check_unused(state: &State, name: &str) -> Result<(), Status> {
+    let deployed = state.services.values().filter(|it| !it.removing).flat_map(|it| it.backup_policies());
+    let reported = state.nodes.values().flat_map(|node| &node.description.project_backups);
+    let mut policies = deployed.chain(reported.map(|it| (&it.volume, &it.policy)));
+    if let Some((volume, _)) = policies.find(|(_, policy)| policy.target == name) {
+        return Err(Status::failed_precondition(format!(
+            "volume {volume} is backed up to target {name}: change its x-orca-backup first, or use --force"
+        )));
+    }
+
+    if state.backups.all().any(|it| it.target == name && !it.backups.is_empty()) {
+        return Err(Status::failed_precondition(format!(
+            "backup target {name} has backups: use --force to forget them and the password, which deletes no files"
+        )));
+    }
+    Ok(())
+}

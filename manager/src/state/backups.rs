@@ -1,0 +1,94 @@
+//! Backup targets, and the records of what they hold (ADR 118).
+
+use std::sync::Arc;
+
+use api::backup::S3Access;
+pub use backup::Password;
+use imbl::OrdMap;
+use model::access::ReadScope;
+use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, VolumeUser};
+
+use super::State;
+
+/// The part of the state that describes backups. Cloning is cheap.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Backups {
+    /// By name.
+    pub targets: OrdMap<String, Arc<StoredTarget>>,
+    pub repositories: OrdMap<RepositoryId, Arc<BackupRepository>>,
+}
+
+/// A target with its secrets.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoredTarget {
+    pub target: BackupTarget,
+    /// As the operator wrote it.
+    pub url: String,
+    pub s3: S3Access,
+    /// The operator's password, which opens every repository.
+    pub password: Password,
+    /// The random value from which the passwords for nodes are derived.
+    pub seed: Password,
+    /// The state version of the last change.
+    pub version: u64,
+}
+
+impl StoredTarget {
+    /// Returns the password that opens only the repository at `path`.
+    pub fn password_of(&self, path: &str) -> Password {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.seed.0.as_bytes());
+        Password(hex::encode(ring::hmac::sign(&key, path.as_bytes())))
+    }
+}
+
+/// A change to [`Backups`]. A record carries the version that it replaces, or 0 if it is new.
+#[derive(Debug, Clone, PartialEq)]
+pub enum BackupChange {
+    PutTarget(Box<StoredTarget>),
+    /// Also forgets the target's repositories.
+    RemoveTarget(String),
+    PutRepository(Box<BackupRepository>),
+    /// Forgets a repository, unless it has backups.
+    RemoveRepository(RepositoryId),
+    /// Gives up the lost copy of `user`, and binds its slots to the restored copy on `node`.
+    Rebind {
+        volume: String,
+        user: VolumeUser,
+        node: NodeId,
+    },
+}
+
+impl Backups {
+    /// Returns all repositories, ordered by ID.
+    pub fn all(&self) -> impl Iterator<Item = &BackupRepository> {
+        self.repositories.values().map(Arc::as_ref)
+    }
+
+    /// Returns whether backups in the target `name` may expire and be pruned.
+    pub fn may_prune(&self, name: &str) -> bool {
+        self.targets.get(name).is_some_and(|stored| !stored.target.is_held)
+    }
+}
+
+impl State {
+    /// Returns the backup policies of the Compose projects in this state, for [`model::NodeDescription`].
+    pub fn project_backups(&self) -> Vec<ProjectBackup> {
+        self.services.values().flat_map(model::Service::project_backups).collect()
+    }
+
+    /// Returns the repositories of the stacks in `scope`, and the targets that they use or may use.
+    pub(super) fn visible_backups(&self, scope: &ReadScope) -> Backups {
+        let mut visible = Backups::default();
+        for (id, repository) in self.backups.repositories.iter().filter(|(_, it)| scope.includes(it.stack.as_deref())) {
+            visible.repositories.insert(*id, Arc::clone(repository));
+        }
+
+        for (name, target) in &self.backups.targets {
+            let is_granted = scope.any(|stack| self.grants_of(stack).backup_targets.contains(name));
+            if is_granted || visible.all().any(|it| it.target == *name) {
+                visible.targets.insert(name.clone(), Arc::clone(target));
+            }
+        }
+        visible
+    }
+}
