@@ -7,18 +7,20 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::num::NonZeroU64;
-use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
-use rustix::fs::{Advice, OFlags};
+use rustix::fs::{Advice, FileType, OFlags};
+use rustix::io::Errno;
 
 use super::chunks::{CHUNK, Content};
-use super::inode::set_metadata;
+use super::inode::{open_root, set_metadata};
 use super::mirror::Mirror;
 use super::omissions::Omissions;
+use super::ranges::{RANGES_MAX, Ranges};
 use super::send::Writers;
-use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
+use super::shadow::{BLOCK, differing_runs};
+use super::wire::{BATCH, Connection, Stamp, malformed};
 use crate::archive::Entry;
 use crate::content::DiskBudget;
 use crate::error::{Error, Result};
@@ -58,6 +60,8 @@ impl Pass {
 /// A copy of a tree on another machine. It continues from whatever its directory contains.
 pub struct Receiver {
     root: PathBuf,
+    basis: Option<PathBuf>,
+    has_room: fn(&Path) -> bool,
     /// The root, opened before the first write, because syncfs(2) may not report earlier write errors.
     disk: Option<File>,
     /// The stamps of the files that the latest pass found or left verified.
@@ -69,7 +73,26 @@ pub struct Receiver {
 impl Receiver {
     /// Creates a receiver that writes to the existing directory `root`.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, disk: None, verified: HashSet::new(), is_flushed: false, omissions: Omissions::default() }
+        Self {
+            root,
+            basis: None,
+            has_room: |_| true,
+            disk: None,
+            verified: HashSet::new(),
+            is_flushed: false,
+            omissions: Omissions::default(),
+        }
+    }
+
+    /// Takes blocks from the same files under `basis` instead of requesting them, if they have the sender's digests.
+    /// That tree is only read, and may be missing.
+    pub fn with_basis(self, basis: PathBuf) -> Self {
+        Self { basis: Some(basis), ..self }
+    }
+
+    /// Makes a pass fail as on a full disk as soon as `has_room` returns `false` for the root.
+    pub fn with_room_check(self, has_room: fn(&Path) -> bool) -> Self {
+        Self { has_room, ..self }
     }
 
     /// Receives one pass from [`send`](super::send). The sender is untrusted.
@@ -84,31 +107,28 @@ impl Receiver {
         let known = std::mem::take(&mut self.verified);
         let was_flushed = std::mem::take(&mut self.is_flushed);
         let mut mirror = Mirror::new(&self.root)?;
-        let mut buffer = vec![0; CHUNK];
+        let basis = self.basis.as_deref().and_then(|basis| open_root(basis).ok());
+        let mut work = Workspace {
+            disk: Disk { root: &self.root, has_room: self.has_room, budget: DiskBudget::default() },
+            buffer: vec![0; CHUNK],
+            basis_buffer: vec![0; CHUNK],
+        };
         let mut pass = Pass::default();
         while connection.has_item()? {
             let mut files = Vec::new();
             while connection.has_item()? {
                 let (entry, stamp) = connection.entry()?;
+                work.disk.check_room()?;
                 let Some((node, size)) = mirror.put(&entry)? else { continue };
                 if files.len() == BATCH {
                     return Err(malformed("too many files in a batch"));
                 }
-                files.push(Incoming::new(entry, node, size, stamp, &known)?);
+                files.push(Incoming::new(entry, node, size, stamp, &known, basis.as_ref())?);
             }
 
-            files.iter().try_for_each(|file| connection.put(&[file.wants_digests.into()]))?;
-            for file in files.iter_mut().filter(|file| file.wants_digests) {
-                file.compare(connection, &mut buffer)?;
-            }
-
-            for file in &files {
-                file.needed.iter().try_for_each(|range| connection.put_item(&[range.start, range.end]))?;
-                connection.put_end()?;
-            }
-
+            request_differences(connection, &mut files, &mut work)?;
             for mut file in files {
-                file.write(connection, &mut buffer, &mut mirror.budget)?;
+                file.write(connection, &mut work)?;
                 mirror.has_changed |= set_metadata(file.node, &file.entry, &mut mirror.omissions)? || file.differs;
                 pass.differing_files += u64::from(file.differs);
                 match file.stamp.filter(|_| !file.differs && self.verified.len() < STAMPS_MAX) {
@@ -144,29 +164,94 @@ impl Receiver {
     }
 }
 
+/// What the files of a pass share.
+struct Workspace<'a> {
+    disk: Disk<'a>,
+    buffer: Vec<u8>,
+    basis_buffer: Vec<u8>,
+}
+
+/// Limits what a pass writes.
+struct Disk<'a> {
+    root: &'a Path,
+    has_room: fn(&Path) -> bool,
+    budget: DiskBudget,
+}
+
+impl Disk<'_> {
+    fn check_room(&self) -> Result<()> {
+        if (self.has_room)(self.root) { Ok(()) } else { Err(Error::io("write", self.root.display(), Errno::NOSPC)) }
+    }
+
+    fn write(&mut self, content: &Content, offset: u64, bytes: &[u8]) -> Result<()> {
+        self.check_room()?;
+        content.write(offset, bytes, &mut self.budget)
+    }
+}
+
+/// Compares the files of a batch by chunks, and the differing chunks by blocks. Requests the differing blocks.
+fn request_differences(
+    connection: &mut Connection<impl Read + Write>,
+    files: &mut [Incoming],
+    work: &mut Workspace<'_>,
+) -> Result<()> {
+    files.iter().try_for_each(|file| connection.put(&[file.wants_digests.into()]))?;
+    let mut compared = Vec::from_iter(files.iter_mut().filter(|file| file.wants_digests));
+
+    let mut room = RANGES_MAX;
+    compared.iter_mut().try_for_each(|file| file.compare_chunks(connection, work, &mut room))?;
+    compared.iter_mut().try_for_each(|file| std::mem::take(&mut file.needed).send(connection))?;
+
+    let mut room = RANGES_MAX;
+    compared.iter_mut().try_for_each(|file| file.compare_blocks(connection, work, &mut room))?;
+    files.iter_mut().try_for_each(|file| std::mem::take(&mut file.needed).send(connection))
+}
+
+/// Opens the file at `path` under `basis`, if it is a regular file with content.
+fn open_basis(basis: &Node, path: &[u8]) -> Option<Content> {
+    let node = basis.beneath(path).ok().filter(|node| node.kind() == FileType::RegularFile && node.stat.st_size > 0)?;
+    Content::open(&node, path, OFlags::RDONLY).ok()
+}
+
 /// A regular file of the current batch.
 struct Incoming {
     entry: Entry,
     node: Node,
     content: Content,
+    basis: Option<Content>,
     size: u64,
     stamp: Option<Stamp>,
     wants_digests: bool,
-    needed: Vec<Range<u64>>,
+    needed: Ranges,
     differs: bool,
 }
 
 impl Incoming {
-    fn new(entry: Entry, node: Node, size: u64, stamp: Option<Stamp>, known: &HashSet<Stamp>) -> Result<Self> {
+    fn new(
+        entry: Entry,
+        node: Node,
+        size: u64,
+        stamp: Option<Stamp>,
+        known: &HashSet<Stamp>,
+        basis: Option<&Node>,
+    ) -> Result<Self> {
         let content = Content::open(&node, &entry.path, OFlags::RDWR)?;
         let old_size = node.stat.st_size.cast_unsigned();
         let differs = old_size != size;
+        let is_verified = !differs && stamp.is_some_and(|stamp| known.contains(&stamp));
+
+        let basis = basis.filter(|_| size > 0 && !is_verified).and_then(|basis| open_basis(basis, &entry.path));
+        if let Some(basis) = basis.as_ref().filter(|_| old_size == 0) {
+            // Without reflinks, the comparison copies the blocks.
+            let _ = rustix::fs::ioctl_ficlone(&content.file, &basis.file);
+        }
         if differs {
             content.set_len(size)?;
         }
-        let wants_digests = old_size > 0 && (differs || stamp.is_none_or(|stamp| !known.contains(&stamp)));
-        let needed = Vec::from_iter((old_size == 0 && differs).then_some(0..size));
-        Ok(Self { entry, node, content, size, stamp, wants_digests, needed, differs })
+
+        let wants_digests = !is_verified && (old_size > 0 || basis.is_some());
+        let needed = Ranges(Vec::from_iter((differs && !wants_digests).then_some(0..size)));
+        Ok(Self { entry, node, content, basis, size, stamp, wants_digests, needed, differs })
     }
 
     /// Reads the offset and length of a chunk, which must lie between `from` and the end of the file.
@@ -178,42 +263,83 @@ impl Incoming {
     }
 
     /// Finds the ranges that differ from the sender's digests, and reproduces the holes between its chunks.
-    fn compare(&mut self, connection: &mut Connection<impl Read + Write>, buffer: &mut [u8]) -> Result<()> {
+    fn compare_chunks(
+        &mut self,
+        connection: &mut Connection<impl Read + Write>,
+        work: &mut Workspace<'_>,
+        room: &mut usize,
+    ) -> Result<()> {
         let mut end = 0;
-        let mut expected = [0; SHA256_OUTPUT_LEN];
         while connection.has_item()? {
             let (offset, length) = self.next_chunk(connection, end)?;
-            connection.fill(&mut expected)?;
-            self.differs |= self.content.clear(end..offset, buffer)?;
+            self.differs |= self.content.clear(end..offset, &mut work.buffer)?;
             end = offset + length as u64;
-            self.content.read(offset, &mut buffer[..length])?;
-
-            if digest(&SHA256, &buffer[..length]).as_ref() != expected {
-                self.differs = true;
-                let is_full = self.needed.len() == RANGES_MAX;
-                match self.needed.last_mut().filter(|last| last.end == offset || is_full) {
-                    Some(last) => last.end = end,
-                    None => self.needed.push(offset..end),
-                }
+            if !self.match_digest(connection, offset, length, work)? {
+                self.needed.push(offset..end, room);
             }
         }
 
-        self.differs |= self.content.clear(end..self.size, buffer)?;
+        self.differs |= self.content.clear(end..self.size, &mut work.buffer)?;
         Ok(())
     }
 
-    fn write(
+    /// Finds the blocks that differ within the requested chunks.
+    fn compare_blocks(
         &mut self,
         connection: &mut Connection<impl Read + Write>,
-        buffer: &mut [u8],
-        budget: &mut DiskBudget,
+        work: &mut Workspace<'_>,
+        room: &mut usize,
     ) -> Result<()> {
+        let mut end = 0;
+        while connection.has_item()? {
+            let (start, length) = self.next_chunk(connection, end)?;
+            end = start + length as u64;
+            for offset in (start..end).step_by(BLOCK) {
+                let length = (end - offset).min(BLOCK as u64);
+                if !self.match_digest(connection, offset, length as usize, work)? {
+                    self.needed.push(offset..offset + length, room);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a digest, and returns whether the bytes at `offset` have it, if necessary after a copy from the basis.
+    fn match_digest(
+        &mut self,
+        connection: &mut Connection<impl Read + Write>,
+        offset: u64,
+        length: usize,
+        work: &mut Workspace<'_>,
+    ) -> Result<bool> {
+        let mut expected = [0; SHA256_OUTPUT_LEN];
+        connection.fill(&mut expected)?;
+        let own = &mut work.buffer[..length];
+        self.content.read(offset, own)?;
+        if digest(&SHA256, own).as_ref() == expected {
+            return Ok(true);
+        }
+
+        self.differs = true;
+        let Some(basis) = &self.basis else { return Ok(false) };
+        let other = &mut work.basis_buffer[..length];
+        if basis.read(offset, other).is_err() || other == own || digest(&SHA256, other).as_ref() != expected {
+            return Ok(false);
+        }
+
+        for run in differing_runs(other, own) {
+            work.disk.write(&self.content, offset + run.start as u64, &other[run])?;
+        }
+        Ok(true)
+    }
+
+    fn write(&mut self, connection: &mut Connection<impl Read + Write>, work: &mut Workspace<'_>) -> Result<()> {
         let mut end = 0;
         let mut written_back = 0;
         while connection.has_item()? {
             let (offset, length) = self.next_chunk(connection, end)?;
-            connection.fill(&mut buffer[..length])?;
-            self.content.write(offset, &buffer[..length], budget)?;
+            connection.fill(&mut work.buffer[..length])?;
+            work.disk.write(&self.content, offset, &work.buffer[..length])?;
             (end, self.differs) = (offset + length as u64, true);
             if end - written_back >= WRITEBACK_BYTES {
                 // This starts writing dirty pages without waiting for them (posix_fadvise(2)), so that the disk works

@@ -3,14 +3,16 @@
 use std::io::{Read, Write};
 use std::path::Path;
 
-use ring::digest::{Context, SHA256, digest};
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 use rustix::fs::{OFlags, Stat};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::chunks::{CHUNK, Content};
 use super::inode::open_root;
-use super::walk::walk;
-use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
+use super::ranges::Ranges;
+use super::shadow::BLOCK;
+use super::walk::{Walk, walk};
+use super::wire::{BATCH, Connection, Stamp};
 use crate::archive::Kind;
 use crate::error::Result;
 
@@ -66,6 +68,26 @@ pub fn send(
     connection.flush()
 }
 
+/// Identifies one version of a whole tree.
+pub type Fingerprint = [u8; SHA256_OUTPUT_LEN];
+
+/// Computes the fingerprint of a tree that no process has mapped for writing, without reading its files. Returns `None`
+/// if a file has changed so recently that another change could go unnoticed.
+///
+/// # Errors
+/// Fails if the tree cannot be read.
+pub fn fingerprint(root: &Path) -> Result<Option<Fingerprint>> {
+    let started_at = clock_gettime(ClockId::RealtimeCoarse).tv_sec;
+    let mut hash = Context::new(&SHA256);
+    for found in Walk::new(root)? {
+        let (entry, inode) = found?;
+        let is_settled = inode.stat().st_ctime <= started_at - MIN_AGE;
+        let Some(stamp) = stamp(&entry.path, inode.stat()).filter(|_| is_settled) else { return Ok(None) };
+        hash.update(&stamp);
+    }
+    Ok(hash.finish().as_ref().first_chunk().copied())
+}
+
 fn stamp(path: &[u8], stat: &Stat) -> Option<Stamp> {
     let mut hash = Context::new(&SHA256);
     for number in [stat.st_ino.cast_signed(), stat.st_size, stat.st_ctime, stat.st_ctime_nsec as i64] {
@@ -88,8 +110,14 @@ impl<S: Read + Write> Batch<'_, S> {
     fn finish(&mut self) -> Result<()> {
         let Self { connection, files, buffer, unsynced } = self;
         connection.put_end()?;
-        let wants_digests = files.iter().map(|_| connection.below(2)).collect::<Result<Vec<_>>>()?;
-        for ((file, size), _) in files.iter().zip(wants_digests).filter(|(_, wanted)| *wanted == 1) {
+        let mut compared = Vec::new();
+        for (file, size) in files.iter() {
+            if connection.below(2)? == 1 {
+                compared.push((file, *size));
+            }
+        }
+
+        for (file, size) in &compared {
             // Flushing makes all mapped pages clean, so that any write after the digest changes the stamp.
             if let Some(disk) = unsynced.take() {
                 rustix::fs::syncfs(&disk.file).map_err(|error| disk.error("flush", error))?;
@@ -103,24 +131,33 @@ impl<S: Read + Write> Batch<'_, S> {
             connection.put_end()?;
         }
 
-        let mut requests = vec![Vec::new(); files.len()];
-        for ranges in &mut requests {
-            while connection.has_item()? {
-                if ranges.len() == RANGES_MAX {
-                    return Err(malformed("too many ranges"));
-                }
-                ranges.push(connection.number()?..connection.number()?);
-            }
-        }
+        answer(connection, &compared, buffer, |connection, chunk| {
+            chunk.chunks(BLOCK).try_for_each(|block| connection.put_raw(digest(&SHA256, block).as_ref()))
+        })?;
 
-        for ((file, size), ranges) in files.drain(..).zip(requests) {
-            for range in ranges {
-                file.for_each_chunk(range.start..range.end.min(size), buffer, |offset, chunk| {
-                    connection.put_item(&[offset, chunk.len() as u64]).and_then(|()| connection.put_raw(chunk))
-                })?;
-            }
-            connection.put_end()?;
-        }
+        let all = Vec::from_iter(files.iter().map(|(file, size)| (file, *size)));
+        answer(connection, &all, buffer, Connection::put_raw)?;
+        files.clear();
         Ok(())
     }
+}
+
+/// Reads the ranges that the receiver requests of `files`, and sends what `put` makes of each chunk in them.
+fn answer<S: Read + Write>(
+    connection: &mut Connection<S>,
+    files: &[(&Content, u64)],
+    buffer: &mut [u8],
+    put: impl Fn(&mut Connection<S>, &[u8]) -> Result<()>,
+) -> Result<()> {
+    let requests = Ranges::receive(connection, files.len())?;
+    for ((file, size), ranges) in files.iter().zip(requests) {
+        for range in ranges.0 {
+            file.for_each_chunk(range.start..range.end.min(*size), buffer, |offset, chunk| {
+                connection.put_item(&[offset, chunk.len() as u64])?;
+                put(connection, chunk)
+            })?;
+        }
+        connection.put_end()?;
+    }
+    Ok(())
 }

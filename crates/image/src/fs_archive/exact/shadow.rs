@@ -25,7 +25,7 @@ use crate::fs_archive::node::Node;
 /// Maximum number of stamps, which take 34 MiB. Further files are compared in every pass.
 const STAMPS_MAX: usize = 1_800_000;
 /// The unit in which differences are written, in bytes.
-const BLOCK: usize = 4096;
+pub(super) const BLOCK: usize = 4096;
 /// The number of bytes that one call clones. A call blocks the file's writers and cannot be abandoned, and it could
 /// take minutes for a whole fragmented file.
 const CLONE_STEP: u64 = 16 << 20;
@@ -244,7 +244,7 @@ impl Update<'_> {
 }
 
 /// Returns the ranges of adjacent blocks that differ.
-fn differing_runs(new: &[u8], old: &[u8]) -> Vec<Range<usize>> {
+pub(super) fn differing_runs(new: &[u8], old: &[u8]) -> Vec<Range<usize>> {
     let mut runs: Vec<Range<usize>> = Vec::new();
     let blocks = (0..new.len()).step_by(BLOCK).map(|start| start..new.len().min(start + BLOCK));
     for block in blocks.filter(|block| new[block.clone()] != old[block.clone()]) {

@@ -167,9 +167,27 @@ fn change_that_keeps_the_size_and_mtime_of_a_verified_file_is_copied() {
     std::thread::sleep(std::time::Duration::from_millis(2100));
     let mut receiver = Receiver::new(copy.path().into());
     (0..2).for_each(|_| drop(pass(source.path(), &mut receiver, u64::MAX)));
+    let before = fingerprint(source.path()).unwrap().unwrap();
+    assert_eq!(fingerprint(source.path()).unwrap(), Some(before));
+
     shell(source.path(), "echo 9 >many/1; touch -d @1000 many/1; sleep 2.1");
+    assert_ne!(fingerprint(source.path()).unwrap().unwrap(), before);
     assert_eq!(pass(source.path(), &mut receiver, u64::MAX).unwrap(), 1);
     assert_is_sample(source.path(), copy.path());
+}
+
+#[test]
+fn blocks_come_from_the_basis_which_stays_unchanged() {
+    let source = sample();
+    let [basis, target] = [(); 2].map(|()| tempdir().unwrap());
+    copy(source.path(), basis.path()).unwrap();
+    shell(basis.path(), "echo outdated 1<>z; rm many/1; mkfifo many/1; echo longer >>many/2");
+    let before = listing(basis.path());
+
+    let mut receiver = Receiver::new(target.path().into()).with_basis(basis.path().into());
+    pass(source.path(), &mut receiver, 150_000).unwrap();
+    assert_is_sample(source.path(), target.path());
+    assert_eq!(listing(basis.path()), before);
 }
 
 #[test]

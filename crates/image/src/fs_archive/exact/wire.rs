@@ -8,8 +8,10 @@
 //! 1. Sender: a list of entries, each with a stamp.
 //! 2. Receiver: for each regular file, 1 if it wants digests, and otherwise 0.
 //! 3. Sender: for each such file, a list of chunks as offset, length and SHA-256 digest.
-//! 4. Receiver: for each regular file, a list of the byte ranges that it needs.
-//! 5. Sender: for each regular file, a list of chunks as offset, length and bytes.
+//! 4. Receiver: for each such file, a list of the byte ranges that differ.
+//! 5. Sender: for each such file, a list of their chunks as offset, length and the digest of each 4 KiB block.
+//! 6. Receiver: for each regular file, a list of the byte ranges that it needs.
+//! 7. Sender: for each regular file, a list of chunks as offset, length and bytes.
 //!
 //! The sender's omissions follow the last batch. A path is sent as the number of bytes that it shares with the previous
 //! one, and the rest.
@@ -28,8 +30,6 @@ const ERROR: u64 = 2;
 
 /// Maximum number of regular files in a batch. Both sides keep them open.
 pub(super) const BATCH: usize = 128;
-/// Maximum number of byte ranges that the receiver requests of one file.
-pub(super) const RANGES_MAX: usize = 4096;
 const MESSAGE_MAX: usize = 1 << 20;
 const BUFFER: usize = 64 << 10;
 
