@@ -75,7 +75,7 @@ impl AssignmentLoop {
                 self.mark_submitted(&update);
 
                 if copied.is_none() || !update.primary.is_stored {
-                    self.node.containers.reconcile(&update.assignments);
+                    self.node.containers.reconcile(&update.assignments, leased);
                     if !update.primary.is_stored {
                         self.node.containers.confirm_tasks();
                     }

@@ -21,11 +21,15 @@ const FENCING_TOKEN: &str = "ORCA_FENCING_TOKEN";
 
 impl ContainerManager {
     /// Runs one reconciliation pass against the assignments. Further passes follow as containers change.
-    pub(crate) fn reconcile(&self, desired: &Assignments) {
+    ///
+    /// `was_leased` says whether the node had the lease before `desired` was read. A later lease may have come with
+    /// assignments that end a singleton, which must then not start for a moment.
+    pub(crate) fn reconcile(&self, desired: &Assignments, was_leased: bool) {
         if self.shared.closed.load(Ordering::Acquire) {
             return;
         }
-        let observed = self.shared.observe(desired);
+        let mut observed = self.shared.observe(desired);
+        observed.leased &= was_leased;
         for action in worker::reconcile(desired, &observed) {
             self.shared.execute_task_action(action, desired);
         }
