@@ -289,6 +289,7 @@ impl Agent {
             loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
             loops.spawn(crate::image_copies::remove_old_builds(node.clone()));
             loops.spawn(mover.clone().run());
+            loops.spawn(mover.clone().hold_standbys());
         }
 
         let reconciler = AssignmentLoop {
@@ -403,6 +404,7 @@ impl Agent {
     /// # Errors
     /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
     pub async fn shutdown(mut self) -> Result<()> {
+        self.mover.announce_exit().await;
         self.loops.shutdown().await;
         self.mover.stop();
         self.node.containers.abort_actions().await;

@@ -70,7 +70,7 @@ impl AssignmentLoop {
                 self.configure_proxy(&update, &routed, &unreachable, has_changed);
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if has_changed && update.primary.message != MessageId::default() {
-                    self.mover.assign(update.node, &update.assignments.moves);
+                    self.mover.assign(update.node, &update.assignments.moves, &update.assignments.standbys);
                 }
                 self.mark_submitted(&update);
 

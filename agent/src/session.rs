@@ -314,6 +314,7 @@ impl Session {
                 conditions: model::NodeConditions { assignments_failed: false, ..*self.conditions.borrow() },
                 port_conflicts: self.networks.port_conflicts(),
                 proxy: self.proxy.status(),
+                standby_reports: Vec::new(),
                 ..self.description.borrow().clone()
             };
         }

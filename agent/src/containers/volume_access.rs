@@ -15,6 +15,8 @@ use crate::{Error, Result};
 
 /// How often the node looks for the missing data of a service.
 const MISSING_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The grace period of a container whose volume is set aside.
+const ASIDE_GRACE: Duration = Duration::from_secs(10);
 
 /// The lock of one volume. Container starts and health probes share it.
 #[derive(Debug, Default)]
@@ -159,6 +161,46 @@ impl ContainerManager {
         self.shared.emit_volume_events("create", &[name.to_owned()]);
         self.on_volumes_changed();
         self.shared.db.flush().await
+    }
+
+    /// Frees the name of a volume for the promotion `id`: stops its containers, and keeps its files under another name.
+    pub(crate) async fn set_volume_aside(&self, name: &str, id: MoveId) -> Result<()> {
+        let volumes = self.shared.executor.volumes();
+        if volumes.get(name).is_some() && volumes.home(name).exists() {
+            let executor = self.shared.executor.clone();
+            let fenced = name.to_owned();
+            crate::offload::blocking("fencing a volume", move || executor.volumes().fence(&fenced, id, || true))
+                .await?;
+
+            let running = self.lock_volume(name).await.running;
+            let stops =
+                Vec::from_iter(running.into_iter().map(|container| self.stop(container, Some(ASIDE_GRACE), None)));
+            // The lock below names any container that has not stopped.
+            let _ = tokio::time::timeout(2 * ASIDE_GRACE, futures::future::join_all(stops)).await;
+
+            let _unmounted = self.lock_unmounted_volume(name).await?;
+            let executor = self.shared.executor.clone();
+            let renamed = name.to_owned();
+            let rename = move || executor.volumes().set_aside(&renamed, id.bits());
+            let aside = crate::offload::blocking("setting a volume aside", rename).await?;
+            self.remove_moved_volume(name, id, None).await?;
+            return self.save_aside_volume(name, &aside).await;
+        }
+        self.remove_moved_volume(name, id, None).await
+    }
+
+    /// Saves the record of `aside`, which is a copy of the volume `name`, and deletes the oldest such copies.
+    pub(crate) async fn save_aside_volume(&self, name: &str, aside: &str) -> Result<()> {
+        tracing::warn!(volume = name, aside, "set a copy of a volume aside; remove it with `orca volume rm`");
+        self.save_new_volume(aside).await?;
+
+        for old in self.shared.executor.volumes().surplus_aside(name, aside) {
+            match self.remove_volume(&old, true).await {
+                Ok(()) => tracing::warn!(volume = old, "deleted an old copy that was set aside"),
+                Err(error) => tracing::warn!(volume = old, %error, "keeping an old copy that was set aside"),
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the copy that a move has left behind. The containers of ended tasks still refer to it, and stay for

@@ -25,11 +25,13 @@ mod secrets;
 mod spec_mounts;
 mod templated;
 mod user_database;
+mod volume_aside;
 mod volume_bindings;
 mod volume_disk;
 mod volume_identity;
 mod volume_moves;
 mod volume_snapshots;
+mod volume_standbys;
 mod volumes;
 
 pub use init::{INIT, init};
@@ -41,6 +43,7 @@ pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::{check_user, resolve_user, user_database};
 pub use volume_moves::is_moved_with_volume;
 pub use volume_snapshots::{Snapshot, Staging};
+pub use volume_standbys::{StandbyFiles, StandbyState, StandbyVolume};
 pub use volumes::{VolumeRecord, Volumes, anonymous_name, is_anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above

@@ -22,7 +22,7 @@ const VERIFIED: &str = ".verified";
 /// Marks an incoming copy for which the source may have given up its own.
 const COMMITTED: &str = ".committed";
 /// Marks a volume on which no task has started since it moved here.
-const ARRIVED: &str = "arrived";
+pub(super) const ARRIVED: &str = "arrived";
 
 /// The labels of each volume, by name.
 type Labels = BTreeMap<String, BTreeMap<String, String>>;
@@ -38,7 +38,7 @@ impl Volumes {
         self.root.join(name)
     }
 
-    fn fence_path(&self, name: &str) -> PathBuf {
+    pub(super) fn fence_path(&self, name: &str) -> PathBuf {
         self.home(name).join("fence")
     }
 

@@ -53,6 +53,11 @@ async fn remove_volumes(node: &Node) -> Vec<String> {
             left_behind.push(format!("volume {}: {error}", volume.name));
         }
     }
+
+    let volumes = node.volumes.clone();
+    let discard = move || volumes.standby_ids().into_iter().try_for_each(|id| volumes.discard_standby(id));
+    let discarded = crate::offload::blocking("deleting standby copies", discard).await;
+    left_behind.extend(discarded.err().map(|error| format!("standby copies: {error}")));
     left_behind
 }
 

@@ -1,9 +1,10 @@
-//! This node's part in moves of volumes (ADR 61).
+//! This node's part in moves of volumes (ADR 61), and in standby copies (ADR 119).
 //!
 //! The managers decide the phases. The node works on the current step of each move until the step is done or no longer
 //! current, and reports the outcome in its description. After a restart, it repeats the step.
 
 mod source;
+mod standby;
 mod stream;
 mod target;
 
@@ -11,30 +12,38 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{MoveId, MoveOutcome, MovePhase, MoveReport, NodeId, VolumeMove};
+use model::{
+    LeaderClock, MoveId, MoveOutcome, MovePhase, MoveReport, NodeId, StandbyAssignment, StandbyId, VolumeMove,
+};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::managers::ManagerEndpoints;
 use crate::node::Node;
 use crate::offload::blocking;
-use crate::{Error, Result};
+use crate::{Error, Result, clock};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of characters of a reported error, which may come from the other node.
 const ERROR_MAX: usize = 500;
 
-/// The moves that a manager has last assigned to this node.
+/// The moves and standby copies that a manager has last assigned to this node.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Assigned {
     /// This node's ID. `None` until a manager has responded, and after the agent has stopped.
     node: Option<NodeId>,
     moves: Vec<VolumeMove>,
+    standbys: BTreeMap<StandbyId, (StandbyAssignment, LeaderClock)>,
 }
 
 impl Assigned {
     fn get(&self, id: MoveId) -> Option<&VolumeMove> {
         self.moves.iter().find(|it| it.id == id)
+    }
+
+    /// Returns whether a move or a standby copy has an ID with these bits.
+    fn contains(&self, id: u128) -> bool {
+        self.get(MoveId::from_random(id)).is_some() || self.standbys.contains_key(&StandbyId::from_random(id))
     }
 }
 
@@ -56,14 +65,15 @@ pub struct VolumeMover {
     managers: watch::Receiver<ManagerEndpoints>,
     assigned: watch::Sender<Assigned>,
     reports: watch::Sender<BTreeMap<MoveId, MoveReport>>,
-    /// The number of the latest connection of each move's target. A new connection ends the previous one.
-    connections: watch::Sender<BTreeMap<MoveId, u64>>,
+    /// The number of the latest connection of each move or standby copy. A new connection ends the previous one.
+    connections: watch::Sender<BTreeMap<u128, u64>>,
+    standbys: standby::Standbys,
 }
 
 impl VolumeMover {
     pub(crate) fn new(node: Arc<Node>, managers: watch::Receiver<ManagerEndpoints>) -> Self {
         let (assigned, reports, connections) = Default::default();
-        Self { node, managers, assigned, reports, connections }
+        Self { node, managers, assigned, reports, connections, standbys: standby::Standbys::default() }
     }
 
     /// Returns the reports for the node's description.
@@ -73,9 +83,11 @@ impl VolumeMover {
 
     /// Applies the moves that a manager has just sent. Call it before starting the tasks of the same message, which may
     /// need a volume that was fenced until now.
-    pub(crate) fn assign(&self, node: NodeId, moves: &[VolumeMove]) {
-        let next = Assigned { node: Some(node), moves: moves.to_vec() };
+    pub(crate) fn assign(&self, node: NodeId, moves: &[VolumeMove], standbys: &[StandbyAssignment]) {
+        let standbys = self.assigned.borrow().with_clocks(standbys, clock::now().monotonic);
+        let next = Assigned { node: Some(node), moves: moves.to_vec(), standbys };
         if *self.assigned.borrow() != next {
+            self.connections.send_modify(|connections| connections.retain(|id, _| next.contains(*id)));
             self.assigned.send_replace(next);
             self.node.volumes.set_moves(node, moves);
         }
@@ -92,7 +104,7 @@ impl VolumeMover {
         let mut workers = JoinSet::new();
         let mut active = Vec::new();
         loop {
-            let Assigned { node, moves } = changes.borrow_and_update().clone();
+            let Assigned { node, moves, .. } = changes.borrow_and_update().clone();
             for id in moves.iter().map(|it| it.id) {
                 if !active.contains(&id) {
                     active.push(id);
@@ -142,7 +154,6 @@ impl VolumeMover {
         }
 
         self.reports.send_if_modified(|reports| reports.remove(&id).is_some());
-        self.connections.send_if_modified(|connections| connections.remove(&id).is_some());
         id
     }
 
@@ -168,6 +179,8 @@ impl VolumeMover {
                 Err(error @ Error::Volume { .. }) => return Err(Setback::Permanent(error.to_string())),
                 released => released?,
             },
+            MovePhase::Activating if step.promotion.is_some() => self.promote(step).await?,
+            MovePhase::Cleaning if step.promotion.is_some() => self.set_replaced_aside(step).await?,
             MovePhase::Activating => {
                 blocking("activating a volume", move || volumes.activate(&moving)).await?;
                 for name in step.volumes.keys() {

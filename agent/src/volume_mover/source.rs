@@ -7,41 +7,42 @@ use std::time::{Duration, Instant};
 
 use api::listener::Client;
 use image::fs_archive::exact::{self, Connection, Writers};
-use model::{MoveId, MovePhase, VolumeMove};
+use model::{MoveId, MovePhase, NodeId, StandbyId, VolumeMove};
 use tokio::io::AsyncReadExt;
 use tonic::transport::server::Connected;
 
-use super::stream::BlockingStream;
+use super::stream::{BlockingStream, STANDBY_STEP};
 use super::{Assigned, VolumeMover};
 use crate::mounts::is_moved_with_volume;
 use crate::offload::block_on;
 use crate::{Error, Result};
 
 /// How long a connection waits for the managers to assign the step that the target asks for.
-const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the final copy waits for a container that the managers consider gone, such as that of an orphaned task.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Returns the client's node, and the ID and the step that it asks for.
+async fn read_request(client: &mut Client) -> Option<(NodeId, u128, u32)> {
+    let peer = api::identity::peer(client.connect_info().certificate.as_ref()?)?.node;
+    Some((peer, client.read_u128().await.ok()?, client.read_u32().await.ok()?))
+}
+
 impl VolumeMover {
     /// Serves a connection to the cluster port. It is closed unless the managers have made the client the target of a
-    /// move from this node.
+    /// move from this node, or the holder of a standby copy of its volumes.
     pub async fn serve(self: Arc<Self>, mut client: Client) {
-        let Ok(Some(step)) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, self.authorize(&mut client)).await else {
+        let Ok(Some((peer, id, step))) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, read_request(&mut client)).await
+        else {
             return;
         };
-        let id = step.id;
-        let mut number = 0;
-        self.connections.send_modify(|latest| number = *latest.entry(id).and_modify(|it| *it += 1).or_default());
+        if step == STANDBY_STEP {
+            return self.serve_standby(client, peer, StandbyId::from_random(id)).await;
+        }
 
-        let superseded = self.superseded(&step);
-        let mut connections = self.connections.subscribe();
-        let cancelled = async move {
-            tokio::select! {
-                () = superseded => {}
-                _ = connections.wait_for(|latest| latest.get(&id) != Some(&number)) => {}
-            }
-        };
-
+        let authorize = self.authorize(peer, MoveId::from_random(id), step);
+        let Ok(Some(step)) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, authorize).await else { return };
+        let cancelled = self.replace_connection(id, self.superseded(&step));
         tokio::task::spawn_blocking(move || {
             let mut connection = Connection::new(BlockingStream::new(client, cancelled));
             // The target ends the exchange by closing the connection, which is also an error here.
@@ -50,10 +51,25 @@ impl VolumeMover {
         });
     }
 
-    async fn authorize(&self, client: &mut Client) -> Option<VolumeMove> {
-        let peer = api::identity::peer(client.connect_info().certificate.as_ref()?)?.node;
-        let id = MoveId::from_random(client.read_u128().await.ok()?);
-        let step = client.read_u32().await.ok()?;
+    /// Ends the previous connection for `id`. The result completes with the next connection, or with `superseded`.
+    pub(super) fn replace_connection<F: Future<Output = ()> + Send>(
+        &self,
+        id: u128,
+        superseded: F,
+    ) -> impl Future<Output = ()> + Send + use<F> {
+        let mut number = 0;
+        self.connections.send_modify(|latest| number = *latest.entry(id).and_modify(|it| *it += 1).or_default());
+
+        let mut connections = self.connections.subscribe();
+        async move {
+            tokio::select! {
+                () = superseded => {}
+                _ = connections.wait_for(|latest| latest.get(&id) != Some(&number)) => {}
+            }
+        }
+    }
+
+    async fn authorize(&self, peer: NodeId, id: MoveId, step: u32) -> Option<VolumeMove> {
         let allows = |assigned: &Assigned| {
             let current = assigned.get(id).filter(|it| matches!(it.phase, MovePhase::Copying | MovePhase::Verifying));
             current.is_some_and(|it| (it.step, it.target, Some(it.source)) == (step, peer, assigned.node))

@@ -1,20 +1,20 @@
 //! Copies the volumes of a move from its source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use image::fs_archive::exact::{Connection, MAX_PASSES, Receiver, Writers};
+use image::fs_archive::exact::{MAX_PASSES, Receiver, Writers};
 use model::access::Scope;
-use model::{MoveOutcome, MovePhase, MoveReport, VolumeMove};
+use model::{MoveOutcome, MovePhase, MoveReport, NodeId, PortSpec, VolumeMove};
 use parking_lot::Mutex;
 use registry::Requester;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::stream::BlockingStream;
+use super::stream::{BlockingStream, request};
 use super::{Setback, VolumeMover};
 use crate::mounts::Volumes;
 use crate::offload::blocking;
@@ -35,39 +35,38 @@ pub(super) fn omissions(copies: &Copies) -> String {
     Vec::from_iter(warnings).join("; ")
 }
 
-/// Returns a reason why the tasks of a move could not start on this node, which the managers cannot know. Blocks.
-fn obstacle(paths: &Paths, step: &VolumeMove) -> Option<String> {
-    if let Some(path) = step.bind_sources.iter().find(|path| !docker_files::bind_source(paths, path).exists()) {
+/// Returns a reason why tasks could not start on this node, which the managers cannot know. Blocks.
+pub(super) fn obstacle(paths: &Paths, bind_sources: &BTreeSet<String>, host_ports: &[PortSpec]) -> Option<String> {
+    if let Some(path) = bind_sources.iter().find(|path| !docker_files::bind_source(paths, path).exists()) {
         return Some(format!("the target lacks the bind source {path}"));
     }
 
-    step.host_ports.iter().find_map(|port| {
+    host_ports.iter().find_map(|port| {
         let address = SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published?);
         let error = net::netd::can_bind(port.protocol, address).err()?;
         Some(format!("the target cannot publish {address}/{} ({error})", port.protocol))
     })
 }
 
-fn requester(step: &VolumeMove) -> Requester {
-    if step.confined_stacks.is_empty() {
-        Requester::Operator
-    } else {
-        Requester::Confined(Scope(step.confined_stacks.clone()))
-    }
+pub(super) fn requester(confined_stacks: &BTreeSet<String>) -> Requester {
+    if confined_stacks.is_empty() { Requester::Operator } else { Requester::Confined(Scope(confined_stacks.clone())) }
 }
 
 impl VolumeMover {
     /// Takes a `Copying` or `Verifying` step.
     pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
+        self.start_from_standby(step, copies).await;
+
         let prepare = async {
             let checked = step.clone();
             let paths = self.node.containers.paths().clone();
-            if let Some(reason) = blocking("checking a move", move || Ok(obstacle(&paths, &checked))).await? {
+            let check = move || Ok(obstacle(&paths, &checked.bind_sources, &checked.host_ports));
+            if let Some(reason) = blocking("checking a move", check).await? {
                 return Err(Setback::Permanent(format!("{reason}: correct that, or choose another node")));
             }
 
             for image in step.images.iter().filter(|_| step.phase == MovePhase::Copying) {
-                let fetched = self.node.containers.prefetch_image(image, requester(step)).await;
+                let fetched = self.node.containers.prefetch_image(image, requester(&step.confined_stacks)).await;
                 fetched.map_err(|error| match error {
                     Error::Image(image::Error::NoSuchImage(_)) => {
                         Setback::Permanent(format!("the target lacks the image {image}: pull or load it there"))
@@ -78,7 +77,7 @@ impl VolumeMover {
                     error => Setback::Temporary(format!("cannot fetch the image {image}: {error}")),
                 })?;
             }
-            self.connect(step).await.map_err(Setback::Temporary)
+            self.connect(step.source).await.map_err(Setback::Temporary)
         };
 
         let mut stream = tokio::select! {
@@ -111,12 +110,15 @@ impl VolumeMover {
         }
     }
 
-    async fn connect(&self, step: &VolumeMove) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, String> {
-        let address = self.node.networks.assignments().peers.get(&step.source).and_then(|peer| peer.images);
+    pub(super) async fn connect(
+        &self,
+        source: NodeId,
+    ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, String> {
+        let address = self.node.networks.assignments().peers.get(&source).and_then(|peer| peer.images);
         let identity = self.managers.borrow().identity.clone();
         let (address, identity) =
             address.zip(identity).ok_or("the source has not reported the address of its cluster port")?;
-        let connected = api::remote::connect_for_volumes(address, step.source, &identity).await;
+        let connected = api::remote::connect_for_volumes(address, source, &identity).await;
         connected.map_err(|error| {
             format!("cannot connect to the source at {address}: {error}; check that the port is open to the target")
         })
@@ -127,11 +129,9 @@ fn receive(
     volumes: &Volumes,
     step: &VolumeMove,
     copies: &mut BTreeMap<String, Receiver>,
-    mut stream: impl Read + Write,
+    stream: impl Read + Write,
 ) -> Result<()> {
-    let request = [&step.id.bits().to_be_bytes()[..], &step.step.to_be_bytes()].concat();
-    stream.write_all(&request).and_then(|()| stream.flush()).map_err(Error::io("write to", "the source"))?;
-    let mut connection = Connection::new(stream);
+    let mut connection = request(stream, step.id.bits(), step.step)?;
     let labels = connection.receive_message()?;
     for name in step.volumes.keys() {
         let dir = volumes.incoming_dir(step.id, name)?;

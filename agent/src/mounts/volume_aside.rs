@@ -1,0 +1,107 @@
+//! Keeps a copy that no service may use as a volume with another name (ADR 119).
+
+use std::fs;
+use std::path::Path;
+
+use model::{MAX_ASIDE, VolumeSpec, aside_name};
+
+use super::volume_moves::ARRIVED;
+use super::volumes::sync_dir;
+use super::{VolumeRecord, Volumes};
+use crate::{Error, Result, clock};
+
+/// A symlink to the volume's former name. A name or a label would not do, because users choose those.
+const ASIDE: &str = "aside";
+
+pub(super) fn new_record(name: &str, spec: VolumeSpec) -> VolumeRecord {
+    VolumeRecord { name: name.into(), spec, created_at: clock::wall(), anonymous: false, owner: None }
+}
+
+/// Stores a short text durably in `dir`, as a symlink, which needs no data block.
+pub(super) fn write_marker(dir: &Path, name: &str, text: &str) -> Result<()> {
+    let path = dir.join(name);
+    sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
+    std::os::unix::fs::symlink(text, &path).map_err(Error::io("create", &path))?;
+    sync_dir(dir)
+}
+
+pub(super) fn has_marker(dir: &Path, name: &str, text: &str) -> bool {
+    fs::read_link(dir.join(name)).is_ok_and(|found| found.as_os_str() == text)
+}
+
+impl Volumes {
+    /// Gives the files of an unmounted volume to a new one, and returns its name. The caller updates both records.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchVolume`] or [`Error::Io`].
+    pub fn set_aside(&self, name: &str, reason: u128) -> Result<String> {
+        let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
+        let aside = self.install_aside(name, record.spec, &self.home(name), reason)?;
+        self.ids.lock().remove(name);
+
+        // Otherwise the fence goes when the move ends.
+        let _ = fs::remove_file(self.fence_path(&aside));
+        Ok(aside)
+    }
+
+    /// Makes `dir`, which has a copy of the volume `name`, a volume without an identity. Returns its name.
+    pub(super) fn install_aside(&self, name: &str, spec: VolumeSpec, dir: &Path, mut reason: u128) -> Result<String> {
+        for path in ["id", "device-id", "disk", ARRIVED].map(|file| dir.join(file)) {
+            sys::fs::remove_synced(&path).map_err(Error::io("remove", &path))?;
+        }
+        write_marker(dir, ASIDE, name)?;
+
+        loop {
+            let aside = aside_name(&format!("{name:.240}"), reason);
+            if self.get(&aside).is_none() && !self.home(&aside).exists() {
+                return self.install(new_record(&aside, spec), dir).map(|()| aside);
+            }
+            reason = reason.wrapping_add(1 << 96);
+        }
+    }
+
+    /// Returns the oldest copies of `name` beyond [`MAX_ASIDE`], which never include `latest`. A copy that a service
+    /// has used since does not count.
+    pub fn surplus_aside(&self, name: &str, latest: &str) -> Vec<String> {
+        let mut copies = self.list();
+        copies.retain(|copy| copy.name != name && copy.name != latest);
+        copies.retain(|copy| has_marker(&self.home(&copy.name), ASIDE, name) && !self.id_path(&copy.name).exists());
+
+        copies.sort_by_key(|copy| copy.created_at);
+        copies.into_iter().rev().skip(MAX_ASIDE - 1).map(|copy| copy.name).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{MoveId, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn copies_are_usable_have_no_identity_and_are_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), Default::default());
+        let create = |name: &str| {
+            volumes.create(Some(name.into()), VolumeSpec::default(), Timestamp(1)).unwrap();
+            volumes.local_data(name).unwrap()
+        };
+        // A user's own volume is neither replaced nor counted.
+        create(&aside_name("data", 0));
+
+        let mut names = Vec::new();
+        for number in 0..=MAX_ASIDE {
+            fs::write(create("data").join("file"), number.to_string()).unwrap();
+            volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
+            volumes.fence("data", MoveId::from_random(0), || true).unwrap();
+
+            let aside = volumes.set_aside("data", 0).unwrap();
+            volumes.detach("data").unwrap();
+            let file = volumes.local_data(&aside).unwrap().join("file");
+            assert_eq!(fs::read_to_string(file).unwrap(), number.to_string());
+            assert_eq!(volumes.reload_id(&aside), None);
+            names.push(aside);
+        }
+        assert_eq!(volumes.surplus_aside("data", &names[MAX_ASIDE]), names[..1]);
+    }
+}

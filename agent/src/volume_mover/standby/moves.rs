@@ -1,0 +1,93 @@
+//! Uses a standby copy in a move to its holder.
+
+use image::fs_archive::exact::Receiver;
+use model::VolumeMove;
+
+use super::is_disk_full;
+use super::transfer::Cache;
+use crate::offload::blocking;
+use crate::volume_mover::target::Copies;
+use crate::volume_mover::{Setback, VolumeMover};
+use crate::{Error, Result};
+
+const NO_COPY: &str = "the node has no complete standby copy of the volumes; restore a backup instead";
+
+impl VolumeMover {
+    /// Lets a move continue from the spare trees of its standby copy. It only reads the complete ones.
+    pub(in crate::volume_mover) async fn start_from_standby(&self, step: &VolumeMove, copies: &Copies) {
+        let Some(id) = step.standby.filter(|_| copies.lock().is_empty()) else { return };
+        let moving = step.clone();
+        let copies = copies.clone();
+        let start = self.with_copy(id, move |volumes, cache| {
+            *cache = Cache::default();
+            let files = volumes.standby(id)?;
+            for name in moving.volumes.keys() {
+                let mut receiver = Receiver::new(files.give_spare(name, moving.id)?);
+                if let Some(basis) = files.complete(name) {
+                    receiver = receiver.with_basis(basis);
+                }
+                copies.lock().insert(name.clone(), receiver);
+            }
+            Ok(())
+        });
+
+        if let Err(error) = start.await {
+            tracing::warn!(volume = step.names(), %error, "cannot start a move from the standby copy");
+        }
+    }
+
+    /// Takes the `Cleaning` step of a promotion.
+    pub(in crate::volume_mover) async fn set_replaced_aside(&self, step: &VolumeMove) -> Result<()> {
+        for (name, promoted) in &step.volumes {
+            let volumes = self.node.volumes.clone();
+            let read = name.clone();
+            let own = blocking("reading a volume", move || Ok(volumes.reload_id(&read))).await?;
+
+            // Restored managers may repeat the step after the promoted copy has moved here.
+            let is_current =
+                own.zip(*promoted).is_some_and(|(own, promoted)| own == promoted || own.supersedes(promoted));
+            if !is_current {
+                self.node.containers.set_volume_aside(name, step.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the `Activating` step of a promotion.
+    pub(in crate::volume_mover) async fn promote(&self, step: &VolumeMove) -> Result<(), Setback> {
+        let id = step.standby.ok_or_else(|| Setback::Permanent(NO_COPY.into()))?;
+        let mut pending = Vec::from_iter(step.volumes.keys().cloned());
+        pending.retain(|name| !self.node.volumes.is_promoted(name, step.id));
+        let has_begun = pending.len() < step.volumes.len();
+
+        let complete = match self.with_copy(id, move |volumes, _| Ok(volumes.standby(id)?.names())).await {
+            Err(error @ Error::Damaged { .. }) if !has_begun => return Err(Setback::Permanent(error.to_string())),
+            complete => complete?,
+        };
+        if !has_begun && !pending.iter().all(|name| complete.contains(name)) {
+            return Err(Setback::Permanent(NO_COPY.into()));
+        }
+
+        for name in &pending {
+            self.node.containers.set_volume_aside(name, step.id).await?;
+        }
+
+        let moving = step.clone();
+        let promote = self.with_copy(id, move |volumes, cache| {
+            *cache = Cache::default();
+            let files = volumes.standby(id)?;
+            let promoted = files.promote(moving.id, &moving.volumes);
+            if promoted.as_ref().is_err_and(is_disk_full) {
+                // This makes room for the next attempt.
+                files.remove_spares(|_| true)?;
+            }
+            promoted
+        });
+        promote.await?;
+
+        for name in step.volumes.keys() {
+            self.node.containers.save_new_volume(name).await?;
+        }
+        Ok(())
+    }
+}
