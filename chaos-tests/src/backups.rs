@@ -110,7 +110,7 @@ impl Simulation {
         let policy = BackupPolicy { schedule: "@hourly".into(), keep, ..BackupPolicy::new("offsite") };
         let description = NodeDescription {
             volumes: ["data".to_owned()].into(),
-            project_backups: vec![ProjectBackup { volume: "data".into(), service: "db".into(), policy }],
+            project_backups: vec![ProjectBackup { volume: "data".into(), service: "db".into(), project: None, policy }],
             ..NodeDescription::default()
         };
         self.commit(Command::RegisterNode { node: NodeId::from_random(4), description })
@@ -163,7 +163,18 @@ impl Simulation {
             self.update(|it| it.upkeep.policy = None)?;
         }
         let grace = Duration::ZERO;
-        let backup = Backup { id, at, snapshot, kind, files: 1, bytes: 1, added_bytes: 1, is_damaged: false, grace };
+        let backup = Backup {
+            id,
+            at,
+            snapshot,
+            kind,
+            files: 1,
+            bytes: 1,
+            added_bytes: 1,
+            is_incomplete: false,
+            is_damaged: false,
+            grace,
+        };
         self.update(|it| records::add(it, backup, &source.policy, source.id, true))
     }
 

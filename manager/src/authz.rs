@@ -354,7 +354,12 @@ mod tests {
         assert!(check_node_proxy(exec, node(NodeRole::Manager)).is_ok());
         assert!(check_node_proxy(exec, node(NodeRole::Worker)).is_err());
         assert!(check_node_proxy(exec, Caller::Anonymous).is_err());
-        for path in ["/orca.node.v1.Node/Reset", "/orca.swarm.v1.Swarm/Leave", ISSUE_CERTIFICATE] {
+        for path in [
+            "/orca.node.v1.Node/Reset",
+            "/orca.swarm.v1.Swarm/Leave",
+            "/orca.backup.v1.NodeBackups/ServeDirectory",
+            ISSUE_CERTIFICATE,
+        ] {
             assert!(check_node_proxy(path, Caller::Local).is_err(), "{path}");
         }
     }

@@ -43,8 +43,6 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/RemoveVolumeSnapshot",
     "/orca.node.v1.Node/ExportVolume",
     "/orca.node.v1.Node/ImportVolume",
-    "/orca.backup.v1.NodeBackups/Run",
-    "/orca.backup.v1.NodeBackups/ServeDirectory",
     "/orca.node.v1.Node/InspectContainer",
     "/orca.node.v1.Node/WaitContainer",
     "/orca.node.v1.Node/SubscribeWait",
@@ -79,6 +77,12 @@ const PROXIED_METHODS: &[&str] = &[
 /// Returns whether managers may proxy the RPC at `path` to a node.
 pub fn is_proxied(path: &str) -> bool {
     PROXIED_METHODS.contains(&path)
+}
+
+/// Returns whether a node serves the RPC at `path` in a tunnel. Only the leader itself orders backups, so those RPCs
+/// are not proxied.
+pub fn is_served(path: &str) -> bool {
+    is_proxied(path) || path.starts_with("/orca.backup.v1.NodeBackups/")
 }
 
 /// Bridges a pair of gRPC streams to a byte stream. Returns the byte stream and a future that pumps the data. The

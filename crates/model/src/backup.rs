@@ -173,6 +173,8 @@ pub struct Backup {
     pub bytes: u64,
     /// The growth of the repository.
     pub added_bytes: u64,
+    /// Whether the node has left out files of this volume, or of one that was backed up with it.
+    pub is_incomplete: bool,
     /// Whether a later check has found data missing or corrupt.
     pub is_damaged: bool,
     /// How much longer the backup is kept regardless of the policy.
@@ -226,6 +228,8 @@ pub struct ProjectBackup {
     pub volume: String,
     /// The service's full name.
     pub service: String,
+    /// The project, in whose containers the hooks run.
+    pub project: Option<String>,
     pub policy: BackupPolicy,
 }
 
@@ -246,6 +250,7 @@ impl Service {
         policies.map(move |(volume, policy)| ProjectBackup {
             volume: volume.clone(),
             service: self.spec.name.clone(),
+            project: self.spec.container.project_or_stack().map(str::to_owned),
             policy: policy.clone(),
         })
     }

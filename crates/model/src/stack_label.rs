@@ -22,6 +22,13 @@ macro_rules! owning_stack {
 
 owning_stack!(NetworkSpec, SecretSpec, ConfigSpec);
 
+impl crate::ContainerSpec {
+    /// Returns the Compose project or the stack that the labels name.
+    pub fn project_or_stack(&self) -> Option<&str> {
+        self.labels.get(crate::compose_label::PROJECT).or(self.labels.get(STACK_LABEL)).map(String::as_str)
+    }
+}
+
 impl ServiceSpec {
     /// Returns the stack that the service is a member of, or else the stack that its [`STACK_LABEL`] names.
     pub fn owning_stack(&self) -> Option<&str> {

@@ -99,7 +99,9 @@ async fn receive(
                 outcome: None,
                 ..progress
             }),
-            FromNode::Done(result) => return Ok(result),
+            FromNode::Done(RunResult { volumes, warning }) => {
+                return Ok(RunResult { volumes, warning: warning.map(|text| sanitize_line(&text, 1000)) });
+            }
         }
     }
 }

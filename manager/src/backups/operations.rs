@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::backup::leader_message::Message as ToNode;
-use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, VolumeResult};
+use api::backup::{BackupOrder, OrderedVolume, Outcome, RestoreOrder, RunResult, VolumeResult};
 use backup::job::{Damage, Init, Prune, Verify};
 use backup::{Access, Confined, SharedStore};
-use model::{Backup, BackupId, BackupOperation, BackupRepository, RepositoryId, Timestamp};
+use model::{Backup, BackupId, BackupKind, BackupOperation, BackupRepository, RepositoryId, Timestamp};
 use tonic::Status;
 
 use super::guard::{Guard, is_snapshot_id};
@@ -37,12 +37,14 @@ fn outcome(repositories: impl IntoIterator<Item = BackupRepository>, notes: Vec<
 /// Backs up a set of volumes. Either all get a backup, or none.
 pub async fn back_up(session: Session, set: Vec<Item>) -> Result<Outcome, Status> {
     let ids = Vec::from_iter(set.iter().map(|item| item.repository));
-    session.attempt(BackupOperation::Backup, &ids, try_back_up(&session, &set, &ids)).await?;
-    Ok(outcome(ids.iter().filter_map(|id| session.repository(*id).ok()).map(|it| it.status()), Vec::new()))
+    let warning = session.attempt(BackupOperation::Backup, &ids, try_back_up(&session, &set, &ids)).await?;
+    let notes = Vec::from_iter(warning.map(|warning| format!("The backup is incomplete: {warning}.")));
+    Ok(outcome(ids.iter().filter_map(|id| session.repository(*id).ok()).map(|it| it.status()), notes))
 }
 
-async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<(), Status> {
-    let Some(Item { source: first, .. }) = set.first() else { return Ok(()) };
+/// Returns what the node has left out.
+async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> Result<Option<String>, Status> {
+    let Some(Item { source: first, .. }) = set.first() else { return Ok(None) };
     set.iter().try_for_each(|item| check_source(&session.state(), &item.source))?;
     let guard = Guard::open(session, &first.policy.target).await?;
     for id in ids {
@@ -55,7 +57,7 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
     let sources = Vec::from_iter(set.iter().map(|item| item.source.clone()));
     let is_held = move |state: &State| sources.iter().all(|source| source.is_current(state));
     let store = confine(session, &guard, ids, Access::Append { max_bytes: RUN_BYTES_MAX }, is_held)?;
-    let results = nodes::run(session, first.node, ToNode::Backup(order), store).await?.volumes;
+    let RunResult { volumes: results, warning } = nodes::run(session, first.node, ToNode::Backup(order), store).await?;
 
     let mut checked = BTreeMap::new();
     for item in set {
@@ -69,14 +71,26 @@ async fn try_back_up(session: &Session, set: &[Item], ids: &[RepositoryId]) -> R
         let Some((Item { source, kind, .. }, result)) = checked.get(&repository.id) else { return };
         let VolumeResult { snapshot, files, bytes, added_bytes, labels, .. } = result.clone();
         let grace = Duration::ZERO;
-        let backup = Backup { id, at, snapshot, kind: *kind, files, bytes, added_bytes, is_damaged: false, grace };
+        let backup = Backup {
+            id,
+            at,
+            snapshot,
+            kind: *kind,
+            files,
+            bytes,
+            added_bytes,
+            is_incomplete: warning.is_some(),
+            is_damaged: false,
+            grace,
+        };
 
         records::add(repository, backup, &source.policy, source.id, may_expire);
         repository.node = source.node;
         repository.hostname.clone_from(&source.hostname);
         repository.upkeep.labels = bound_labels(labels);
     };
-    session.update(ids, record).await
+    session.update(ids, record).await?;
+    Ok(warning)
 }
 
 fn bound_labels(labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -144,11 +158,14 @@ fn backup_order(
         volumes.push(OrderedVolume {
             id: source.id.map(|id| id.to_string()),
             policy: Some(source.policy.clone().into()),
+            hook_owner: source.hook_owner.clone(),
             confined_stack: source.confined_stack.clone(),
             ..ordered(guard, &source.volume, &repository)
         });
     }
-    Ok(BackupOrder { volumes, unix_seconds: at.unix_seconds(), tags: vec![format!("orca-backup={id}")] })
+
+    let is_scheduled = set.iter().any(|item| item.kind != BackupKind::Manual);
+    Ok(BackupOrder { volumes, is_scheduled, unix_seconds: at.unix_seconds(), tags: vec![format!("orca-backup={id}")] })
 }
 
 /// Returns the store for a node: the repositories `ids`, while they are recorded and `is_allowed` holds.
@@ -201,9 +218,11 @@ pub async fn check_snapshot(
 /// Writes the volumes, and then binds the slots of lost copies to them. Repeating it completes an interrupted one.
 pub async fn restore(session: Session, restore: Restore) -> Result<Outcome, Status> {
     let ids = Vec::from_iter(restore.volumes.iter().map(|(_, repository)| repository.id));
-    let results = session.attempt(BackupOperation::Restore, &ids, try_restore(&session, &restore, &ids)).await?;
+    let RunResult { volumes: results, warning } =
+        session.attempt(BackupOperation::Restore, &ids, try_restore(&session, &restore, &ids)).await?;
 
     let Restore { volumes, mut notes, .. } = restore;
+    notes.extend(warning.map(|warning| format!("The restore is incomplete: {warning}.")));
     for (name, _) in &volumes {
         if let Some(result) = results.iter().find(|it| it.name == *name && !it.replaced.is_empty()) {
             let snapshot = sanitize_line(&result.replaced, 255);
@@ -213,8 +232,8 @@ pub async fn restore(session: Session, restore: Restore) -> Result<Outcome, Stat
     Ok(outcome(volumes.into_iter().map(|(_, repository)| repository), notes))
 }
 
-async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId]) -> Result<Vec<VolumeResult>, Status> {
-    let Some((_, first)) = restore.volumes.first() else { return Ok(Vec::new()) };
+async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId]) -> Result<RunResult, Status> {
+    let Some((_, first)) = restore.volumes.first() else { return Ok(RunResult::default()) };
     let guard = Guard::open(session, &first.target).await?;
 
     let mut volumes = Vec::new();
@@ -239,7 +258,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
         records::clear_failure(it, BackupOperation::Restore);
     };
     session.update(ids, record).await?;
-    Ok(result.volumes)
+    Ok(result)
 }
 
 /// Forgets the backups in `chosen`, and asks for pruning.

@@ -159,9 +159,9 @@ pub fn subject(repository: &BackupRepository) -> String {
 
 /// Returns the volumes of a manual backup.
 pub fn manual_set(state: &State, scope: Option<&Scope>, request: &CreateBackupRequest) -> Result<Vec<Source>, Status> {
-    let copy = only_copy(state, scope, request)?;
-    let is_copy = |it: &Source| it.volume == copy.volume && it.node == copy.node;
     let sets = sources::sets(state);
+    let copy = only_copy(state, scope, request, &sets)?;
+    let is_copy = |it: &Source| it.volume == copy.volume && it.node == copy.node;
     let covered = sets.iter().flatten().find(|it| is_copy(it));
 
     let only_target = state.backups.targets.keys().next().filter(|_| state.backups.targets.len() == 1);
@@ -187,9 +187,16 @@ pub fn manual_set(state: &State, scope: Option<&Scope>, request: &CreateBackupRe
 }
 
 /// Finds the copy that a request means. One that services use takes precedence over leftovers.
-fn only_copy(state: &State, scope: Option<&Scope>, request: &CreateBackupRequest) -> Result<Source, Status> {
+fn only_copy(
+    state: &State,
+    scope: Option<&Scope>,
+    request: &CreateBackupRequest,
+    sets: &[Vec<Source>],
+) -> Result<Source, Status> {
     let name = &request.volume;
-    let nodes = state.nodes.values().filter(|node| !state.has_left(node) && node.description.volumes.contains(name));
+    let covered = BTreeSet::from_iter(sets.iter().flatten().filter(|it| it.volume == *name).map(|it| it.node));
+    let has_copy = |node: &Node| node.description.volumes.contains(name) || covered.contains(&node.id);
+    let nodes = state.nodes.values().filter(|node| !state.has_left(node) && has_copy(node));
     let nodes = nodes.filter(|node| request.node.is_empty() || request.node == node.id.to_string());
 
     let mut copies = Vec::from_iter(nodes.map(|node| Source::find(state, name, node, BackupPolicy::new(""))));

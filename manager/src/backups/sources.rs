@@ -24,6 +24,8 @@ pub struct Source {
     pub stack: Option<String>,
     /// The stack of the deployer that wrote the policy.
     pub confined_stack: Option<String>,
+    /// The stack or project that declared the policy, in whose containers its hooks run.
+    pub hook_owner: Option<String>,
     pub policy: BackupPolicy,
 }
 
@@ -39,6 +41,7 @@ impl Source {
             members: BTreeSet::new(),
             stack: None,
             confined_stack: None,
+            hook_owner: None,
             policy,
         }
     }
@@ -64,7 +67,8 @@ impl Source {
 
     fn for_slot(self, service: &Service, slot: u32) -> Self {
         let members = [VolumeUser { service: service.spec.name.clone(), slot }].into();
-        Self { members, confined_stack: service.confined_to().map(str::to_owned), ..self }
+        let hook_owner = service.spec.container.project_or_stack().map(str::to_owned);
+        Self { members, hook_owner, confined_stack: service.confined_to().map(str::to_owned), ..self }
     }
 
     /// Returns the owner of a new repository for this copy.
@@ -180,11 +184,10 @@ fn unbound_copies(state: &State, service: &Service, task: &Task) -> Vec<Source> 
 /// Returns the volumes of Compose projects, which a standalone node stores and a member reports.
 fn of_projects(state: &State) -> Vec<Source> {
     let mut sources = Vec::new();
-    let mut add = |node: &Node, ProjectBackup { volume, service, policy }: ProjectBackup| {
-        if node.description.volumes.contains(&volume) {
-            let members = [VolumeUser { service, slot: 0 }].into();
-            sources.push(Source { members, ..Source::on_node(volume, node.id, node.name(), policy) });
-        }
+    // A node does not list its projects' volumes with driver options. If a volume is missing, the attempt records that.
+    let mut add = |node: &Node, ProjectBackup { volume, service, project, policy }: ProjectBackup| {
+        let members = [VolumeUser { service, slot: 0 }].into();
+        sources.push(Source { members, hook_owner: project, ..Source::on_node(volume, node.id, node.name(), policy) });
     };
 
     for service in state.services.values() {

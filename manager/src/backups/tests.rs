@@ -84,8 +84,18 @@ fn complete(world: &mut TestCluster, set: Vec<Item>, bytes: u64) -> BackupId {
         let mut repository = BackupRepository::clone(&world.state.backups.repositories[&repository]);
         let snapshot = id.to_string();
         let grace = Duration::ZERO;
-        let backup =
-            Backup { id, at: world.now, snapshot, kind, files: 1, bytes, added_bytes: 0, is_damaged: false, grace };
+        let backup = Backup {
+            id,
+            at: world.now,
+            snapshot,
+            kind,
+            files: 1,
+            bytes,
+            added_bytes: 0,
+            is_incomplete: false,
+            is_damaged: false,
+            grace,
+        };
         records::add(&mut repository, backup, &source.policy, source.id, world.state.backups.may_prune("offsite"));
         put(world, repository);
     }

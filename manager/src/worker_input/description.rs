@@ -138,7 +138,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
     };
     let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
     let project_backups = project_backups.into_iter().filter(|it| {
-        [&it.volume, &it.service, &it.policy.target].into_iter().all(|name| is_name(name))
+        [&it.volume, &it.service, &it.policy.target].into_iter().chain(&it.project).all(|name| is_name(name))
             && it.policy.to_schedule().check_limits().is_ok()
     });
 
@@ -194,7 +194,7 @@ fn is_name(name: &str) -> bool {
     (1..=NAME_MAX).contains(&name.len()) && !name.contains(is_control)
 }
 
-fn project_backup_size(model::ProjectBackup { volume, service, policy }: &model::ProjectBackup) -> usize {
+fn project_backup_size(model::ProjectBackup { volume, service, project, policy }: &model::ProjectBackup) -> usize {
     let hooks = &policy.hooks;
     let texts = [
         volume,
@@ -206,7 +206,7 @@ fn project_backup_size(model::ProjectBackup { volume, service, policy }: &model:
         &hooks.before,
         &hooks.after,
     ];
-    96 + texts.into_iter().map(String::len).sum::<usize>()
+    96 + texts.into_iter().chain(project).map(String::len).sum::<usize>()
 }
 
 fn bound_attached(StandaloneEndpoint { network, names, addresses }: StandaloneEndpoint) -> StandaloneEndpoint {

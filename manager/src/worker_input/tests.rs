@@ -213,8 +213,12 @@ fn every_node_description_field_is_size_limited_and_printable() {
 fn backup_policies_of_projects_are_bounded() {
     let mut policy = model::BackupPolicy::new("offsite");
     policy.hooks.before = "x".repeat(16 << 10);
-    let wanted =
-        |volume: &str| model::ProjectBackup { volume: volume.into(), service: "db".into(), policy: policy.clone() };
+    let wanted = |volume: &str| model::ProjectBackup {
+        volume: volume.into(),
+        service: "db".into(),
+        project: None,
+        policy: policy.clone(),
+    };
     let sent = NodeDescription { project_backups: ["\x1b", "a", "b", "c", "d"].map(wanted).into(), ..description() };
 
     let stored = validate_description(&cluster(vec![on(NET)]).state, worker(1), sent).unwrap();

@@ -35,7 +35,18 @@ messages! {
         labels,
     }
 
-    Backup as "backup" { id: Text, at: Time, snapshot, kind: Text, files, bytes, added_bytes, is_damaged, grace: Nanos }
+    Backup as "backup" {
+        id: Text,
+        at: Time,
+        snapshot,
+        kind: Text,
+        files,
+        bytes,
+        added_bytes,
+        is_incomplete,
+        is_damaged,
+        grace: Nanos,
+    }
 
     BackupFailure as "backup_failure" { operation: Text, at: Time, count, error }
 }

@@ -70,7 +70,7 @@ messages! {
 
     NodeSpec as "node_spec" { role: Enum, availability: Enum, labels, name }
 
-    ProjectBackup as "project_backup" { volume, service, policy: Required }
+    ProjectBackup as "project_backup" { volume, service, project, policy: Required }
 
     NodeDescription as "node_description" {
         hostname,

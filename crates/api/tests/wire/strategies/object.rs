@@ -210,7 +210,8 @@ prop_compose! {
             proxy: model::proxy::ProxyStatus { error },
             volume_plugins: plugins.into_iter().collect(),
             project_backups: vec![model::ProjectBackup {
-                volume: "data".into(), service: "db".into(), policy: model::BackupPolicy::new("offsite"),
+                volume: "data".into(), service: "db".into(), project: Some("shop".into()),
+                policy: model::BackupPolicy::new("offsite"),
             }],
         }
     }
