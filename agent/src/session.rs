@@ -315,11 +315,12 @@ impl Session {
                 port_conflicts: self.networks.port_conflicts(),
                 proxy: self.proxy.status(),
                 standby_reports: Vec::new(),
+                project_backups: Vec::new(),
                 ..self.description.borrow().clone()
             };
         }
 
-        // A node that has just left must not report an empty list of volumes to its former managers.
+        // A node that has just left must not report empty lists to its former managers.
         let is_standalone = !self.is_with_swarm(connected);
         let (images, authority) = {
             let managers = self.managers.borrow();
@@ -328,8 +329,8 @@ impl Session {
         let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
         // Read the reports first, so that the volumes are at least as new.
         let move_reports = self.move_reports.borrow().values().cloned().collect();
+        let volumes = self.volumes.node_local_names();
         // A standalone node omits these lists, because they only matter when there are several nodes.
-        let volumes = if is_standalone { BTreeSet::new() } else { self.volumes.node_local_names() };
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(oci::Digest::short).collect();

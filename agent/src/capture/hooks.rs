@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sys::fs::{Durability, remove_synced, write_atomic};
 
 use super::shadows::make_private_dir;
-use super::{Captures, Purpose, failure};
+use super::{Captures, Purpose};
 use crate::health::truncate_output;
 use crate::offload::blocking;
 use crate::record::ContainerRecord;
@@ -24,11 +24,34 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a postponed hook may fail. After a boot, the application may not be ready for it yet.
 const MAX_FAILURES: u32 = 6;
 
+/// The hooks of one volume, and the containers that may run them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct VolumeHooks {
+    pub volume: String,
+    pub commands: BackupHooks,
+    /// The stack or project that has declared them. `None` for a service outside any.
+    pub owner: Option<String>,
+    /// Set if a deployer has written them. They then must not run in an admin's container.
+    pub confined_stack: Option<String>,
+}
+
+impl VolumeHooks {
+    fn may_run_in(&self, container: &ContainerRecord) -> bool {
+        match &self.confined_stack {
+            Some(stack) => container.spec.labels.get(CONFINED_LABEL) == Some(stack),
+            None => container.project_or_stack() == self.owner.as_deref(),
+        }
+    }
+
+    fn failure(&self, reason: impl Into<String>) -> Error {
+        Error::Volume { name: self.volume.clone(), reason: reason.into() }
+    }
+}
+
 /// An `after` hook that has to run.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Pending {
-    volumes: Vec<String>,
-    hooks: BackupHooks,
+    hooks: VolumeHooks,
     /// The container that has run `before`.
     container: ContainerId,
     failures: u32,
@@ -37,37 +60,50 @@ pub(super) struct Pending {
 impl Pending {
     /// Returns the volume that names the file. A claim on its shadow gives the right to run the hook.
     fn key(&self) -> &str {
-        self.volumes.first().map_or("", String::as_str)
+        &self.hooks.volume
     }
 }
 
 impl Captures {
-    /// Runs the `before` hook. Sets `after` first, so that the caller has it even if this future is dropped.
-    pub(super) async fn run_before(
-        &self,
-        volumes: &[String],
-        hooks: &BackupHooks,
-        after: &mut Option<Pending>,
-    ) -> Result<()> {
-        if hooks.before.is_empty() && hooks.after.is_empty() {
-            return Ok(());
-        }
+    /// Runs the `before` hooks. Adds to `after` first, so that the caller has it even if this future is dropped.
+    pub(super) async fn run_before(&self, all: &[VolumeHooks], after: &mut Vec<Pending>) -> Result<()> {
+        let mut started = Vec::new();
+        for hooks in all {
+            let commands = &hooks.commands;
+            let Some(container) = self.container_if_needed(hooks)? else { continue };
 
-        let Some(container) = self.choose_container(volumes, &hooks.service) else {
-            // The data of a stopped service needs no preparation.
-            if volumes.iter().all(|name| self.containers.writers_of_volume(name).is_empty()) {
-                return Ok(());
+            // Volumes often share their settings through a YAML anchor.
+            if started.contains(&(container, commands)) {
+                continue;
             }
-            let reason =
-                "no running container can run the backup hooks; start their service, which must mount the volume";
-            return Err(failure(volumes, reason));
-        };
+            started.push((container, commands));
 
-        if !hooks.after.is_empty() {
-            let pending = Pending { volumes: volumes.to_vec(), hooks: hooks.clone(), container, failures: 0 };
-            self.save(after.insert(pending)).await?;
+            if !commands.after.is_empty() {
+                let pending = Pending { hooks: hooks.clone(), container, failures: 0 };
+                after.push(pending.clone());
+                self.save(&pending).await?;
+            }
+            let ended = self.exec(container, "before", &commands.before, commands.timeout).await;
+            ended.map_err(|reason| hooks.failure(reason))?;
         }
-        self.exec(container, "before", &hooks.before, hooks.timeout).await.map_err(|reason| failure(volumes, reason))
+        Ok(())
+    }
+
+    /// Returns the container for `hooks`, or `None` if nothing has to run.
+    fn container_if_needed(&self, hooks: &VolumeHooks) -> Result<Option<ContainerId>> {
+        if hooks.commands.before.is_empty() && hooks.commands.after.is_empty() {
+            return Ok(None);
+        }
+
+        let container = self.choose_container(hooks);
+        // The data of a stopped service needs no preparation.
+        if container.is_some() || self.containers.writers_of_volume(&hooks.volume).is_empty() {
+            return Ok(container);
+        }
+        Err(hooks.failure(
+            "no running container can run the backup hooks; start their service, which must mount the volume and \
+             belong to the stack or project that declares them",
+        ))
     }
 
     /// Runs the `after` hook. If its container has stopped, the hook is postponed until the service runs again.
@@ -112,7 +148,7 @@ impl Captures {
         let Some(mut pending) = saved else { return self.remove(key).await };
 
         let same = self.containers.pid(pending.container).map(|_| pending.container);
-        let container = same.or_else(|| self.choose_container(&pending.volumes, &pending.hooks.service));
+        let container = same.or_else(|| self.choose_container(&pending.hooks));
         let Some(container) = container else { return Ok(()) };
 
         let has_failed = self.exec_after(container, &pending).await.is_err();
@@ -140,22 +176,15 @@ impl Captures {
         blocking("removing a backup hook", move || remove_synced(&path).map_err(Error::io("remove", &path))).await
     }
 
-    /// Returns the oldest running container of `service` that mounts one of `volumes`. If `service` is empty, any
-    /// service that writes to them will do.
-    fn choose_container(&self, volumes: &[String], service: &str) -> Option<ContainerId> {
+    /// Returns the oldest running container of the hooks' service that mounts their volume. If they name no service,
+    /// any that writes to it will do.
+    fn choose_container(&self, hooks: &VolumeHooks) -> Option<ContainerId> {
         let containers = &self.containers;
-        let users = volumes.iter().flat_map(|name| containers.users_of_volume(name));
+        let users = containers.users_of_volume(&hooks.volume).into_iter();
         let users = Vec::from_iter(users.filter_map(|id| containers.record(id).ok()));
-        let writers = Vec::from_iter(volumes.iter().flat_map(|name| containers.writers_of_volume(name)));
+        let writers = containers.writers_of_volume(&hooks.volume);
 
-        // A deployer may have written the hooks, which must not run in an admin's container.
-        let deployer = users.iter().find_map(|user| user.spec.labels.get(CONFINED_LABEL));
-        let creator = volumes.iter().find_map(|name| self.volumes.get(name)?.spec.labels.remove(CONFINED_LABEL));
-        let is_allowed = |user: &ContainerRecord| match deployer {
-            Some(stack) => user.spec.labels.get(CONFINED_LABEL) == Some(stack),
-            None => creator.is_none() || user.project_or_stack() == creator.as_deref(),
-        };
-
+        let service = hooks.commands.service.as_str();
         let is_wanted = |user: &ContainerRecord| {
             let names = containers.service_names(user);
             if service.is_empty() {
@@ -165,15 +194,16 @@ impl Captures {
             }
         };
 
-        let candidates = users.iter().filter(|user| !user.is_one_off() && is_allowed(user) && is_wanted(user));
+        let candidates = users.iter().filter(|user| !user.is_one_off() && hooks.may_run_in(user) && is_wanted(user));
         candidates.min_by_key(|user| user.created_at).map(|user| user.id)
     }
 
     async fn exec_after(&self, container: ContainerId, pending: &Pending) -> Result<()> {
-        self.exec(container, "after", &pending.hooks.after, pending.hooks.timeout).await.map_err(|reason| {
+        let commands = &pending.hooks.commands;
+        self.exec(container, "after", &commands.after, commands.timeout).await.map_err(|reason| {
             // The caller may be gone, or have an earlier error to report.
             tracing::warn!(volume = pending.key(), container = %container.short(), "the backup hook `after` failed");
-            failure(&pending.volumes, reason)
+            pending.hooks.failure(reason)
         })
     }
 

@@ -14,13 +14,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use image::fs_archive::exact::Omissions;
-use model::{BackupHooks, Timestamp};
+use model::Timestamp;
 use tokio::sync::{Notify, oneshot};
 
 use crate::containers::ContainerManager;
 use crate::mounts::Volumes;
 use crate::offload::blocking;
 use crate::{Error, Result};
+pub use hooks::VolumeHooks;
 pub(crate) use passes::stage;
 use passes::{Moment, Passes};
 use shadows::{Claim, Shadows};
@@ -45,7 +46,7 @@ pub struct Request {
     pub purpose: Purpose,
     pub max_pause: Duration,
     /// Only for [`Purpose::Backup`].
-    pub hooks: Option<BackupHooks>,
+    pub hooks: Vec<VolumeHooks>,
     /// How long the shadows stay after the capture is dropped. With zero, they stay only if an earlier request wants
     /// them.
     pub keep_for: Duration,
@@ -133,14 +134,12 @@ impl Captures {
             Ok(omissions)
         });
 
-        let mut after = None;
+        let mut after = Vec::new();
         let copy = async {
             passes.catch_up().await?;
-            if let Some(hooks) = &request.hooks {
-                self.run_before(&request.volumes, hooks, &mut after).await?;
-                if !hooks.before.is_empty() {
-                    passes.catch_up().await?;
-                }
+            self.run_before(&request.hooks, &mut after).await?;
+            if request.hooks.iter().any(|hooks| !hooks.commands.before.is_empty()) {
+                passes.catch_up().await?;
             }
             self.finish(request, &passes).await
         };
@@ -150,10 +149,11 @@ impl Captures {
         };
         drop(passes);
 
-        let ended = match &after {
-            Some(pending) => self.run_after(pending).await,
-            None => Ok(()),
-        };
+        let mut ended: Result<()> = Ok(());
+        for pending in after.iter().rev() {
+            let result = self.run_after(pending).await;
+            ended = ended.and(result);
+        }
         let Moment { wall, instant, pause, omissions } = moment?;
         ended?;
 

@@ -11,7 +11,7 @@ use model::compose_label::{DEPENDS_ON, SERVICE};
 use model::{Assignments, ContainerId, ContainerSpec, MountSource, Task, TaskState};
 
 use super::{ContainerManagerInner, State};
-use crate::record::{ContainerRecord, project_or_stack};
+use crate::record::ContainerRecord;
 
 /// The longest wait for other containers, whose image or file server may be slow.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,7 +56,7 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
         return Vec::new();
     };
     let mut tasks: Vec<&Task> = assignments.tasks.values().map(AsRef::as_ref).collect();
-    tasks.retain(|task| task.id != own.task && project_or_stack(&task.spec.container) == Some(project));
+    tasks.retain(|task| task.id != own.task && task.spec.container.project_or_stack() == Some(project));
 
     if sharers == Sharers::Dependencies {
         let mut services: BTreeSet<String> = BTreeSet::new();

@@ -109,6 +109,7 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn accept_restored(&self, name: &str) -> Result<()> {
+        self.clear_mixed(name)?;
         self.record_disk(name)?;
         self.reload_id(name);
         self.binding(name).id.map_or(Ok(()), |id| self.set_id(name, id))

@@ -47,6 +47,11 @@ impl Staging {
         self.path.join(DATA)
     }
 
+    /// Returns whether the disk has less free space than is reserved for running containers.
+    pub fn is_disk_full(&self) -> bool {
+        image::content::DiskBudget::check_usable(&self.disk, &self.path).is_err()
+    }
+
     /// Makes the files durable, and returns the directory to rename.
     fn flush(&self) -> Result<&Path> {
         rustix::fs::syncfs(&self.disk).map_err(Error::io("sync", &self.path))?;
@@ -74,16 +79,22 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::NoSuchVolume`], [`Error::VolumeMoving`], or [`Error::Volume`] for a volume with driver options.
     pub fn local_data(&self, name: &str) -> Result<PathBuf> {
+        self.check_plain(name, "copy them where they are")?;
+        self.with_source(name, "copy", |path, _| Ok(path.to_owned()))
+    }
+
+    /// Checks that Orca stores the files of a volume, if it exists. `advice` is for a volume with driver options.
+    pub(super) fn check_plain(&self, name: &str, advice: &str) -> Result<()> {
         if let Some(driver) = self.get(name).and_then(|record| record.spec.driver) {
             let reason =
                 format!("driver {driver} stores its files, so Orca cannot copy them; use the tools of that storage");
             return Err(Error::Volume { name: name.into(), reason });
         }
         if self.get(name).is_some() && self.directory(name).is_none() {
-            let reason = "it has driver options, so its files are stored outside Orca; copy them where they are".into();
+            let reason = format!("it has driver options, so its files are stored outside Orca; {advice}");
             return Err(Error::Volume { name: name.into(), reason });
         }
-        self.source(name, "copy")
+        Ok(())
     }
 
     /// Like [`source`](Self::source) for a volume on a local disk, but never replaces lost data with an empty

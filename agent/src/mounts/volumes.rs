@@ -234,6 +234,7 @@ impl Volumes {
     /// Returns the directory to mount for a volume, creating it if necessary. A volume that is a separate filesystem
     /// stays mounted until the name `holder` is released.
     pub fn source(&self, name: &str, holder: &str) -> Result<PathBuf> {
+        self.check_not_mixed(name)?;
         self.with_source(name, holder, |path, _| Ok(path.to_owned()))
     }
 

@@ -66,11 +66,6 @@ pub struct ContainerRecord {
     pub status: TaskStatus,
 }
 
-/// Returns the name of the project or stack that a container with this spec belongs to.
-pub fn project_or_stack(spec: &ContainerSpec) -> Option<&str> {
-    spec.labels.get(PROJECT).or(spec.labels.get(STACK_LABEL)).map(String::as_str)
-}
-
 /// What decides who may read a task's container. The labels of the image have no effect on it.
 #[derive(Debug, Clone)]
 pub struct Owner {
@@ -103,7 +98,7 @@ impl ContainerRecord {
 
     /// Returns the name of the container's project or stack.
     pub fn project_or_stack(&self) -> Option<&str> {
-        project_or_stack(&self.spec)
+        self.spec.project_or_stack()
     }
 
     /// Returns the labels of the spec. For a container of a Compose project, adds the labels that differ between the

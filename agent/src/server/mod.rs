@@ -5,12 +5,14 @@
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`volume_backup`]: snapshots, exports and imports of volumes.
+//! - [`backups`]: the backups and restores that the leader orders.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
 //! - [`visible`]: the objects that a client may read.
 //! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
 mod access_logs;
 mod attach;
+mod backups;
 mod containers;
 mod convert;
 mod counters;

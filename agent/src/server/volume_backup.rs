@@ -3,6 +3,7 @@
 //! Each operation runs on one blocking thread from start to end. A client that disconnects therefore cannot release the
 //! volume's lock, or unpause its containers, while files are still being copied or renamed.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 
@@ -15,7 +16,7 @@ use tonic::{Status, Streaming};
 
 use super::{NodeService, ResponseStream, blocking, upload};
 use crate::containers::ExclusiveVolume;
-use crate::mounts::{Snapshot, VolumeRecord, Volumes};
+use crate::mounts::{Snapshot, Staging, VolumeRecord};
 use crate::node::Node;
 use crate::offload::block_on;
 use crate::{Error, Result, capture, clock};
@@ -103,12 +104,19 @@ fn finish_replacement(
 ) -> Result<wire::ReplaceVolumeResponse> {
     node.volumes.accept_restored(volume)?;
     drop(locked);
+
+    announce_replacement(node, volume)?;
+    Ok(wire::ReplaceVolumeResponse { previous, warnings: Vec::from_iter(node.volumes.unused_copy_warning(volume)) })
+}
+
+/// Blocks the thread until the managers know about the restored `volume`.
+pub(super) fn announce_replacement(node: &Node, volume: &str) -> Result<()> {
     node.containers.on_volumes_changed();
 
     if let Some(problem) = block_on(node.barrier.announce_volumes()) {
         return Err(Error::Volume { name: volume.into(), reason: format!("the files are restored, but {problem}") });
     }
-    Ok(wire::ReplaceVolumeResponse { previous, warnings: Vec::from_iter(node.volumes.unused_copy_warning(volume)) })
+    Ok(())
 }
 
 pub async fn remove_volume_snapshot(
@@ -195,25 +203,10 @@ pub async fn import_volume(
     });
 
     run(service, move |node| {
-        let lock = || block_on(node.containers.lock_unmounted_volume(&name));
-        let spec = VolumeSpec::default();
-        // Fail before the upload if possible.
-        Volumes::check(&name, &spec)?;
-        lock()?;
-
-        // If the volume moves away meanwhile, the import must fail instead of creating another one.
-        let existed = node.volumes.get(&name).is_some();
-        let staging = node.volumes.staging()?;
-        let omissions = exact::import(archive, &staging.data())?;
-        let locked = lock()?;
-        let previous = if existed || node.volumes.get(&name).is_some() {
-            node.volumes.replace(&name, &staging, "before-import-")?
-        } else {
-            let record =
-                VolumeRecord { name: name.clone(), spec, created_at: clock::wall(), anonymous: false, owner: None };
-            let previous = node.volumes.create_from(record, &staging, "before-import-")?;
-            block_on(node.containers.save_new_volume(&name)).map(|()| previous)?
-        };
+        let replacement = Replacement::prepare(node, &name, BTreeMap::new())?;
+        let omissions = exact::import(archive, &replacement.staging.data())?;
+        let locked = block_on(node.containers.lock_unmounted_volume(&name))?;
+        let previous = replacement.apply(node, "before-import-")?;
 
         node.events.record(EventType::Volume, "import", &name, &[]);
         let mut response = finish_replacement(node, &name, locked, previous)?;
@@ -221,4 +214,42 @@ pub async fn import_volume(
         Ok(response)
     })
     .await
+}
+
+/// The future files of a new or existing volume. Its methods block the thread.
+pub(super) struct Replacement {
+    pub name: String,
+    pub staging: Staging,
+    /// The labels of the volume if it has to be created.
+    labels: BTreeMap<String, String>,
+    /// If the volume moves away meanwhile, the replacement must fail instead of creating another one.
+    existed: bool,
+}
+
+impl Replacement {
+    /// Creates the staging directory. Fails before any transfer if the files could not be replaced now.
+    pub fn prepare(node: &Node, name: &str, labels: BTreeMap<String, String>) -> Result<Self> {
+        drop(block_on(node.containers.lock_unmounted_volume(name))?);
+        node.volumes.check_replaceable(name)?;
+
+        let existed = node.volumes.get(name).is_some();
+        Ok(Self { name: name.into(), staging: node.volumes.staging()?, labels, existed })
+    }
+
+    /// Gives the files to the volume, which the caller has locked. Returns the snapshot with the previous files.
+    pub fn apply(&self, node: &Node, prefix: &str) -> Result<Option<String>> {
+        if self.existed || node.volumes.get(&self.name).is_some() {
+            return node.volumes.replace(&self.name, &self.staging, prefix);
+        }
+
+        let record = VolumeRecord {
+            name: self.name.clone(),
+            spec: VolumeSpec { labels: self.labels.clone(), ..VolumeSpec::default() },
+            created_at: clock::wall(),
+            anonymous: false,
+            owner: None,
+        };
+        let previous = node.volumes.create_from(record, &self.staging, prefix)?;
+        block_on(node.containers.save_new_volume(&self.name)).map(|()| previous)
+    }
 }

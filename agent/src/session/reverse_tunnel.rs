@@ -110,7 +110,7 @@ impl Service<Request<Body>> for RemoteApi {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        if !tunnel::is_proxied(path) {
+        if !tunnel::is_served(path) {
             let status = Status::permission_denied(format!("this node does not serve {path} to other nodes"));
             return Box::pin(async move { Ok(status.into_http()) });
         }

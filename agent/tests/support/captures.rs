@@ -3,17 +3,22 @@
 use std::time::Duration;
 
 use agent::Agent;
-use agent::capture::{Purpose, Request};
+use agent::capture::{Purpose, Request, VolumeHooks};
 use model::{BackupHooks, Mount, MountSource};
 
 use super::{request, wait_until};
 
 fn backup(before: &str, after: &str) -> Request {
+    let hooks = |volume: &str| VolumeHooks {
+        volume: volume.into(),
+        commands: BackupHooks { before: before.into(), after: after.into(), ..BackupHooks::default() },
+        ..VolumeHooks::default()
+    };
     Request {
         volumes: vec!["second".into(), "first".into()],
         purpose: Purpose::Backup,
         max_pause: Duration::from_secs(600),
-        hooks: Some(BackupHooks { before: before.into(), after: after.into(), ..BackupHooks::default() }),
+        hooks: vec![hooks("first"), hooks("second")],
         keep_for: Duration::ZERO,
     }
 }
@@ -33,7 +38,8 @@ pub async fn capture_is_one_moment_and_always_runs_the_after_hook(agent: &Agent)
     let exists = |name: &str| node.volumes.mountpoint("second").join(name).exists();
     wait_until("the container writes", || exists("n")).await;
 
-    let capture = node.captures.capture(backup("touch /second/dump", "touch /second/done")).await.unwrap();
+    // Both volumes have this hook, which would fail if it ran twice.
+    let capture = node.captures.capture(backup("mkdir /second/dump", "touch /second/done")).await.unwrap();
     let size = |volume: &str| capture.directories[volume].join("n").metadata().unwrap().len();
     assert!((size("second")..=size("second") + 1).contains(&size("first")));
     assert!(capture.directories["second"].join("dump").exists());
@@ -48,6 +54,14 @@ pub async fn capture_is_one_moment_and_always_runs_the_after_hook(agent: &Agent)
         let error = node.captures.capture(request).await.err().unwrap().to_string();
         assert!(error.contains(text), "{error}");
         assert!(exists(file));
+    }
+
+    for (owner, confined_stack) in [(Some("other".to_owned()), None), (None, Some("other".to_owned()))] {
+        let mut foreign = backup("touch /second/foreign", "");
+        foreign.hooks[0].owner = owner;
+        foreign.hooks[0].confined_stack = confined_stack;
+        assert!(node.captures.capture(foreign).await.is_err());
+        assert!(!exists("foreign"));
     }
 
     let slow = backup("touch /second/started; sleep 1000", "touch /second/cancelled");

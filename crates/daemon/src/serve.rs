@@ -142,6 +142,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         volumes: agent.volume_mover(),
         networks: Arc::clone(&agent.node().networks),
         containers: agent.node().containers.clone(),
+        description: agent.node().description.clone(),
         addresses,
         feature_level,
         safe_mode,
@@ -193,7 +194,8 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
     let audit = Recorder::new(&data_dir);
     let daemon_api =
         DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, trial.is_some(), audit.clone(), remote, source);
-    let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
+    let proxied_routes =
+        Routes::new(node.files_server()).add_service(node.networks_server()).add_service(node.backups_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
     let builder = BuilderService::new(images.clone()).into_server();
     let proxied_routes = proxied_routes.add_service(images.clone().into_server()).add_service(builder.clone());

@@ -113,7 +113,7 @@ impl VolumeMover {
             volumes: standby.volumes.keys().cloned().collect(),
             purpose: Purpose::Standby,
             max_pause: standby.max_pause,
-            hooks: None,
+            hooks: Vec::new(),
             keep_for: standby.interval.saturating_add(SHADOW_GRACE),
         };
         let captures = self.node.captures.clone();

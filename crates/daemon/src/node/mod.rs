@@ -23,6 +23,7 @@ mod cfssl;
 pub mod damage;
 mod key;
 mod port;
+mod project_backups;
 mod projects;
 mod reconcile;
 mod recover;
@@ -98,6 +99,8 @@ pub struct NodeConfig {
     pub volumes: Arc<VolumeMover>,
     pub networks: Arc<NetworkController>,
     pub containers: ContainerManager,
+    /// The agent's description of the node, to which the backup policies of projects are added.
+    pub description: watch::Sender<model::NodeDescription>,
     /// The addresses that the daemon was started with.
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
@@ -140,6 +143,7 @@ pub struct ClusterNode {
     volumes: Arc<VolumeMover>,
     networks: Arc<NetworkController>,
     containers: ContainerManager,
+    description: watch::Sender<model::NodeDescription>,
     running: Mutex<Components>,
 }
 
@@ -150,6 +154,7 @@ struct Components {
     manager: Option<Arc<Manager>>,
     /// The project manager. On a standalone node, `manager` has the projects.
     projects: Option<Manager>,
+    project_backups: Option<project_backups::PolicyReporter>,
     /// The autolock key that is needed to decrypt the manager's state, if autolock is enabled.
     unlock_key: Option<UnlockKey>,
     listener: Option<Listener>,
@@ -179,6 +184,7 @@ impl ClusterNode {
             volumes,
             networks,
             containers,
+            description,
             addresses: flags,
             feature_level,
             safe_mode,
@@ -214,6 +220,7 @@ impl ClusterNode {
             volumes,
             networks,
             containers,
+            description,
             running: Mutex::default(),
         });
 

@@ -10,6 +10,7 @@ use model::AttachmentSpec;
 use model::compose_label::PROJECT;
 use tokio::sync::watch;
 
+use super::project_backups::PolicyReporter;
 use super::state_file::MembershipState;
 use super::{ClusterNode, Components, acme};
 use crate::error::{Result, failed};
@@ -70,12 +71,16 @@ impl ClusterNode {
 
         manager.set_swarm_manager(running.manager.as_deref());
         self.projects_gate.send_replace(Some(manager.authorized_services()));
+        running.project_backups = Some(PolicyReporter::start(manager.store().clone(), self.description.clone()));
         running.projects = Some(manager);
         Ok(())
     }
 
     pub(super) async fn stop_project_manager(&self, running: &mut Components) {
         self.projects_gate.send_replace(None);
+        if let Some(reporter) = running.project_backups.take() {
+            reporter.stop().await;
+        }
         if let Some(manager) = running.projects.take() {
             manager.set_swarm_manager(None);
             manager.shutdown().await;

@@ -1,0 +1,109 @@
+//! Restores volumes: downloads all of them, and only then replaces their files.
+//!
+//! Like an import, a restore runs on one blocking thread, so that a lost leader cannot interrupt the replacement.
+
+use std::time::Duration;
+
+use api::backup::{OrderedVolume, RestoreOrder, RunResult, VolumeResult};
+use backup::Password;
+use backup::job::{Restore, Restored};
+use model::event::EventType;
+use tonic::Status;
+
+use super::{Run, abandoned};
+use crate::Error;
+use crate::containers::ExclusiveVolume;
+use crate::mounts::Staging;
+use crate::node::Node;
+use crate::offload::{block_on, blocking};
+use crate::server::volume_backup::{Replacement, announce_replacement};
+
+/// The time between two checks of the free space. A backup's size is no guide, because it includes holes.
+const SPACE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Creates the volumes, or replaces their files.
+pub(super) async fn restore(run: Run, order: RestoreOrder) -> Result<RunResult, Status> {
+    // Volumes are always locked in the order of their names.
+    let mut volumes = order.volumes;
+    volumes.sort_by(|one, other| one.name.cmp(&other.name));
+    if volumes.windows(2).any(|pair| pair[0].name == pair[1].name) {
+        return Err(Status::invalid_argument("the order names a volume twice"));
+    }
+
+    blocking("restoring volumes", move || Ok(restore_sorted(&run, &volumes))).await?
+}
+
+fn restore_sorted(run: &Run, volumes: &[OrderedVolume]) -> Result<RunResult, Status> {
+    let node = &run.node;
+    let prepare = |volume: &OrderedVolume| Replacement::prepare(node, &volume.name, volume.labels.clone());
+    let replacements = volumes.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+
+    let mut results = Vec::new();
+    let mut warnings = Vec::new();
+    for (volume, replacement) in volumes.iter().zip(&replacements) {
+        let Restored { files, bytes, warning } = unless_abandoned(run, download(run, volume, &replacement.staging))?;
+        results.push(VolumeResult { name: volume.name.clone(), files, bytes, ..VolumeResult::default() });
+        warnings.extend(warning.map(|warning| format!("volume {}: {warning}", volume.name)));
+    }
+
+    run.step("Replacing the files");
+    let locks = unless_abandoned(run, lock_all(node, volumes))?;
+    let set = Vec::from_iter(replacements.iter().map(|it| (it.name.as_str(), &it.staging)));
+    node.volumes.replace_together(&set, |index| {
+        results[index].replaced = replacements[index].apply(node, "before-restore-")?.unwrap_or_default();
+        Ok(())
+    })?;
+    drop(locks);
+
+    for volume in volumes {
+        node.events.record(EventType::Volume, "restore", &volume.name, &[]);
+    }
+    announce_replacement(node, &Vec::from_iter(set.iter().map(|(name, _)| *name)).join(", "))?;
+    Ok(RunResult { volumes: results, warning: (!warnings.is_empty()).then(|| warnings.join("; ")) })
+}
+
+/// Blocks the thread until `work` is done or the run is abandoned.
+fn unless_abandoned<T>(run: &Run, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    block_on(async {
+        tokio::select! {
+            biased;
+            () = run.progress.closed() => Err(abandoned()),
+            result = work => result,
+        }
+    })
+}
+
+async fn lock_all(node: &Node, volumes: &[OrderedVolume]) -> Result<Vec<ExclusiveVolume>, Status> {
+    let mut locks = Vec::new();
+    for volume in volumes {
+        locks.push(node.containers.lock_unmounted_volume(&volume.name).await?);
+    }
+    Ok(locks)
+}
+
+/// Fills `staging`, but stops before running containers are left without disk space.
+async fn download(run: &Run, volume: &OrderedVolume, staging: &Staging) -> Result<Restored, Status> {
+    let job = Restore {
+        password: Password(volume.password.clone()),
+        snapshot: volume.snapshot.clone().ok_or_else(|| Status::invalid_argument("the order lacks a snapshot"))?,
+        directory: staging.data(),
+    };
+
+    let filled = async {
+        while !staging.is_disk_full() {
+            tokio::time::sleep(SPACE_INTERVAL).await;
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        () = filled => None,
+        result = run.job(volume, "Downloading", job) => Some(result),
+    };
+
+    let Some(result) = ended.filter(|_| !staging.is_disk_full()) else {
+        let reason = "the disk of Orca's data directory has no space for the backup next to the current files; remove \
+                      snapshots of volumes, run `orca system prune`, or enlarge the disk";
+        return Err(Error::Volume { name: volume.name.clone(), reason: reason.into() }.into());
+    };
+    result
+}

@@ -1,0 +1,121 @@
+//! Backs up volumes: captures them at one moment, and uploads the copies.
+
+use std::time::Duration;
+
+use api::backup::{BackupOrder, OrderedVolume, RunResult, VolumeResult};
+use backup::Password;
+use backup::job::{Backup, Label};
+use model::{BackupPolicy, Timestamp, VolumeClaims, VolumeId};
+use tonic::Status;
+
+use super::Run;
+use crate::capture::{Capture, Purpose, Request, VolumeHooks};
+use crate::offload::blocking;
+use crate::{Error, clock};
+
+/// How long a shadow copy waits for a scheduled backup that is late.
+const SHADOW_MARGIN: Duration = model::BackupRepository::OVERDUE_AFTER;
+
+/// Writes one snapshot to the repository of each volume.
+pub(super) async fn save(run: &Run, order: BackupOrder) -> Result<RunResult, Status> {
+    let request = capture_request(&order, clock::wall())?;
+
+    run.step("Copying");
+    check_identities(run, &order.volumes).await?;
+    let capture = run.node.captures.capture(request).await?;
+    // The data may have been deleted or given up during the capture.
+    check_identities(run, &order.volumes).await?;
+
+    let label = Label { unix_seconds: order.unix_seconds, hostname: run.node.host.hostname.clone(), tags: order.tags };
+    let mut volumes = Vec::new();
+    for volume in &order.volumes {
+        let uploaded = upload(run, &capture, volume, label.clone()).await;
+        // A deleted copy explains a failed upload, and makes a successful one incomplete.
+        capture.check()?;
+        volumes.push(uploaded?);
+    }
+    Ok(RunResult { volumes, warning: capture.omissions.warning() })
+}
+
+/// Checks that the volumes hold the data that the leader means. Other data would displace the good backups.
+async fn check_identities(run: &Run, ordered: &[OrderedVolume]) -> Result<(), Status> {
+    let mut claims = VolumeClaims::new();
+    for volume in ordered {
+        let id = volume.id.as_deref().map(str::parse::<VolumeId>).transpose();
+        claims.insert(volume.name.clone(), id.map_err(|error| Status::invalid_argument(error.to_string()))?);
+    }
+
+    let volumes = run.node.volumes.clone();
+    Ok(blocking("reading volumes", move || volumes.verify(&claims)).await?)
+}
+
+/// Combines the volumes' policies. The shortest `max_pause` applies, because the volumes share one pause.
+fn capture_request(order: &BackupOrder, now: Timestamp) -> Result<Request, Status> {
+    let mut policies = Vec::new();
+    let mut hooks = Vec::new();
+    for volume in &order.volumes {
+        let policy = volume.policy.clone().ok_or_else(|| Status::invalid_argument("the order lacks a policy"))?;
+        let policy = BackupPolicy::try_from(policy)?;
+        hooks.push(VolumeHooks {
+            volume: volume.name.clone(),
+            commands: policy.hooks.clone(),
+            owner: volume.hook_owner.clone(),
+            confined_stack: volume.confined_stack.clone(),
+        });
+        policies.push(policy);
+    }
+
+    let next = policies.iter().filter_map(|policy| policy.to_schedule().timetable().ok()?.after(now)).min();
+    Ok(Request {
+        volumes: order.volumes.iter().map(|volume| volume.name.clone()).collect(),
+        purpose: Purpose::Backup,
+        max_pause: policies.iter().map(|policy| policy.max_pause).min().unwrap_or_default(),
+        hooks,
+        keep_for: next.filter(|_| order.is_scheduled).map_or(Duration::ZERO, |next| next.since(now) + SHADOW_MARGIN),
+    })
+}
+
+async fn upload(run: &Run, capture: &Capture, volume: &OrderedVolume, label: Label) -> Result<VolumeResult, Status> {
+    let missing = || Error::NoSuchVolume(volume.name.clone());
+    let record = run.node.volumes.get(&volume.name).ok_or_else(missing)?;
+    let job = Backup {
+        password: Password(volume.password.clone()),
+        directory: capture.directories.get(&volume.name).ok_or_else(missing)?.clone(),
+        parent: volume.snapshot.clone(),
+        label,
+    };
+
+    let saved = run.job(volume, "Uploading", job).await?;
+    Ok(VolumeResult {
+        name: record.name,
+        snapshot: saved.snapshot,
+        files: saved.files,
+        bytes: saved.bytes,
+        added_bytes: saved.added_bytes,
+        labels: record.spec.labels,
+        ..VolumeResult::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shortest_pause_applies_and_only_a_schedule_keeps_the_shadows() {
+        let volume = |schedule: &str, seconds| {
+            let max_pause = Duration::from_secs(seconds);
+            let policy = BackupPolicy { schedule: schedule.into(), max_pause, ..BackupPolicy::new("offsite") };
+            OrderedVolume { policy: Some(policy.into()), ..OrderedVolume::default() }
+        };
+        let manual = BackupOrder { volumes: vec![volume("@daily", 2), volume("@hourly", 9)], ..BackupOrder::default() };
+        let now = Timestamp::from_date(2027, 1, 1, 600);
+
+        let request = capture_request(&manual, now).unwrap();
+        assert_eq!(request.max_pause, Duration::from_secs(2));
+        assert_eq!(request.keep_for, Duration::ZERO);
+
+        let request = capture_request(&BackupOrder { is_scheduled: true, ..manual }, now).unwrap();
+        assert_eq!(request.keep_for, Duration::from_secs(3000) + SHADOW_MARGIN);
+    }
+}
