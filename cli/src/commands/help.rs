@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 6] = [
     ("Common Commands", "up down compose run exec ps logs build pull push images why dashboard"),
     ("Cluster Commands", "swarm node stack service plan apply secret config user alert"),
-    ("Network and Storage Commands", "network route port-forward firewall volume"),
+    ("Network and Storage Commands", "network route port-forward firewall volume backup"),
     (
         "Container Commands",
         "container attach commit cp create diff export kill pause port rename restart rm start stats stop top unpause \

@@ -1,6 +1,7 @@
 //! Defines the top-level commands and dispatches them.
 
 mod alert;
+mod backup;
 mod build;
 mod buildx;
 mod cluster_volumes;
@@ -193,6 +194,9 @@ enum Command {
     /// Manage volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// Manage backups of volumes
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Get real-time events from the node
     Events(system::events::EventsArgs),
     /// Manage networks
@@ -453,6 +457,7 @@ fn works_on_any_manager(command: &Command) -> bool {
     match command {
         Command::Swarm(subcommand) => subcommand.works_on_any_manager(),
         Command::Volume(subcommand) => subcommand.works_on_any_manager(),
+        Command::Backup(subcommand) => subcommand.works_on_any_manager(),
         Command::Network(subcommand) => subcommand.works_on_any_manager(),
         Command::Stack(_)
         | Command::Service(_)
@@ -553,6 +558,7 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         #[cfg(feature = "daemon")]
         Command::Registry(subcommand) => registry::run_registry(subcommand).await,
         Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,
+        Command::Backup(subcommand) => backup::run(host, subcommand).await,
         Command::Events(args) => system::events::events(host, args).await,
         Command::System(subcommand) => system::run_system(host, subcommand).await,
         #[cfg(feature = "daemon")]

@@ -5,6 +5,7 @@
 mod alerts;
 mod attach;
 mod autolock;
+mod backups;
 mod bad_input;
 mod build;
 mod build_debian;

@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod alerts;
+pub mod backups;
 pub mod binaries;
 pub mod clock;
 mod conflict;

@@ -1,0 +1,185 @@
+//! `orca backup create|restore|verify|rm`.
+
+use std::collections::BTreeMap;
+
+use api::backup::{CreateBackupRequest, RestoreBackupRequest};
+use clap::builder::NonEmptyStringValueParser;
+use client::backups::Operation;
+use compose::StepStatus;
+use model::{Backup, BackupRepository};
+
+use super::list::print_ids;
+use super::{RepositoryArgs, node_id};
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::progress::Progress;
+use crate::output::{format, human};
+
+/// Arguments of `orca backup create`.
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    /// Target that stores the backup (default: that of the volume's x-orca-backup, or the only target)
+    #[arg(long, value_name = "NAME")]
+    target: Option<String>,
+    /// Node whose copy to back up, if several nodes have one: ID, hostname, or self
+    #[arg(long)]
+    pub(super) node: Option<String>,
+    /// Name of the volume
+    volume: String,
+}
+
+/// Arguments of `orca backup restore`.
+#[derive(Debug, clap::Args)]
+pub struct RestoreArgs {
+    /// Backup to restore (default: the newest good one)
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    backup: Option<String>,
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Do not restore the other volumes that were backed up at the same moment
+    #[arg(long, requires = "volume")]
+    alone: bool,
+    /// Restore only this volume, under another name
+    #[arg(long, requires = "volume", value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Node to restore to: ID, hostname, or self (default: the volume's node)
+    #[arg(long)]
+    pub(super) node: Option<String>,
+    /// Give up the copy on a node that is down, with all that was written since the backup
+    #[arg(long)]
+    accept_data_loss: bool,
+    /// Name of the volume
+    #[arg(required_unless_present = "backup")]
+    volume: Option<String>,
+}
+
+/// Arguments of `orca backup verify`.
+#[derive(Debug, clap::Args)]
+pub struct VerifyArgs {
+    /// Only this backup
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// Name of the volume (default: all volumes)
+    volume: Option<String>,
+}
+
+/// Arguments of `orca backup rm`.
+#[derive(Debug, clap::Args)]
+pub struct RemoveArgs {
+    /// Remove even the last good backup of a volume
+    #[arg(short, long)]
+    force: bool,
+    /// Remove all backups of a volume; requires --volume and --force
+    #[arg(long, requires = "volume", conflicts_with = "backups")]
+    all: bool,
+    /// Only backups of this volume
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    volume: Option<String>,
+    #[command(flatten)]
+    repository: RepositoryArgs,
+    /// IDs of the backups
+    #[arg(required_unless_present = "all", value_parser = NonEmptyStringValueParser::new())]
+    backups: Vec<String>,
+}
+
+/// Backs up a volume, and prints the backup's ID.
+pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let request = CreateBackupRequest {
+        volume: args.volume,
+        target: args.target.unwrap_or_default(),
+        node: node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default(),
+    };
+
+    let operation = client::backups::create(&mut client, request).await?;
+    let repositories = follow(operation, |backups| {
+        let total = |bytes: fn(&Backup) -> u64| human::total_size(backups.last().map_or(0, bytes));
+        format!("Backed up {} ({} added)", total(|it| it.bytes), total(|it| it.added_bytes))
+    });
+    print_ids(&repositories.await?)
+}
+
+/// Restores a backup, and prints the names of its volumes.
+pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let request = RestoreBackupRequest {
+        selector: Some(args.repository.select(args.volume, args.backup)),
+        alone: args.alone,
+        name: args.name.clone().unwrap_or_default(),
+        node: node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default(),
+        accept_data_loss: args.accept_data_loss,
+    };
+
+    let operation = client::backups::restore(&mut client, request).await?;
+    let repositories = follow(operation, |backups| match backups.last() {
+        Some(backup) => format!("Restored the backup of {}", backup.at.to_rfc3339_trimmed()),
+        None => "Restored".to_owned(),
+    });
+    for repository in repositories.await? {
+        format::write(&format!("{}\n", args.name.as_ref().unwrap_or(&repository.volume)))?;
+    }
+    Ok(())
+}
+
+/// Verifies backups. Fails if one is damaged.
+pub async fn verify(host: &DaemonTarget, args: VerifyArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let operation = client::backups::verify(&mut client, args.repository.select(args.volume, args.backup)).await?;
+    print_ids(&follow(operation, |_| "Verified".to_owned()).await?)
+}
+
+/// Removes backups, and prints their IDs.
+pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let backups = if args.all { vec![None] } else { args.backups.into_iter().map(Some).collect() };
+
+    let mut failures = Vec::new();
+    for backup in backups {
+        let selector = args.repository.select(args.volume.clone(), backup);
+        let removed = match client::backups::remove(&mut client, selector, args.force).await {
+            Ok(operation) => follow(operation, |_| "Backup removed".to_owned()).await,
+            Err(status) => Err(status.into()),
+        };
+
+        match removed {
+            Ok(repositories) => print_ids(&repositories)?,
+            Err(error) => failures.push(error.to_string()),
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+}
+
+/// Shows the progress of an operation, and then what `summary` says about the backups of each volume.
+async fn follow(operation: Operation, summary: impl Fn(&[Backup]) -> String) -> Result<Vec<BackupRepository>> {
+    let row = |volume: &str| if volume.is_empty() { "Backup".to_owned() } else { format!("Volume {volume}") };
+    let mut display = Progress::new();
+    let mut steps = BTreeMap::new();
+
+    let result = operation.follow(|progress| {
+        let id = row(&progress.volume);
+        if steps.insert(id.clone(), progress.step.clone()).as_ref() != Some(&progress.step) {
+            display.set(&id, &progress.step, StepStatus::Working);
+        }
+        if progress.bytes > 0 {
+            display.set_transient(&id, &format!("{} {}", progress.step, human::total_size(progress.bytes)));
+        }
+    });
+    let result = result.await;
+
+    for repository in result.iter().flat_map(|outcome| &outcome.repositories) {
+        let id = row(&repository.volume);
+        display.set(&id, &summary(&repository.backups), StepStatus::Done);
+        steps.remove(&id);
+    }
+    let (text, status) = if result.is_ok() { ("Done", StepStatus::Done) } else { ("Error", StepStatus::Failed) };
+    steps.keys().for_each(|id| display.set(id, text, status));
+    drop(display);
+
+    let outcome = result?;
+    for note in &outcome.notes {
+        eprintln!("{note}");
+    }
+    Ok(outcome.repositories)
+}

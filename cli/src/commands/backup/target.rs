@@ -1,0 +1,206 @@
+//! `orca backup target create|ls|update|rm`.
+
+use std::path::PathBuf;
+
+use api::backup::{CreateTargetRequest, UpdateTargetRequest};
+use model::{BackupTarget, Node};
+use serde_json::json;
+use template::Value;
+
+use super::credentials::{KeyArgs, S3Args, is_directory, read_secret};
+use super::node_id;
+use crate::client::{Client, DaemonTarget, read_pem};
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::output::format::{self, Format, Listing};
+use crate::output::human;
+
+/// Subcommands of `orca backup target`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Add an S3 bucket or a directory as a target, and print its generated password
+    Create(Box<CreateArgs>),
+    /// List targets
+    #[command(alias = "list")]
+    Ls {
+        /// Only display target names
+        #[arg(short, long)]
+        quiet: bool,
+        /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
+        #[arg(long, value_parser = format::parse)]
+        format: Option<Format>,
+    },
+    /// Change the keys or the node of a target, or suspend its retention
+    Update(UpdateArgs),
+    /// Forget one or more targets and their backups; the files stay
+    #[command(alias = "remove")]
+    Rm {
+        /// Remove a target even if it has backups or a volume uses it
+        #[arg(short, long)]
+        force: bool,
+        /// Names of the targets
+        #[arg(required = true)]
+        names: Vec<String>,
+    },
+}
+
+impl Command {
+    /// Returns the node that the command names, also by default.
+    pub fn node(&self) -> Option<&str> {
+        match self {
+            Self::Create(args) => args.node(),
+            Self::Update(args) => args.node.as_deref(),
+            Self::Ls { .. } | Self::Rm { .. } => None,
+        }
+    }
+}
+
+/// Arguments of `orca backup target create`.
+#[derive(Debug, clap::Args)]
+pub struct CreateArgs {
+    /// File with the password that encrypts the backups, or - for standard input (default: generate one)
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Node that has the directory: ID, hostname, or self (default: self)
+    #[arg(long)]
+    node: Option<String>,
+    #[command(flatten)]
+    s3: S3Args,
+    /// Name of the target
+    name: String,
+    /// An absolute path, s3://BUCKET/PREFIX or s3:https://HOST/BUCKET/PREFIX
+    url: String,
+}
+
+impl CreateArgs {
+    fn node(&self) -> Option<&str> {
+        self.node.as_deref().or(is_directory(&self.url).then_some("self"))
+    }
+}
+
+/// Arguments of `orca backup target update`.
+#[derive(Debug, clap::Args)]
+pub struct UpdateArgs {
+    /// Replace the S3 keys with those in the environment; implied by a key file
+    #[arg(long)]
+    rotate_keys: bool,
+    #[command(flatten)]
+    keys: KeyArgs,
+    /// File with the new CA certificates of the S3 server
+    #[arg(long, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Node that has the directory now: ID, hostname, or self
+    #[arg(long)]
+    node: Option<String>,
+    /// Keep all backups, regardless of their retention
+    #[arg(long)]
+    hold: bool,
+    /// Let backups expire and be pruned again
+    #[arg(long, conflicts_with = "hold")]
+    release: bool,
+    /// Name of the target
+    name: String,
+}
+
+const LISTING: Listing<'_> = Listing {
+    kind: "*formatter.backupTargetContext",
+    columns: "{{.Name}}\t{{.Location}}\t{{.Node}}\t{{.Retention}}\t{{.CreatedSince}}",
+    headers: &[("CreatedSince", "CREATED"), ("CreatedAt", "CREATED AT")],
+};
+
+/// Runs an `orca backup target` subcommand.
+pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+    match command {
+        Command::Create(args) => create(host, *args).await,
+        Command::Ls { quiet, format } => list(host, &format.unwrap_or_default().with_quiet(quiet, "{{.Name}}")).await,
+        Command::Update(args) => update(host, args).await,
+        Command::Rm { force, names } => remove(host, names, force).await,
+    }
+}
+
+async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
+    let mut client = Client::connect_or_start(host).await?;
+    let request = CreateTargetRequest {
+        node: node_id(&mut client, args.node()).await?.unwrap_or_default(),
+        name: args.name.clone(),
+        url: args.url.clone(),
+        s3: args.s3.read(&args.url)?,
+        password: args.password_file.map(|path| read_secret(&path, "Password")).transpose()?,
+    };
+
+    // Standard output has only the password, so that it can be redirected into a password file.
+    match client::backups::create_target(&mut client, request).await? {
+        Some(password) => {
+            eprintln!("Created backup target {}. Its password is shown only this once:\n", args.name);
+            format::write(&format!("{password}\n"))?;
+        }
+        None => eprintln!("Created backup target {}.", args.name),
+    }
+
+    eprintln!("\nTo recover from the loss of your servers, keep these somewhere else:");
+    eprintln!("  - the password, without which nobody can read the backups");
+    if is_directory(&args.url) {
+        eprintln!("  - the directory {}, or an up-to-date copy of it", args.url);
+    } else {
+        eprintln!("  - the URL {}, and the bucket's server, region and keys", args.url);
+    }
+    Ok(())
+}
+
+async fn list(host: &DaemonTarget, format: &Format) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let targets = client::backups::targets(&mut client).await?;
+    let nodes = client.control.nodes().await?;
+    LISTING.print(format, &Vec::from_iter(targets.iter().map(|target| row(target, &nodes))))
+}
+
+fn row(target: &BackupTarget, nodes: &[Node]) -> Value {
+    let node = target.node.map(|id| match nodes.iter().find(|node| node.id == id) {
+        Some(node) => node.description.hostname.clone(),
+        None => format!("{id} (removed)"),
+    });
+    let retention = if target.is_held { "held" } else { "active" };
+    let row = json!({
+        "CreatedAt": target.created_at.to_rfc3339_trimmed(),
+        "CreatedSince": human::ago(target.created_at, clock::now()),
+        "Location": target.location,
+        "Name": target.name,
+        "Node": node.unwrap_or_default(),
+        "Retention": retention,
+    });
+    Value::row(&row, Default::default())
+}
+
+async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
+    // The environment may have the keys of another bucket, so they are used only on request.
+    let has_new_keys = args.rotate_keys || args.keys != KeyArgs::default();
+    let (access_key, secret_key) = has_new_keys.then(|| args.keys.read()).transpose()?.unzip();
+
+    let mut client = Client::connect(host).await?;
+    let changes = UpdateTargetRequest {
+        access_key,
+        secret_key,
+        ca_pem: args.cacert.as_deref().map(read_pem).transpose()?,
+        node: node_id(&mut client, args.node.as_deref()).await?,
+        is_held: (args.hold || args.release).then_some(args.hold),
+        ..UpdateTargetRequest::default()
+    };
+    if changes == UpdateTargetRequest::default() {
+        return Err(Error::Usage("nothing to change: see `orca backup target update --help`".into()));
+    }
+
+    client::backups::update_target(&mut client, UpdateTargetRequest { name: args.name.clone(), ..changes }).await?;
+    format::write(&format!("{}\n", args.name))
+}
+
+async fn remove(host: &DaemonTarget, names: Vec<String>, force: bool) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let mut failures = Vec::new();
+    for name in names {
+        match client::backups::remove_target(&mut client, name.clone(), force).await {
+            Ok(()) => format::write(&format!("{name}\n"))?,
+            Err(status) => failures.push(Error::from(status).to_string()),
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+}
