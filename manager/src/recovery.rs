@@ -76,12 +76,29 @@ pub async fn issue_certificate(
 /// Fails if a file cannot be written. Returns [`Error::Rejected`] for a backup of a node that was never part of a
 /// swarm.
 pub async fn stage_restore(data_dir: &Path, backup: &Backup, seed: &SeedManager) -> Result<(), Error> {
+    let state = |raft: u64| Ok(codec::encode_state(&restore(&backup.state, seed.command(raft)?, now())?));
+    stage(data_dir, backup.metadata.cluster, seed.node, state).await
+}
+
+/// Stages the state of a standalone node. It has no membership, so a restart before [`finish_restore`] discards it.
+///
+/// # Errors
+/// Fails if a file cannot be written.
+pub async fn stage_standalone(data_dir: &Path, backup: &Backup, node: NodeId) -> Result<(), Error> {
+    stage(data_dir, backup.metadata.cluster, node, |_| Ok(codec::encode_state(&backup.state))).await
+}
+
+async fn stage(
+    data_dir: &Path,
+    cluster: ClusterId,
+    node: NodeId,
+    state: impl FnOnce(u64) -> Result<Vec<u8>, Error>,
+) -> Result<(), Error> {
     let partial = data_dir.join(PARTIAL);
     let next = data_dir.join(NEXT);
     remove(&partial)?;
     remove(&next)?;
-    let state = |raft: u64| Ok(codec::encode_state(&restore(&backup.state, seed.command(raft)?, now())?));
-    force_new_cluster::create_from_state(&partial, backup.metadata.cluster, seed.node, state).await?;
+    force_new_cluster::create_from_state(&partial, cluster, node, state).await?;
     rename(&partial, &next)
 }
 

@@ -558,7 +558,7 @@ async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) 
         #[cfg(feature = "daemon")]
         Command::Registry(subcommand) => registry::run_registry(subcommand).await,
         Command::Volume(subcommand) => volume::run_volume(host, subcommand).await,
-        Command::Backup(subcommand) => backup::run(host, subcommand).await,
+        Command::Backup(subcommand) => backup::run(choice, host, subcommand).await,
         Command::Events(args) => system::events::events(host, args).await,
         Command::System(subcommand) => system::run_system(host, subcommand).await,
         #[cfg(feature = "daemon")]

@@ -91,8 +91,8 @@ fn project_is_backed_up_on_schedule_and_restored_as_a_whole() {
     let settings = r#"schedule: "* * * * * *", keep: {last: 2}, before: "mkdir /d/dump", after: "rmdir /d/dump""#;
     let compose = up(&node, settings);
 
-    node.wait_for("a backup exists", || !ok(&node, "backup ls -q").is_empty());
-    let first = ok(&node, "backup ls -q").lines().last().unwrap().to_owned();
+    node.wait_for("a backup exists", || !ok(&node, "backup ls -q shop_data").is_empty());
+    let first = ok(&node, "backup ls -q shop_data").lines().last().unwrap().to_owned();
     let manual = ok(&node, "backup create shop_data");
     node.wait_for("the first backup expires", || !ok(&node, "backup ls -q shop_data").contains(&first));
     assert_eq!(ok(&node, "backup ls --format {{.Kind}} shop_data").matches("scheduled").count(), 2);
@@ -188,7 +188,7 @@ fn faults_of_the_target_are_reported_and_damage_no_volume() {
 
     let current = write(3_000_000);
     fails(&node, "backup create data", "No space left");
-    assert_eq!(ok(&node, "backup ls --format {{.Status}}"), "backup failed\nok");
+    assert_eq!(ok(&node, "backup ls --format {{.Status}} data"), "backup failed\nok");
     ok(&node, "backup restore --name copy data");
     assert!(fs::read(in_volume(&node, "copy", "f")).unwrap() == original);
 

@@ -76,6 +76,7 @@ mod proxy_process;
 mod prune;
 mod quarantine;
 mod real_app;
+mod rebuild;
 mod recovery;
 mod registry;
 mod releases;

@@ -56,6 +56,8 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/ListImages",
     "/orca.node.v1.Node/InspectImage",
     "/orca.image.v1.Images/RegistryTunnel",
+    "/orca.image.v1.Images/DescribeImage",
+    "/orca.image.v1.Images/ReadBlob",
     "/orca.image.v1.Images/ListPulls",
     "/orca.image.v1.Images/GetRegistries",
     "/orca.image.v1.Builder/Build",

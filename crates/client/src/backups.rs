@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::backup::{
-    CreateBackupRequest, CreateTargetRequest, ListTargetsRequest, Progress, RemoveBackupRequest, RemoveTargetRequest,
-    RestoreBackupRequest, Selector, UpdateTargetRequest,
+    CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, ListTargetsRequest, Progress,
+    RemoveBackupRequest, RemoveTargetRequest, RestoreBackupRequest, Selector, UpdateTargetRequest,
 };
 use api::client::{Connection, status_message};
 use model::{BackupRepository, BackupTarget};
@@ -92,6 +92,11 @@ pub async fn create(client: &mut Connection, request: CreateBackupRequest) -> Re
         return client.backups.create_backup(request).await.map(Operation::new);
     }
     result.map(Operation::new)
+}
+
+/// Starts a backup of the cluster to `target`, or to all targets if that is empty.
+pub async fn create_of_cluster(client: &mut Connection, target: String) -> Result<Operation, Status> {
+    client.backups.create_cluster_backup(CreateClusterBackupRequest { target }).await.map(Operation::new)
 }
 
 /// Starts a restore.

@@ -26,6 +26,7 @@ pub mod pinned_image;
 pub mod port_forward;
 pub mod private_images;
 pub mod projects;
+pub mod rebuild;
 pub mod releases;
 pub mod routes;
 pub mod secrets;

@@ -139,6 +139,7 @@ async fn serve(config: Config, source: Arc<dyn ConfigSource>, handover: Handover
         socket: manager_socket.clone(),
         channels,
         images: agent.peer_image_server(),
+        image_store: Arc::clone(&agent.node().images),
         volumes: agent.volume_mover(),
         networks: Arc::clone(&agent.node().networks),
         containers: agent.node().containers.clone(),

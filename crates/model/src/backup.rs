@@ -95,6 +95,9 @@ pub struct BackupRepository {
 }
 
 impl BackupRepository {
+    /// What the repository of the cluster has in place of a volume's name. No volume can have this name.
+    pub const CLUSTER: &str = "(cluster)";
+
     /// How long a backup may be due before it is overdue.
     pub const OVERDUE_AFTER: Duration = Duration::from_secs(6 * 3600);
 
@@ -156,6 +159,10 @@ pub struct RepositoryUpkeep {
     pub volume_id: Option<VolumeId>,
     /// The volume's labels at the last backup.
     pub labels: BTreeMap<String, String>,
+    /// Whether it belongs to the cluster from which this one was rebuilt. It then gets no further backups.
+    pub is_inherited: bool,
+    /// For the repository of the cluster, the state version of the last backup.
+    pub saved_version: u64,
 }
 
 /// A snapshot that the leader has found complete.

@@ -194,8 +194,21 @@ impl PartialEq for Constraint {
 }
 
 impl Constraint {
+    /// The node label with the constraints that the node meets in place of a lost one, separated by `;` (ADR 122).
+    pub const MET_LABEL: &str = "io.orca.meets";
+
+    /// Returns the attribute that the constraint compares.
+    pub fn attribute(&self) -> &Attribute {
+        &self.attribute
+    }
+
     /// Returns whether `node` satisfies the constraint.
     pub fn is_met(&self, node: &Node) -> bool {
+        let is_listed = |list: &String| list.split(';').any(|text| text.parse::<Self>().is_ok_and(|it| it == *self));
+        self.matches(node) || node.spec.labels.get(Self::MET_LABEL).is_some_and(is_listed)
+    }
+
+    fn matches(&self, node: &Node) -> bool {
         if self.attribute == Attribute::Ip
             && let Ok(address) = node.address.parse::<std::net::IpAddr>()
         {

@@ -99,7 +99,7 @@ pub fn volume_name(service: &Service, revision: &ServiceSpec, template: &str, sl
 }
 
 /// Returns the unexpanded names of the local volumes of `service` that are not caches.
-pub(crate) fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
+pub fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
     let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
     service.container.mounts.iter().filter_map(move |mount| {
         let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };

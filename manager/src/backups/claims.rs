@@ -22,6 +22,10 @@ pub enum Claimant {
     Schedule(NodeId),
     /// A periodic verification or pruning, which users can interrupt.
     Upkeep,
+    /// An automatic backup of the cluster.
+    Cluster,
+    /// The restore of volumes that were lost before a rebuild.
+    Rebuild,
     Admin,
     /// The deployer with this name.
     Deployer(String),

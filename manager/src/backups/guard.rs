@@ -49,7 +49,12 @@ impl Guard {
         self.written.lock().await.get(&id).cloned()
     }
 
-    async fn check_term(&self) -> Result<(), Error> {
+    async fn check_change(&self, name: &str) -> Result<(), Error> {
+        let state = self.session.state();
+        if state.backups.all().any(|it| state.backups.is_read_only(it) && name.starts_with(&it.path)) {
+            return Err(denied("the original cluster's backups are read-only until `orca backup target confirm`"));
+        }
+
         if self.session.still_leads().await { Ok(()) } else { Err(denied("this manager is no longer the leader")) }
     }
 
@@ -107,12 +112,12 @@ impl Store for Guard {
             self.announce(name, path, file).await?;
         }
 
-        self.check_term().await?;
+        self.check_change(name).await?;
         in_time(self.inner.write(name, data)).await
     }
 
     async fn delete(&self, name: &str) -> Result<(), Error> {
-        self.check_term().await?;
+        self.check_change(name).await?;
         in_time(self.inner.delete(name)).await
     }
 }

@@ -6,10 +6,12 @@
 //! - `claims`: one operation at a time for each repository
 //! - `session`: what every operation has: the term, the actor, progress and access to the records
 //! - `operations`: backup, restore, verification and pruning
+//! - [`cluster`]: the backup of the cluster itself, and the rebuild
 //! - `nodes`: the calls to nodes
 //! - `guard`: the checks before each change to a target
 
 mod claims;
+pub mod cluster;
 mod guard;
 mod nodes;
 mod operations;
@@ -116,8 +118,9 @@ impl Runner {
 
         let wake_at = plan.wake_at;
         let executed = self.execute(session, plan).await;
+        let of_cluster = cluster::step(session).await;
         tokio::time::sleep(rest).await;
-        executed.map(|()| wake_at)
+        executed.and(of_cluster).map(|other| wake_at.into_iter().chain(other).min())
     }
 
     async fn execute(&self, session: &Session, plan: Plan) -> Result<(), Status> {

@@ -25,7 +25,7 @@ use super::session::Session;
 use crate::worker_input::sanitize_line;
 
 /// Twice the size of a store's frames, in bytes.
-const MESSAGE_MAX: usize = 512 << 10;
+pub const MESSAGE_MAX: usize = 512 << 10;
 const QUEUED_FRAMES: usize = 4;
 /// How long a node may send nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
@@ -33,17 +33,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(15 * 60);
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn client(runner: &Runner, node: NodeId) -> NodeBackupsClient<Transport> {
+    NodeBackupsClient::new(transport(runner, node)).max_decoding_message_size(MESSAGE_MAX)
+}
+
+/// Returns a channel to the services of `node`.
+pub fn transport(runner: &Runner, node: NodeId) -> Transport {
     let proxy = runner.proxy.clone();
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let proxy = proxy.clone();
         async move { Ok::<_, Infallible>(proxy.call(node, request).await.unwrap_or_else(|status| status.into_http())) }
     });
-    NodeBackupsClient::new(Transport::InProcess(BoxCloneSyncService::new(service)))
-        .max_decoding_message_size(MESSAGE_MAX)
+    Transport::InProcess(BoxCloneSyncService::new(service))
 }
 
 /// Waits for a node. An error loses its code, with which a node could make clients and managers retry.
-async fn reply<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+pub async fn reply<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let result =
         timeout(SILENCE_MAX, call).await.map_err(|_| Status::deadline_exceeded("the node does not respond"))?;
     result.map_err(|status| Status::failed_precondition(sanitize_line(status.message(), 1100)))

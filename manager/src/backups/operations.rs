@@ -250,7 +250,7 @@ async fn try_restore(session: &Session, restore: &Restore, ids: &[RepositoryId])
     let store = confine(session, &guard, ids, Access::ReadOnly, stays)?;
     let result = nodes::run(session, node, ToNode::Restore(RestoreOrder { volumes }), store).await?;
 
-    if !session.commit(restore.rebinds.clone()).await? {
+    if !session.commit(restore.changes()).await? {
         return Err(Status::aborted("the volumes have changed during the restore: run the command again"));
     }
     let record = |it: &mut BackupRepository| {

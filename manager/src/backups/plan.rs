@@ -21,8 +21,8 @@ pub const RUNS_MAX: usize = 4;
 const NODE_RUNS_MAX: usize = 2;
 /// The longest wait for a volume's first backup. It lets a new database finish its initialization.
 pub const FIRST_DELAY: Duration = Duration::from_secs(60);
-const FIRST_RETRY: Duration = Duration::from_secs(30);
-const HOUR: Duration = Duration::from_secs(3600);
+pub(super) const FIRST_RETRY: Duration = Duration::from_secs(30);
+pub(super) const HOUR: Duration = Duration::from_secs(3600);
 /// How far the clocks of managers may differ before a recorded time counts as wrong.
 const SKEW: Duration = Duration::from_secs(300);
 /// The number of discarded snapshots at which pruning does not wait for its time.
@@ -177,18 +177,8 @@ impl<'a> Planner<'a> {
             return self.now;
         }
 
-        let retry = self.retry_at(failure, FIRST_RETRY, HOUR);
+        let retry = retry_at(failure, FIRST_RETRY, HOUR, self.now);
         timetable.and_then(|it| it.after(failure.at)).map_or(retry, |next| next.min(retry))
-    }
-
-    fn retry_at(&self, failure: &BackupFailure, first: Duration, longest: Duration) -> Timestamp {
-        let delay = exponential(first, longest, failure.count.saturating_sub(1));
-        self.within(failure.at.plus(delay), delay)
-    }
-
-    /// Returns `at`, or the present if `at` is more than `longest` away, because the clock has been set back.
-    fn within(&self, at: Timestamp, longest: Duration) -> Timestamp {
-        if at.since(self.now) > longest + SKEW { self.now } else { at }
     }
 
     /// Starts a backup unless it has to wait. One on a lost node starts, so that its failure is recorded.
@@ -231,7 +221,7 @@ impl<'a> Planner<'a> {
                 BackupOperation::Verify => !repository.backups.is_empty(),
                 BackupOperation::Prune => true,
             };
-            if !is_retried && self.has_come(self.retry_at(failure, DAY, DAY)) {
+            if !is_retried && self.has_come(retry_at(failure, DAY, DAY, self.now)) {
                 let mut next = repository.clone();
                 records::clear_failure(&mut next, failure.operation);
                 self.put(next);
@@ -246,16 +236,21 @@ impl<'a> Planner<'a> {
 
     /// Starts a pruning or verification if one is due.
     fn maintain(&mut self, repository: &BackupRepository) {
+        if self.state.backups.is_read_only(repository) {
+            return;
+        }
+
         let upkeep = &repository.upkeep;
-        let prune_at = if upkeep.discarded.len() >= PRUNE_BATCH { self.now } else { self.within(upkeep.prune_at, DAY) };
+        let prune_at =
+            if upkeep.discarded.len() >= PRUNE_BATCH { self.now } else { within(upkeep.prune_at, DAY, self.now) };
         let prunes = upkeep.prune_at.is_set() && self.state.backups.may_prune(&repository.target);
-        let verify_at = self.within(upkeep.verify_at, VERIFY_INTERVAL);
+        let verify_at = within(upkeep.verify_at, VERIFY_INTERVAL, self.now);
 
         for (operation, is_wanted, at) in [
             (BackupOperation::Prune, prunes, prune_at),
             (BackupOperation::Verify, repository.last_good().is_some(), verify_at),
         ] {
-            let at = repository.failure(operation).map_or(at, |failure| self.retry_at(failure, HOUR, DAY));
+            let at = repository.failure(operation).map_or(at, |failure| retry_at(failure, HOUR, DAY, self.now));
             if is_wanted
                 && self.has_come(at)
                 && !self.activity.defers_upkeep
@@ -266,6 +261,17 @@ impl<'a> Planner<'a> {
             }
         }
     }
+}
+
+/// Returns when to repeat an operation that has failed.
+pub(super) fn retry_at(failure: &BackupFailure, first: Duration, longest: Duration, now: Timestamp) -> Timestamp {
+    let delay = exponential(first, longest, failure.count.saturating_sub(1));
+    within(failure.at.plus(delay), delay, now)
+}
+
+/// Returns `at`, or the present if `at` is more than `longest` away, because the clock has been set back.
+fn within(at: Timestamp, longest: Duration, now: Timestamp) -> Timestamp {
+    if at.since(now) > longest + SKEW { now } else { at }
 }
 
 /// Returns the first occurrence after the last good backup, so that missed ones are caught up once.

@@ -67,7 +67,9 @@ fn chosen_set(
 
     let found = requests::select_own(state, scope, &selector)?;
     if found.iter().any(|it| it.owner == BackupOwner::Cluster) {
-        return Err(Status::invalid_argument("this is a backup of the cluster, not of a volume"));
+        return Err(Status::invalid_argument(
+            "this is a backup of the cluster, not of a volume: see `orca backup rebuild`",
+        ));
     }
     let copies = BTreeSet::from_iter(found.iter().map(|it| (&it.volume, &it.owner)));
     if copies.len() > 1 && (selector.backup.is_empty() || is_alone) {
@@ -123,6 +125,15 @@ fn shrinkage(state: &State, chosen: &BackupRepository) -> Option<String> {
 }
 
 impl Restore {
+    /// Returns the changes that let tasks use the restored volumes.
+    pub fn changes(&self) -> Vec<BackupChange> {
+        let mut changes = self.rebinds.clone();
+        for (name, repository) in &self.volumes {
+            changes.push(BackupChange::Restored { repository: repository.id, volume: name.clone(), node: self.node });
+        }
+        changes
+    }
+
     /// Lets the repository's slot follow to `node`, if its own copy is lost.
     fn follow(
         &mut self,

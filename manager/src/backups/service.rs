@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use api::backup::backups_server::Backups;
 use api::backup::{
-    BackupRepository, CreateBackupRequest, CreateTargetRequest, CreateTargetResponse, ListTargetsRequest,
-    ListTargetsResponse, Outcome, Progress, RemoveBackupRequest, RemoveTargetRequest, RemoveTargetResponse,
-    RestoreBackupRequest, Selector, UpdateTargetRequest, UpdateTargetResponse,
+    BackupRepository, CreateBackupRequest, CreateClusterBackupRequest, CreateTargetRequest, CreateTargetResponse,
+    GetRebuildRequest, ListTargetsRequest, ListTargetsResponse, Outcome, Progress, RebuildStatus, RemoveBackupRequest,
+    RemoveTargetRequest, RemoveTargetResponse, RestoreBackupRequest, ResumeRebuildRequest, ResumeRebuildResponse,
+    Selector, UpdateTargetRequest, UpdateTargetResponse,
 };
 use api::read_scope;
 use futures::StreamExt;
@@ -22,7 +23,7 @@ use super::claims::{Claim, Claimant};
 use super::plan::Item;
 use super::session::{Session, interrupted};
 use super::sources::Source;
-use super::{Runner, operations, records, requests, restore, targets};
+use super::{Runner, cluster, operations, records, requests, restore, targets};
 use crate::grpc_status::to_status;
 use crate::middleware::{Actor, RequestId};
 use crate::state::State;
@@ -106,6 +107,7 @@ fn manual_items(state: &State, set: Vec<Source>) -> Result<(Vec<Item>, Vec<Backu
 impl Backups for BackupsApi {
     type ListBackupsStream = BoxStream<'static, Result<BackupRepository, Status>>;
     type CreateBackupStream = ProgressStream;
+    type CreateClusterBackupStream = ProgressStream;
     type RemoveBackupStream = ProgressStream;
     type RestoreBackupStream = ProgressStream;
     type VerifyBackupsStream = ProgressStream;
@@ -161,6 +163,43 @@ impl Backups for BackupsApi {
                 return Ok(call.start(claim, |session, _| operations::back_up(session, items)));
             }
         }
+    }
+
+    async fn create_cluster_backup(
+        &self,
+        request: Request<CreateClusterBackupRequest>,
+    ) -> Result<Response<ProgressStream>, Status> {
+        let call = Call::new(&self.0, &request)?;
+        let target = request.into_inner().target;
+
+        // If this entry is rejected, the planner has created them.
+        let mut new_ids = id_source().map_err(|error| to_status(&error))?;
+        let missing = cluster::plan::missing_repositories(&call.session.state(), self.0.store.node(), &mut new_ids);
+        call.session.commit(missing).await?;
+
+        let state = call.session.state();
+        let chosen = cluster::plan::repositories(&state).filter(|it| target.is_empty() || it.target == target);
+        let ids = Vec::from_iter(chosen.map(|it| it.id));
+        if ids.is_empty() {
+            return Err(Status::not_found("no such backup target: create one with `orca backup target create`"));
+        }
+
+        let claim = call.claim(ids.iter().copied().collect())?;
+        Ok(call.start(claim, |session, _| cluster::back_up(session, ids, BackupKind::Manual)))
+    }
+
+    async fn get_rebuild(&self, _: Request<GetRebuildRequest>) -> Result<Response<RebuildStatus>, Status> {
+        let status = cluster::status(&self.0.store.snapshot());
+        status.map(Response::new).ok_or_else(|| Status::not_found("this cluster was not rebuilt from a backup"))
+    }
+
+    async fn resume_rebuild(
+        &self,
+        request: Request<ResumeRebuildRequest>,
+    ) -> Result<Response<ResumeRebuildResponse>, Status> {
+        let session = Session::new(self.0.clone(), meta_of(&request).actor)?;
+        cluster::resume(&session, request.into_inner().nodes).await?;
+        Ok(Response::new(ResumeRebuildResponse {}))
     }
 
     async fn remove_backup(&self, request: Request<RemoveBackupRequest>) -> Result<Response<ProgressStream>, Status> {

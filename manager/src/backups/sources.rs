@@ -85,9 +85,17 @@ impl Source {
             BackupOwner::Node(node) => self.bound.is_empty() && *node == self.node,
         };
         is_owner
+            && !repository.upkeep.is_inherited
             && repository.volume == self.volume
             && repository.target == self.policy.target
             && repository.stack == self.stack
+    }
+
+    /// Returns whether this is a project's volume that a rebuild has yet to restore.
+    fn awaits_restore(&self, state: &State) -> bool {
+        let is_own = |copy: &ClusterVolume| copy.name == self.volume && state.successor_of(copy) == Some(self.node);
+        state.lost_volumes().any(is_own)
+            && state.nodes.get(&self.node).is_some_and(|node| !node.description.volumes.contains(&self.volume))
     }
 
     /// Returns whether the node is still a member, and still has the copy that the slots use.
@@ -107,7 +115,7 @@ fn common_stack<'a>(mut services: impl Iterator<Item = &'a Service>) -> Option<S
 pub fn sets(state: &State) -> Vec<Vec<Source>> {
     let mut places: BTreeMap<(NodeId, String), BTreeMap<String, Source>> = BTreeMap::new();
     // The first policy of a copy wins, so a worker cannot override that of a service.
-    for source in of_services(state).into_iter().chain(of_projects(state)) {
+    for source in of_services(state).into_iter().chain(of_projects(state)).filter(|it| !it.awaits_restore(state)) {
         let place = places.entry((source.node, source.policy.target.clone())).or_default();
         let members = source.members.clone();
         let known = place.entry(source.volume.clone()).or_insert(source);

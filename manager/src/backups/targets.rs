@@ -26,9 +26,14 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 const SETTINGS_MAX: usize = 512 << 10;
 
 fn s3(runner: &Runner, stored: &StoredTarget) -> Result<S3, backup::Error> {
-    let S3Access { access_key, secret_key, endpoint, region, path_style, ca_pem } = stored.s3.clone();
-    let config = S3Config { url: stored.url.clone(), endpoint, region, path_style, ca_pem, access_key, secret_key };
-    S3::with_proxies(&config, runner.http_proxies.clone())
+    bucket(&stored.url, &stored.s3, &runner.http_proxies)
+}
+
+/// Returns the files at an S3 URL.
+pub fn bucket(url: &str, access: &S3Access, proxies: &registry::Proxies) -> Result<S3, backup::Error> {
+    let S3Access { access_key, secret_key, endpoint, region, path_style, ca_pem } = access.clone();
+    let config = S3Config { url: url.to_owned(), endpoint, region, path_style, ca_pem, access_key, secret_key };
+    S3::with_proxies(&config, proxies.clone())
 }
 
 /// Returns the files of a target. `initialize` creates its directory.
@@ -216,7 +221,11 @@ fn check_unused(state: &State, name: &str) -> Result<(), Status> {
         )));
     }
 
-    if state.backups.all().any(|it| it.target == name && !it.backups.is_empty()) {
+    if state
+        .backups
+        .all()
+        .any(|it| it.target == name && it.owner != model::BackupOwner::Cluster && !it.backups.is_empty())
+    {
         return Err(Status::failed_precondition(format!(
             "backup target {name} has backups: use --force to forget them and the password, which deletes no files"
         )));

@@ -1,3 +1,5 @@
+mod rebuild;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

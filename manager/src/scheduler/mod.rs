@@ -511,6 +511,10 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
 /// Fails with the reason if the task's networks or volumes keep it off every node.
 fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<(), String> {
+    if let Some(reason) = state.rebuild_obstacle(task) {
+        return Err(reason);
+    }
+
     if let Some(network) = unallocated_network(state, task) {
         return Err(match exhausted_pools(state) {
             None if state.nodes.is_empty() => explain(&BTreeMap::new()),

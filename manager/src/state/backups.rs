@@ -9,6 +9,7 @@ use model::access::ReadScope;
 use model::{BackupRepository, BackupTarget, NodeId, ProjectBackup, RepositoryId, VolumeUser};
 
 use super::State;
+use super::rebuild::Rebuild;
 
 /// The part of the state that describes backups. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -16,6 +17,10 @@ pub struct Backups {
     /// By name.
     pub targets: OrdMap<String, Arc<StoredTarget>>,
     pub repositories: OrdMap<RepositoryId, Arc<BackupRepository>>,
+    /// The state version of the last change that calls for a backup of the cluster.
+    pub changed_version: u64,
+    /// Set if the cluster was rebuilt from a backup.
+    pub rebuild: Option<Arc<Rebuild>>,
 }
 
 /// A target with its secrets.
@@ -50,6 +55,14 @@ pub enum BackupChange {
     PutRepository(Box<BackupRepository>),
     /// Forgets a repository, unless it has backups.
     RemoveRepository(RepositoryId),
+    /// Lets a restored volume take the place of the copy that was lost before a rebuild, if there is one.
+    Restored {
+        repository: RepositoryId,
+        volume: String,
+        node: NodeId,
+    },
+    /// Sets [`Rebuild::awaited_nodes`].
+    AwaitNodes(u32),
     /// Gives up the lost copy of `user`, and binds its slots to the restored copy on `node`.
     Rebind {
         volume: String,
@@ -62,6 +75,11 @@ impl Backups {
     /// Returns all repositories, ordered by ID.
     pub fn all(&self) -> impl Iterator<Item = &BackupRepository> {
         self.repositories.values().map(Arc::as_ref)
+    }
+
+    /// Returns whether `repository` must not change, because the cluster that wrote it may still be running.
+    pub fn is_read_only(&self, repository: &BackupRepository) -> bool {
+        repository.upkeep.is_inherited && !self.may_prune(&repository.target)
     }
 
     /// Returns whether backups in the target `name` may expire and be pruned.

@@ -17,6 +17,7 @@ pub mod invariants;
 mod nodes;
 mod projects;
 mod pull_credentials;
+pub mod rebuild;
 mod restore;
 mod ring;
 mod routes;
@@ -38,7 +39,9 @@ use model::{
     TaskId, VolumeMove,
 };
 
-pub use apply::{ApplyError, BRIDGE, MAX_RELEASES, StackChanges, apply, changed_services, next_state, restore};
+pub use apply::{
+    ApplyError, BRIDGE, MAX_RELEASES, NewCluster, StackChanges, apply, changed_services, next_state, rebuild, restore,
+};
 pub use audit::AuditLog;
 pub(crate) use audit::changed_stack;
 pub use command::{

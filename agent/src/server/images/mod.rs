@@ -2,6 +2,7 @@
 //! handlers in [`names`], [`save`], [`remote`], [`registry_tunnel`] and [`registry`].
 
 mod access;
+mod cluster_backup;
 mod names;
 mod registry;
 mod registry_tunnel;

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::access::ImageAccess;
 use super::visible::VisibleImages;
-use super::{names, registry, registry_tunnel, remote, save};
+use super::{cluster_backup, names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
@@ -97,6 +97,7 @@ macro_rules! delegate {
         #[tonic::async_trait]
         impl Images for ImagesService {
             type SaveStream = ResponseStream<wire::SaveChunk>;
+            type ReadBlobStream = ResponseStream<wire::SaveChunk>;
             type RegistryTunnelStream = ResponseStream<TunnelData>;
             type PullStream = ResponseStream<wire::Progress>;
             type PushStream = ResponseStream<wire::Progress>;
@@ -114,6 +115,8 @@ delegate! {
     names::history(wire::HistoryRequest) -> wire::HistoryResponse;
     names::prune(wire::PruneRequest) -> wire::PruneResponse;
     save::save(wire::SaveRequest) -> ResponseStream<wire::SaveChunk>;
+    cluster_backup::describe_image(wire::DescribeImageRequest) -> api::backup::SavedImage;
+    cluster_backup::read_blob(wire::ReadBlobRequest) -> ResponseStream<wire::SaveChunk>;
     registry_tunnel::registry_tunnel(Streaming<TunnelData>) -> ResponseStream<TunnelData>;
     registry::pull(wire::PullRequest) -> ResponseStream<wire::Progress>;
     registry::push(wire::PushRequest) -> ResponseStream<wire::Progress>;

@@ -3,6 +3,7 @@
 pub mod credentials;
 mod list;
 mod operations;
+mod rebuild;
 mod target;
 
 use api::backup::Selector;
@@ -10,6 +11,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use super::node;
 use crate::client::{Client, DaemonTarget};
+use crate::context::ConnectionOptions;
 use crate::error::Result;
 
 /// Subcommands of `orca backup`.
@@ -18,13 +20,15 @@ pub enum Command {
     /// Manage the places that store backups
     #[command(subcommand)]
     Target(target::Command),
-    /// Back up a volume now
+    /// Back up a volume or the cluster now
     Create(operations::CreateArgs),
     /// List backups and failed attempts
     #[command(alias = "list")]
     Ls(list::ListArgs),
     /// Restore volumes from a backup, and keep their current files as snapshots
     Restore(operations::RestoreArgs),
+    /// Rebuild a lost cluster on blank servers, from a target and its password
+    Rebuild(Box<rebuild::RebuildArgs>),
     /// Read all data of backups, and check that they can be restored
     Verify(operations::VerifyArgs),
     /// Remove one or more backups
@@ -39,6 +43,7 @@ impl Command {
             Self::Target(command) => command.node(),
             Self::Create(args) => args.node.as_deref(),
             Self::Restore(args) => args.node.as_deref(),
+            Self::Rebuild(_) => return false,
             Self::Ls(_) | Self::Verify(_) | Self::Rm(_) => None,
         };
         node != Some("self")
@@ -69,12 +74,13 @@ impl RepositoryArgs {
 }
 
 /// Runs an `orca backup` subcommand.
-pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
+pub async fn run(choice: &ConnectionOptions, host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Target(command) => target::run(host, command).await,
         Command::Create(args) => operations::create(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
         Command::Restore(args) => operations::restore(host, args).await,
+        Command::Rebuild(args) => Box::pin(rebuild::rebuild(choice, host, *args)).await,
         Command::Verify(args) => operations::verify(host, args).await,
         Command::Rm(args) => operations::remove(host, args).await,
     }

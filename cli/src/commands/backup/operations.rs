@@ -24,8 +24,12 @@ pub struct CreateArgs {
     /// Node whose copy to back up, if several nodes have one: ID, hostname, or self
     #[arg(long)]
     pub(super) node: Option<String>,
+    /// Back up the cluster state and its images instead, by default to every target
+    #[arg(long, conflicts_with_all = ["node", "volume"])]
+    cluster: bool,
     /// Name of the volume
-    volume: String,
+    #[arg(required_unless_present = "cluster")]
+    volume: Option<String>,
 }
 
 /// Arguments of `orca backup restore`.
@@ -84,16 +88,18 @@ pub struct RemoveArgs {
     backups: Vec<String>,
 }
 
-/// Backs up a volume, and prints the backup's ID.
+/// Backs up a volume or the cluster, and prints the backup's ID.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let request = CreateBackupRequest {
-        volume: args.volume,
-        target: args.target.unwrap_or_default(),
-        node: node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default(),
+    let target = args.target.unwrap_or_default();
+    let operation = if args.cluster {
+        client::backups::create_of_cluster(&mut client, target).await?
+    } else {
+        let node = node_id(&mut client, args.node.as_deref()).await?.unwrap_or_default();
+        let request = CreateBackupRequest { volume: args.volume.unwrap_or_default(), target, node };
+        client::backups::create(&mut client, request).await?
     };
 
-    let operation = client::backups::create(&mut client, request).await?;
     let repositories = follow(operation, |backups| {
         let total = |bytes: fn(&Backup) -> u64| human::total_size(backups.last().map_or(0, bytes));
         format!("Backed up {} ({} added)", total(|it| it.bytes), total(|it| it.added_bytes))
@@ -153,7 +159,11 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
 /// Shows the progress of an operation, and then what `summary` says about the backups of each volume.
 async fn follow(operation: Operation, summary: impl Fn(&[Backup]) -> String) -> Result<Vec<BackupRepository>> {
-    let row = |volume: &str| if volume.is_empty() { "Backup".to_owned() } else { format!("Volume {volume}") };
+    let row = |volume: &str| match volume {
+        "" => "Backup".to_owned(),
+        BackupRepository::CLUSTER => "Cluster".to_owned(),
+        _ => format!("Volume {volume}"),
+    };
     let mut display = Progress::new();
     let mut steps = BTreeMap::new();
 

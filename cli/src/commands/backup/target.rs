@@ -1,4 +1,4 @@
-//! `orca backup target create|ls|update|rm`.
+//! `orca backup target create|ls|update|confirm|rm`.
 
 use std::path::PathBuf;
 
@@ -32,6 +32,11 @@ pub enum Command {
     },
     /// Change the keys or the node of a target, or suspend its retention
     Update(UpdateArgs),
+    /// Confirm that this rebuilt cluster replaces the original, and let its backups expire
+    Confirm {
+        /// Name of the target
+        name: String,
+    },
     /// Forget one or more targets and their backups; the files stay
     #[command(alias = "remove")]
     Rm {
@@ -50,7 +55,7 @@ impl Command {
         match self {
             Self::Create(args) => args.node(),
             Self::Update(args) => args.node.as_deref(),
-            Self::Ls { .. } | Self::Rm { .. } => None,
+            Self::Ls { .. } | Self::Confirm { .. } | Self::Rm { .. } => None,
         }
     }
 }
@@ -114,6 +119,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Create(args) => create(host, *args).await,
         Command::Ls { quiet, format } => list(host, &format.unwrap_or_default().with_quiet(quiet, "{{.Name}}")).await,
         Command::Update(args) => update(host, args).await,
+        Command::Confirm { name } => confirm(host, name).await,
         Command::Rm { force, names } => remove(host, names, force).await,
     }
 }
@@ -191,6 +197,13 @@ async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
 
     client::backups::update_target(&mut client, UpdateTargetRequest { name: args.name.clone(), ..changes }).await?;
     format::write(&format!("{}\n", args.name))
+}
+
+async fn confirm(host: &DaemonTarget, name: String) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let request = UpdateTargetRequest { name: name.clone(), is_held: Some(false), ..UpdateTargetRequest::default() };
+    client::backups::update_target(&mut client, request).await?;
+    format::write(&format!("{name}\n"))
 }
 
 async fn remove(host: &DaemonTarget, names: Vec<String>, force: bool) -> Result<()> {

@@ -42,7 +42,8 @@ pub struct Args {
     targets: Vec<String>,
 }
 
-fn parse_target(text: &str) -> Result<String, &'static str> {
+/// Parses the name of a server.
+pub fn parse_target(text: &str) -> Result<String, &'static str> {
     let target = text.strip_prefix("ssh://").unwrap_or(text);
     api::client::ssh_destination(target).map(|_| target.to_owned()).ok_or("expected [USER@]HOST[:PORT]")
 }
@@ -71,11 +72,7 @@ pub async fn add(choice: &ConnectionOptions, args: Args) -> Result<()> {
     };
     let console = Console::default();
     let added = servers::add(&request, &console).await;
-    console.close();
-    let added = added.map_err(|error| match error {
-        servers::Error::Check(_) => Error::CheckFailed(error.to_string()),
-        servers::Error::Incomplete(_) => Error::Incomplete(error.to_string()),
-    })?;
+    let added = console.finish(added)?;
 
     match joined {
         Some(host) => remember_managers(&store, &host.context, &added),
@@ -141,7 +138,12 @@ fn remember_managers(store: &Store, name: &str, added: &Added) -> Result<()> {
 }
 
 /// Saves, selects and tests a context for the cluster.
-async fn create_context(store: &Store, choice: &ConnectionOptions, name: Option<String>, added: &Added) -> Result<()> {
+pub async fn create_context(
+    store: &Store,
+    choice: &ConnectionOptions,
+    name: Option<String>,
+    added: &Added,
+) -> Result<()> {
     let first = added.managers.first().ok_or_else(|| Error::Incomplete("none of the servers is a manager".into()))?;
     let name = name.unwrap_or_else(|| context_name(store, &added.cluster));
     let context = context_of(store, &name, &added.cluster);
@@ -178,18 +180,24 @@ fn context_name(store: &Store, cluster: &str) -> String {
 
 /// Shows one row for each server, and asks for passwords.
 #[derive(Default)]
-struct Console {
+pub struct Console {
     progress: RefCell<Progress>,
     unfinished: RefCell<BTreeSet<String>>,
     password: RefCell<Option<String>>,
 }
 
 impl Console {
-    fn close(self) {
+    /// Ends the display, and converts the error of the operation that has used it.
+    pub fn finish<T>(self, result: Result<T, servers::Error>) -> Result<T> {
         let mut progress = self.progress.into_inner();
         for server in self.unfinished.into_inner() {
             progress.set(&server, "Not completed", StepStatus::Failed);
         }
+
+        result.map_err(|error| match error {
+            servers::Error::Check(_) => Error::CheckFailed(error.to_string()),
+            servers::Error::Incomplete(_) => Error::Incomplete(error.to_string()),
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! `orca node add|ls|inspect|ps|promote|demote|drain|update|rm`.
 
-mod add;
+pub(super) mod add;
 mod demote;
 mod drain;
 pub mod inspect;

@@ -33,6 +33,8 @@ messages! {
         policy: Optional<Message>,
         volume_id: Optional<Text>,
         labels,
+        is_inherited,
+        saved_version,
     }
 
     Backup as "backup" {

@@ -62,6 +62,7 @@ redact_debug!(
     crate::backup::OrderedVolume,
     crate::backup::StoredTarget,
     crate::swarm::RestoreHeader,
+    crate::swarm::RebuildRequest,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,
     crate::control::DnsZone,

@@ -1,5 +1,6 @@
 # Prints facts about a server as KEY=VALUE lines. Runs as root, and changes nothing.
 echo "system=$(uname -s)"
+echo "hostname=$(uname -n)"
 echo "architecture=$(uname -m)"
 echo "time=$(date +%s)"
 
@@ -8,6 +9,9 @@ echo "machine=$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/ne
 
 [ ! -d /run/systemd/system ] || echo "service=$(systemctl is-active orca.service)"
 [ ! -e /var/lib/orca/swarm/node.json ] || echo "joined=yes"
+for path in /var/lib/orca/containers/* /var/lib/orca/volumes/*/_data; do
+    [ ! -e "$path" ] || echo "data=yes"
+done
 
 # Without the package's unit, /usr/bin/orca is GNOME's screen reader.
 if [ -x /usr/bin/orca ] && [ -e /lib/systemd/system/orca.service ]; then

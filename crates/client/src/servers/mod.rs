@@ -6,6 +6,7 @@ mod cluster;
 mod plan;
 mod ports;
 pub mod probe;
+mod rebuild;
 mod server;
 mod ssh;
 
@@ -22,6 +23,7 @@ use model::{IpSubnet, NodeRole};
 use crate::binaries;
 use cluster::Cluster;
 use ports::{Address, PortCheck};
+pub use rebuild::{Rebuilt, check_rebuild, rebuild};
 use server::Server;
 use ssh::Ssh;
 
@@ -123,19 +125,23 @@ struct Plan {
 /// # Errors
 /// Names each server that failed, and the step.
 pub async fn add(request: &Request, frontend: &impl Frontend) -> Result<Added, Error> {
-    // Logins take turns, because they may prompt.
-    let mut servers = Vec::new();
-    for target in &request.targets {
-        frontend.connecting(target);
-        servers.push(Server::connect(target, frontend).await.map_err(|failure| Error::Check(failure.into()))?);
-    }
-
+    let mut servers = connect(request, frontend).await?;
     let result = match check(&mut servers, request, frontend).await {
         Ok(plan) => apply(&mut servers, plan, frontend).await.map_err(Error::Incomplete),
         Err(failures) => Err(Error::Check(failures)),
     };
     join_all(servers.iter_mut().map(Server::delete_upload)).await;
     result
+}
+
+async fn connect(request: &Request, frontend: &impl Frontend) -> Result<Vec<Server>, Error> {
+    // Logins take turns, because they may prompt.
+    let mut servers = Vec::new();
+    for target in &request.targets {
+        frontend.connecting(target);
+        servers.push(Server::connect(target, frontend).await.map_err(|failure| Error::Check(failure.into()))?);
+    }
+    Ok(servers)
 }
 
 async fn check(servers: &mut [Server], request: &Request, frontend: &impl Frontend) -> Result<Plan, Failures> {
@@ -244,13 +250,21 @@ async fn compress(source: binaries::Source, architecture: String) -> io::Result<
 }
 
 async fn apply(servers: &mut [Server], plan: Plan, frontend: &impl Frontend) -> Result<Added, Failures> {
+    install(servers, frontend).await?;
+    let cluster = form(servers, plan, frontend).await?;
+    finish(servers, cluster, frontend).await
+}
+
+async fn install(servers: &mut [Server], frontend: &impl Frontend) -> Result<(), Failures> {
     let installed = servers.iter_mut().map(|server| async move {
         let result = server.install(frontend).await;
         result.map_err(failed(server.name(), "installation"))
     });
-    all(join_all(installed).await)?;
+    all(join_all(installed).await).map(drop)
+}
 
-    let cluster = form(servers, plan, frontend).await?;
+/// Waits until all servers are ready.
+async fn finish(servers: &[Server], cluster: Cluster, frontend: &impl Frontend) -> Result<Added, Failures> {
     let mut managers = Vec::new();
     for server in servers.iter() {
         let node = cluster.wait_until_ready(server).await.map_err(failed(server.name(), "join"))?;

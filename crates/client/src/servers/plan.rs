@@ -21,12 +21,15 @@ pub struct Facts {
     pub name: String,
     /// Identifies the machine, whatever its name.
     pub machine: String,
+    pub hostname: String,
     pub architecture: String,
     pub is_linux_with_systemd: bool,
     pub clock_offset_seconds: u64,
     pub is_service_active: bool,
     /// Whether the disk has a cluster membership.
     pub has_joined: bool,
+    /// Whether the disk has containers or volumes.
+    pub has_data: bool,
     pub daemon: Daemon,
 }
 

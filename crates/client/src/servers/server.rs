@@ -92,11 +92,13 @@ impl Server {
         self.facts = Facts {
             name: self.name().to_owned(),
             machine: value(&found, "machine").to_owned(),
+            hostname: value(&found, "hostname").to_owned(),
             architecture: value(&found, "architecture").to_owned(),
             is_linux_with_systemd: value(&found, "system") == "Linux" && !service.is_empty(),
             clock_offset_seconds: now.abs_diff(value(&found, "time").parse().unwrap_or(0)),
             is_service_active: matches!(service, "active" | "activating" | "reloading"),
             has_joined: value(&found, "joined") == "yes",
+            has_data: value(&found, "data") == "yes",
             daemon: self.daemon_state().await,
         };
         Ok(())
@@ -123,6 +125,11 @@ impl Server {
             Some(daemon) => Ok(daemon.clone()),
             None => self.ssh.daemon(&self.program).await,
         }
+    }
+
+    /// Returns the connection to a daemon that was running when the server was observed.
+    pub fn running_daemon(&self) -> Option<Connection> {
+        self.daemon.clone()
     }
 
     /// Fails if the daemon has stacks or services, with which it would refuse to join.

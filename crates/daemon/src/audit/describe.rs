@@ -180,6 +180,7 @@ fn daemon(path: &str) -> Option<Action> {
         "Swarm/Leave" => "leave",
         "Swarm/Unlock" => "unlock",
         "Swarm/Restore" => "restore",
+        "Swarm/Rebuild" => "rebuild",
         "Daemon/Stop" => "stop",
         "Daemon/Upgrade" => {
             return Some(("upgrade", reader!(api::daemon::UpgradeRequest, |it| detail = it.rolling_digest?)));

@@ -11,6 +11,7 @@
 //! - `role`: transitions between standalone node, worker and manager
 //! - `projects`: the manager of the node's Compose projects
 //! - `recover`: recovery from a backup or from one manager's state
+//! - `rebuild`: the first node of a cluster that is rebuilt from a backup target
 //! - `removal`: stops a node that was removed from its cluster
 //! - `rolling`: the health checks of a rolling upgrade
 //! - `service`: the gRPC service that the CLI calls
@@ -25,6 +26,7 @@ mod key;
 mod port;
 mod project_backups;
 mod projects;
+mod rebuild;
 mod reconcile;
 mod recover;
 mod removal;
@@ -95,6 +97,7 @@ pub struct NodeConfig {
     pub channels: Channels,
     /// The server that provides images to other nodes.
     pub images: PeerImageServer,
+    pub image_store: Arc<image::Store>,
     /// The server that provides moving volumes to their targets.
     pub volumes: Arc<VolumeMover>,
     pub networks: Arc<NetworkController>,
@@ -140,11 +143,14 @@ pub struct ClusterNode {
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
     images: Arc<PeerImageServer>,
+    image_store: Arc<image::Store>,
     volumes: Arc<VolumeMover>,
     networks: Arc<NetworkController>,
     containers: ContainerManager,
     description: watch::Sender<model::NodeDescription>,
     running: Mutex<Components>,
+    /// Held while a rebuild reads its backup.
+    rebuilding: Mutex<()>,
 }
 
 /// The running manager and cluster listener. A role change holds the mutex around this value until the change is
@@ -181,6 +187,7 @@ impl ClusterNode {
             socket,
             channels,
             images,
+            image_store,
             volumes,
             networks,
             containers,
@@ -217,11 +224,13 @@ impl ClusterNode {
             projects_gate: watch::channel(None).0,
             locked: watch::channel(false).0,
             images: Arc::new(images),
+            image_store,
             volumes,
             networks,
             containers,
             description,
             running: Mutex::default(),
+            rebuilding: Mutex::default(),
         });
 
         let mut running = cluster.running.lock().await;

@@ -66,7 +66,7 @@ fn managers(state: &State) -> BTreeSet<String> {
 }
 
 /// Returns the addresses of the managers in `state` that respond with a certificate from this cluster's CA.
-async fn live_managers(state: &State) -> Result<Vec<String>, Status> {
+pub(super) async fn live_managers(state: &State) -> Result<Vec<String>, Status> {
     let ca = state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()).map(|identity| &identity.ca);
     let Some(ca) = ca else { return Ok(Vec::new()) };
     let digest = api::identity::digest_of_pem(ca).map_err(internal)?;

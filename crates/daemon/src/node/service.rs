@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use agent::session::SessionStatus;
+use api::backup::RebuildStatus;
 use api::swarm::swarm_server::{Swarm, SwarmServer};
 use api::swarm::{
     GetSwarmRequest, GetSwarmResponse, InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequest,
-    LeaveResponse, RestoreRequest, RestoreResponse, UnlockRequest, UnlockResponse,
+    LeaveResponse, RebuildRequest, RestoreRequest, RestoreResponse, UnlockRequest, UnlockResponse,
 };
 use tonic::{Request, Response, Status};
 
@@ -79,6 +80,11 @@ impl Swarm for SwarmApi {
     ) -> Result<Response<RestoreResponse>, Status> {
         let (header, backup) = super::recover::receive(request.into_inner()).await?;
         self.run_to_completion(|cluster| async move { cluster.restore(header, backup).await }).await
+    }
+
+    async fn rebuild(&self, request: Request<RebuildRequest>) -> Result<Response<RebuildStatus>, Status> {
+        let request = request.into_inner();
+        self.run_to_completion(|cluster| async move { Box::pin(cluster.rebuild(request)).await }).await
     }
 
     async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveResponse>, Status> {

@@ -158,6 +158,9 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.backup.v1.Backups/CreateTarget", ADMIN),
     ("/orca.backup.v1.Backups/UpdateTarget", ADMIN),
     ("/orca.backup.v1.Backups/RemoveTarget", ADMIN),
+    ("/orca.backup.v1.Backups/CreateClusterBackup", ADMIN),
+    ("/orca.backup.v1.Backups/GetRebuild", ADMIN),
+    ("/orca.backup.v1.Backups/ResumeRebuild", ADMIN),
     ("/orca.backup.v1.NodeBackups/Run", ADMIN),
     ("/orca.backup.v1.NodeBackups/ServeDirectory", ADMIN),
     // Files of containers, which include mounted secrets.
@@ -178,6 +181,8 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.image.v1.Images/Tag", DEPLOYER.audited()),
     ("/orca.image.v1.Images/Distribute", DEPLOYER.audited()),
     ("/orca.image.v1.Images/Save", ADMIN),
+    ("/orca.image.v1.Images/DescribeImage", ADMIN),
+    ("/orca.image.v1.Images/ReadBlob", ADMIN),
     ("/orca.image.v1.Images/Prune", ADMIN.audited()),
     ("/orca.image.v1.Images/RegistryTunnel", ADMIN.audited()),
     ("/orca.image.v1.Images/Push", DEPLOYER.audited()),
@@ -205,6 +210,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.swarm.v1.Swarm/Leave", ADMIN.audited()),
     ("/orca.swarm.v1.Swarm/Unlock", ADMIN.audited()),
     ("/orca.swarm.v1.Swarm/Restore", ADMIN.audited()),
+    ("/orca.swarm.v1.Swarm/Rebuild", ADMIN.audited()),
     // Calls between nodes. The manager also applies its own rules.
     ("/orca.swarm.v1.Membership/IssueNodeCertificate", ADMIN),
     ("/orca.swarm.v1.Membership/JoinRaft", ADMIN),

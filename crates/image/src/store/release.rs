@@ -66,8 +66,30 @@ impl Store {
     pub fn add_untagged(&self, name: &Reference, root: Digest, now: i64) -> Result<()> {
         let manifests = self.manifests_in(&root)?;
         let _lease = self.lease(self.reachable_digests(&root)?);
+        self.add_platforms(name, root, &manifests, now)
+    }
+
+    /// Like [`Store::add_untagged`], but skips the platforms that are not stored. The caller leases the content.
+    ///
+    /// # Errors
+    /// Fails if content is invalid.
+    pub fn add_stored_platforms(&self, name: &Reference, root: Digest, now: i64) -> Result<()> {
+        let mut manifests = self.manifests_in(&root)?;
+        manifests.retain(|digest| self.is_complete(digest));
+        self.add_platforms(name, root, &manifests, now)
+    }
+
+    /// Returns the manifest or index `root` of a stored image, followed by its manifests whose content is stored.
+    pub fn complete_documents(&self, root: &Digest) -> Option<Vec<Vec<u8>>> {
+        let first = self.served_manifest(root)?;
+        let listed = Index::parse("the index", &first).map(|index| index.manifests).unwrap_or_default();
+        let complete = listed.iter().filter(|it| self.is_complete(&it.digest));
+        Some([first].into_iter().chain(complete.filter_map(|it| self.document(&it.digest))).collect())
+    }
+
+    fn add_platforms(&self, name: &Reference, root: Digest, manifests: &[Digest], now: i64) -> Result<()> {
         let mut images = Vec::new();
-        for digest in &manifests {
+        for digest in manifests {
             let (descriptor, image) = self.read_platform(digest)?;
             images.push((image.id, descriptor, self.verified_layer_sizes(&name.familiar(), &image.manifest)?));
         }

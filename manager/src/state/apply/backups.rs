@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use model::BackupRepository;
+use model::{BackupOwner, BackupRepository, TaskState};
 
 use super::{ApplyError, Draft};
-use crate::state::Event;
 use crate::state::backups::{BackupChange, StoredTarget};
+use crate::state::{Event, State};
 
 const TARGET: &str = "backup target";
 const TARGETS_MAX: usize = 64;
+
+fn differs<'a, T: PartialEq>(before: &'a State, after: &'a State, part: impl Fn(&'a State) -> T) -> bool {
+    part(before) != part(after)
+}
 
 impl Draft<'_> {
     pub(super) fn change_backups(&mut self, change: &BackupChange) -> Result<(), ApplyError> {
@@ -24,7 +28,42 @@ impl Draft<'_> {
                 }
                 Ok(())
             }
+            BackupChange::Restored { repository, volume, node } => self.replace_lost_copy(*repository, volume, *node),
+            BackupChange::AwaitNodes(count) => {
+                self.await_nodes(*count);
+                Ok(())
+            }
             BackupChange::Rebind { volume, user, node } => self.bind_restored_copy(volume, user, *node),
+        }
+    }
+
+    /// Records whether this entry has changed something that a rebuild needs (ADR 122).
+    pub(super) fn note_change_for_backup(&mut self, before: &State) {
+        let after = &self.state;
+        if after.backups.targets.is_empty() {
+            return;
+        }
+
+        let matters = |event: &Event| match event {
+            Event::Repository(id) => differs(before, after, |state| {
+                let repository = state.backups.repositories.get(id).filter(|it| it.owner != BackupOwner::Cluster)?;
+                Some(repository.last_good().map(|backup| backup.id))
+            }),
+            _ if !self.actor.is_empty() => true,
+            Event::Cluster | Event::BackupTargets | Event::Certificates | Event::Secret(_) | Event::Config(_) => true,
+            Event::Node(id) => differs(before, after, |state| {
+                state.nodes.get(id).map(|it| (&it.spec, &it.description.hostname, &it.description.volumes))
+            }),
+            Event::Service(id) => {
+                differs(before, after, |state| state.services.get(id).map(|it| (&it.spec, it.is_candidate)))
+            }
+            Event::Task(id) => {
+                after.tasks.get(id).is_some_and(|task| task.run.is_none() && task.status.state == TaskState::Complete)
+            }
+            _ => false,
+        };
+        if self.events.iter().any(matters) || !before.volumes.changes(&after.volumes).is_empty() {
+            self.state.backups.changed_version = self.version;
         }
     }
 
@@ -54,13 +93,17 @@ impl Draft<'_> {
         Ok(())
     }
 
-    fn put_repository(&mut self, next: &BackupRepository) -> Result<(), ApplyError> {
+    pub(super) fn put_repository(&mut self, next: &BackupRepository) -> Result<(), ApplyError> {
         // A user's first backup and the planner may both create the repository of a copy.
         let is_same_copy = |it: &&BackupRepository| {
             it.volume == next.volume && it.target == next.target && it.owner == next.owner && it.stack == next.stack
         };
         let backups = &self.state.backups;
-        let current = backups.repositories.get(&next.id).map(Arc::as_ref).or_else(|| backups.all().find(is_same_copy));
+        let current = backups
+            .repositories
+            .get(&next.id)
+            .map(Arc::as_ref)
+            .or_else(|| backups.all().filter(|it| !it.upkeep.is_inherited).find(is_same_copy));
         let current_version = current.map_or(0, |it| it.version);
         if next.version != current_version {
             let id = next.path.clone();

@@ -20,8 +20,10 @@ mod objects;
 mod one_off;
 mod orphans;
 mod partial_release;
+mod places;
 mod protection;
 mod pull_credentials;
+mod rebuild;
 mod releases;
 mod replicas;
 mod restore;
@@ -49,6 +51,7 @@ use model::{Meta, ServiceId, Timestamp};
 use super::{Command, Entry, Event, State, audit};
 pub use error::ApplyError;
 pub use objects::BRIDGE;
+pub use rebuild::{NewCluster, rebuild};
 pub use releases::MAX_RELEASES;
 pub use restore::restore;
 pub use stack::{StackChanges, changed_services};
@@ -102,6 +105,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     draft.keep_protection(before);
     draft.retain_user_certificates(before);
     draft.sync_pull_credentials();
+    draft.note_change_for_backup(before);
     let Draft { mut state, events, version, .. } = draft;
     if events.is_empty() {
         return Ok(None);

@@ -8,6 +8,7 @@ use model::VolumeUser;
 use super::CodecError;
 use super::from_wire::parse;
 use crate::state::backups::{BackupChange, StoredTarget};
+use crate::state::rebuild::{Place, Rebuild};
 
 impl From<StoredTarget> for wire::StoredTarget {
     fn from(StoredTarget { target, url, s3, password, seed, version }: StoredTarget) -> Self {
@@ -38,6 +39,10 @@ impl From<BackupChange> for wire::BackupChange {
             BackupChange::RemoveTarget(name) => Change::RemoveTarget(name),
             BackupChange::PutRepository(repository) => Change::PutRepository((*repository).into()),
             BackupChange::RemoveRepository(id) => Change::RemoveRepository(id.to_string()),
+            BackupChange::Restored { repository, volume, node } => {
+                Change::Restored(wire::Restored { repository: repository.to_string(), volume, node: node.to_string() })
+            }
+            BackupChange::AwaitNodes(count) => Change::AwaitNodes(count),
             BackupChange::Rebind { volume, user: VolumeUser { service, slot }, node } => {
                 Change::Rebind(wire::Rebind { volume, service, slot, node: node.to_string() })
             }
@@ -55,9 +60,67 @@ impl TryFrom<wire::BackupChange> for BackupChange {
             Change::RemoveTarget(name) => Self::RemoveTarget(name),
             Change::PutRepository(repository) => Self::PutRepository(Box::new(repository.try_into()?)),
             Change::RemoveRepository(id) => Self::RemoveRepository(parse(id)?),
+            Change::Restored(wire::Restored { repository, volume, node }) => {
+                Self::Restored { repository: parse(repository)?, volume, node: parse(node)? }
+            }
+            Change::AwaitNodes(count) => Self::AwaitNodes(count),
             Change::Rebind(wire::Rebind { volume, service, slot, node }) => {
                 Self::Rebind { volume, user: VolumeUser { service, slot }, node: parse(node)? }
             }
         })
+    }
+}
+
+impl From<Rebuild> for wire::Rebuild {
+    fn from(Rebuild { source, saved_at, target, places, volumes, hostnames, awaited_nodes, notes }: Rebuild) -> Self {
+        let places = places.into_iter().map(|Place { node, successor }| wire::Place {
+            node: Some(node.into()),
+            successor: successor.map(|id| id.to_string()),
+        });
+        let volumes = volumes.into_iter().map(|((name, node), chosen)| wire::LostVolume {
+            name,
+            node: node.to_string(),
+            repository: chosen.map(|(repository, _)| repository.to_string()),
+            backup: chosen.map(|(_, backup)| backup.to_string()),
+        });
+
+        Self {
+            source: source.to_string(),
+            saved_at: saved_at.0,
+            target,
+            places: places.collect(),
+            volumes: volumes.collect(),
+            hostnames,
+            awaited_nodes,
+            notes,
+        }
+    }
+}
+
+impl TryFrom<wire::Rebuild> for Rebuild {
+    type Error = CodecError;
+
+    fn try_from(rebuild: wire::Rebuild) -> Result<Self, CodecError> {
+        let wire::Rebuild { source, saved_at, target, places, volumes, hostnames, awaited_nodes, notes } = rebuild;
+        let mut rebuild = Self {
+            source: parse(source)?,
+            saved_at: model::Timestamp(saved_at),
+            target,
+            places: Vec::new(),
+            volumes: Default::default(),
+            hostnames,
+            awaited_nodes,
+            notes,
+        };
+
+        for wire::Place { node, successor } in places {
+            let node = node.ok_or(api::Error::Missing("place.node"))?.try_into()?;
+            rebuild.places.push(Place { node, successor: successor.map(parse).transpose()? });
+        }
+        for wire::LostVolume { name, node, repository, backup } in volumes {
+            let chosen = repository.map(parse).transpose()?.zip(backup.map(parse).transpose()?);
+            rebuild.volumes.insert((name, parse(node)?), chosen);
+        }
+        Ok(rebuild)
     }
 }

@@ -434,6 +434,8 @@ impl TryFrom<wire::State> for State {
             backup_images,
             backup_targets,
             backup_repositories,
+            changed_version,
+            rebuild,
             pull_credentials,
             former_services,
             vacant_routes,
@@ -527,6 +529,8 @@ impl TryFrom<wire::State> for State {
             state.vacant_routes.insert(name, crate::state::VacantRoute { stack, maintenance, expires_at });
         }
 
+        state.backups.changed_version = changed_version;
+        state.backups.rebuild = rebuild.map(crate::state::rebuild::Rebuild::try_from).transpose()?.map(Arc::new);
         for stored in backup_targets {
             let stored = crate::state::backups::StoredTarget::try_from(stored)?;
             state.backups.targets.insert(stored.target.name.clone(), Arc::new(stored));

@@ -412,6 +412,8 @@ impl From<State> for wire::State {
                 .collect(),
             backup_images: backup_images.into_iter().collect(),
             backup_repositories: backups.all().cloned().map(Into::into).collect(),
+            changed_version: backups.changed_version,
+            rebuild: backups.rebuild.as_deref().cloned().map(Into::into),
             backup_targets: backups.targets.values().map(|it| (**it).clone().into()).collect(),
             vacant_routes: vacant_routes
                 .into_iter()

@@ -1,0 +1,238 @@
+//! Makes this blank node the first one of a cluster that is rebuilt from a backup target (ADR 122).
+//!
+//! Images and local networks come first. Activating the state is the commit point, and the leader does the rest.
+
+use agent::session::SessionStatus;
+use api::backup::{RebuildStatus, SavedImage};
+use api::chunks::ChunkReader;
+use api::network::CreateRequest;
+use api::swarm::{RebuildRequest, RestoreHeader};
+use api::types::LocalNetwork;
+use bytes::Bytes;
+use image::Store;
+use image::catalog::Writer;
+use manager::backup::Backup;
+use manager::backups::cluster::{self, SavedCluster};
+use manager::control::to_status;
+use manager::recovery;
+use manager::state::State;
+use oci::{Digest, Reference};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tonic::{Code, Status};
+
+use super::ClusterNode;
+use super::recover::live_managers;
+use super::role::internal;
+
+impl ClusterNode {
+    /// Handles `backup rebuild`. If this cluster is already the result of such a request, only returns its progress.
+    pub(super) async fn rebuild(&self, request: RebuildRequest) -> Result<RebuildStatus, Status> {
+        // The request of a killed client may still be running.
+        let _alone = self.rebuilding.lock().await;
+        if !request.dry_run {
+            let state = self.manager().await.map(|manager| manager.store().snapshot());
+            if let Some(state) = state.filter(|state| is_result_of(state, &request)) {
+                return status(&state);
+            }
+            self.check_blank().await?;
+        }
+
+        // A dry run also works on a node of the original.
+        let node = if request.dry_run { model::NodeId::from_random(0) } else { self.node_id() };
+        let mut saved = SavedCluster::load(&request, node, &self.proxies).await?;
+        let preview = status(&saved.rebuilt(&request, node)?.state)?;
+        if request.dry_run {
+            return Ok(preview);
+        }
+
+        check_rehearsal(&saved.state).await?;
+        self.restore_contents(&mut saved).await?;
+        self.check_blank().await?;
+
+        let backup = saved.rebuilt(&request, node)?;
+        let planned = status(&backup.state)?;
+        if planned.is_swarm {
+            let RebuildRequest { listen_address, advertise_address, data_path_address, .. } = request;
+            let header = RestoreHeader { listen_address, advertise_address, data_path_address, ..Default::default() };
+            self.restore(header, backup).await?;
+        } else {
+            self.replace_standalone(&backup).await?;
+        }
+        Ok(planned)
+    }
+
+    async fn check_blank(&self) -> Result<(), Status> {
+        let state = self.manager().await.map(|manager| manager.store().snapshot()).unwrap_or_default();
+        let findings = [
+            ("is part of a swarm", self.membership().is_some()),
+            ("has containers", !self.containers.list().is_empty()),
+            ("has volumes", state.nodes.values().any(|node| !node.description.volumes.is_empty())),
+            ("has services", !state.services.is_empty()),
+            ("has backup targets", !state.backups.targets.is_empty()),
+            ("has secrets, configs, networks or firewall rules", !state.summary_without_projects().is_empty()),
+        ];
+
+        let Some((finding, _)) = findings.into_iter().find(|(_, applies)| *applies) else { return Ok(()) };
+        Err(Status::failed_precondition(format!(
+            "this node is not blank: it {finding}. Rebuild on new servers, or erase it with `orca system reset`"
+        )))
+    }
+
+    async fn replace_standalone(&self, backup: &Backup) -> Result<(), Status> {
+        let mut running = self.running.lock().await;
+        self.require_standalone()?;
+        recovery::stage_standalone(&self.data_dir, backup, self.node_id()).await.map_err(|error| to_status(&error))?;
+
+        self.stop_manager(&mut running).await;
+        let finished = recovery::finish_restore(&self.data_dir, Some(backup.metadata.cluster));
+        self.status.send_replace(SessionStatus::default());
+        self.clear_membership();
+
+        // The node needs a manager even after a failure.
+        self.run_manager(&mut running, None).await.map_err(internal)?;
+        finished.map_err(|error| to_status(&error))
+    }
+
+    /// Restores the images and the local networks. One that can never be restored does not stop the rebuild.
+    async fn restore_contents(&self, saved: &mut SavedCluster) -> Result<(), Status> {
+        for (name, image) in saved.contents.images.clone() {
+            let Err(status) = self.restore_image(saved, name.clone(), image).await else { continue };
+            let text = format!("image {name} cannot be restored: {}", status.message());
+            if !matches!(status.code(), Code::DataLoss | Code::NotFound) {
+                return Err(Status::failed_precondition(format!("{text}; fix the cause, and repeat the command")));
+            }
+            saved.notes.push(format!("The {text}. Build or load it again."));
+        }
+
+        for network in &saved.contents.networks {
+            if let Err(status) = self.restore_network(network).await {
+                saved.notes.push(format!("Network {} is missing: {}. Run `orca up`.", network.name, status.message()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn restore_image(&self, saved: &SavedCluster, name: String, image: SavedImage) -> Result<(), Status> {
+        let blobs = cluster::blobs_of(&image);
+        let digests = Vec::from_iter(image.documents.iter().map(|it| Digest::sha256(it)).chain(blobs.keys().copied()));
+        let store = self.image_store.clone();
+        let _lease = spawn_blocking(move || store.lease(digests)).await.map_err(internal)?;
+
+        for (digest, size) in blobs {
+            if !self.image_store.has_blob(&digest) {
+                self.restore_blob(saved, digest, size).await?;
+            }
+        }
+
+        let store = self.image_store.clone();
+        spawn_blocking(move || add_image(&store, &name, &image)).await.map_err(internal)?.map_err(image_status)
+    }
+
+    async fn restore_blob(&self, saved: &SavedCluster, digest: Digest, size: u64) -> Result<(), Status> {
+        let (chunks, reader) = ChunkReader::channel();
+        let store = self.image_store.clone();
+        let stored = spawn_blocking(move || store.content().put_expected(reader, &digest, size));
+
+        let (output, mut parts) = mpsc::channel::<Bytes>(1);
+        let forward = async move {
+            while let Some(part) = parts.recv().await {
+                // If the store has stopped reading, its error follows.
+                let _ = chunks.send(Ok(part.into())).await;
+            }
+            Ok::<_, Status>(())
+        };
+
+        tokio::try_join!(saved.read_blob(digest, output), forward)?;
+        stored.await.map_err(internal)?.map_err(image_status)
+    }
+
+    async fn restore_network(&self, saved: &LocalNetwork) -> Result<(), Status> {
+        if self.networks.get_by_name(&saved.name, true).is_some() {
+            return Ok(());
+        }
+
+        let LocalNetwork { name, driver, options, labels, internal, attachable, ipam_options, pools, .. } =
+            saved.clone();
+        let anywhere = CreateRequest {
+            name,
+            driver,
+            options,
+            labels,
+            internal,
+            attachable,
+            ipam_options,
+            ipv4: Some(pools.iter().any(|pool| !pool.subnet.contains(':'))),
+            ipv6: pools.iter().any(|pool| pool.subnet.contains(':')),
+            ..CreateRequest::default()
+        };
+        let same = CreateRequest {
+            subnets: pools.iter().map(|pool| pool.subnet.clone()).collect(),
+            ranges: pools.iter().filter_map(|pool| pool.range.clone()).collect(),
+            gateways: pools.iter().map(|pool| pool.gateway.clone()).collect(),
+            auxiliary: pools.into_iter().flat_map(|pool| pool.auxiliary).collect(),
+            ..anywhere.clone()
+        };
+
+        // The new server may use the old subnet for something else.
+        if self.containers.create_network(same.parse()?).await.is_err() {
+            self.containers.create_network(anywhere.parse()?).await?;
+        }
+        Ok(())
+    }
+}
+
+fn status(state: &State) -> Result<RebuildStatus, Status> {
+    cluster::status(state).ok_or_else(|| internal("the state has no rebuild"))
+}
+
+fn is_result_of(state: &State, request: &RebuildRequest) -> bool {
+    state.backups.rebuild.as_ref().is_some_and(|rebuild| {
+        state.backups.targets.get(&rebuild.target).is_some_and(|target| target.url == request.url)
+            && rebuild.source.to_string().starts_with(&request.cluster)
+            && request
+                .until
+                .is_none_or(|until| rebuild.saved_at.unix_seconds() <= model::Timestamp(until).unix_seconds())
+    })
+}
+
+/// Refuses to start a second writer of data that a running original uses.
+async fn check_rehearsal(saved: &State) -> Result<(), Status> {
+    let shared = Vec::from_iter(cluster::shared_volumes(saved));
+    if shared.is_empty() || live_managers(saved).await?.is_empty() {
+        return Ok(());
+    }
+
+    Err(Status::failed_precondition(format!(
+        "the original cluster is still running, and both would write to these volumes on shared storage: {}. \
+         Rehearse on servers that reach neither that cluster nor its storage",
+        shared.join(", ")
+    )))
+}
+
+/// Adds an image whose blobs are stored to the catalog, so that `reference` finds it.
+fn add_image(store: &Store, reference: &str, image: &SavedImage) -> image::Result<()> {
+    let Some(root) = image.documents.first().map(|bytes| Digest::sha256(bytes)) else { return Ok(()) };
+    for document in &image.documents {
+        store.put_document(document)?;
+    }
+
+    // A service may name its image by ID.
+    let name = reference.split('@').next().unwrap_or_default();
+    let name = name.parse::<Reference>().or_else(|_| "restored".parse())?.with_default_tag();
+    let now = agent::clock::wall().unix_seconds();
+    if reference.contains('@') || image.tag.is_none() {
+        store.add_stored_platforms(&name, root, now)?;
+    }
+
+    let Some(tag) = &image.tag else { return Ok(()) };
+    let id = store.tag_manifest(if tag.is_deployers { Writer::Deployer } else { Writer::Admin }, &name, root, now)?;
+    match tag.pulled_digest.as_ref().and_then(|digest| digest.parse().ok()) {
+        Some(digest) => store.record_repo_digest(&name, digest, &id),
+        None => Ok(()),
+    }
+}
+
+fn image_status(error: image::Error) -> Status {
+    Status::new(if error.is_disk_full() { Code::ResourceExhausted } else { Code::DataLoss }, error.to_string())
+}

@@ -1,0 +1,133 @@
+//! Backs up the cluster itself, and rebuilds it from such a backup (ADR 122).
+//!
+//! - `plan`: when the cluster is backed up, and where lost volumes are restored. Pure
+//! - `save`, `images`: write a backup
+//! - `load`, `choice`: find and read a backup, on a node that is in no cluster yet
+//! - `report`: the status and the notes of a rebuild
+//!
+//! A snapshot has the files [`STATE_FILE`] and [`CONTENTS_FILE`], and one for each blob of an image.
+
+mod choice;
+mod images;
+mod load;
+pub(super) mod plan;
+mod report;
+mod save;
+
+use std::collections::BTreeSet;
+
+use api::backup::Outcome;
+use backup::job::ReadStream;
+use backup::{Password, SharedStore};
+use bytes::Bytes;
+use model::{BackupKind, BackupOperation, RepositoryId, Timestamp, UnlockKey};
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::claims::Claimant;
+use super::restore::Restore;
+use super::session::Session;
+use super::{operations, records};
+use crate::grpc_status::to_status;
+use crate::state::backups::BackupChange;
+use crate::state::codec;
+use crate::store::{id_source, now};
+pub use images::blobs_of;
+pub use load::SavedCluster;
+pub use report::{shared_volumes, status};
+pub(super) use save::back_up;
+
+/// The directory of a target that has the repositories of clusters. A rebuild lists it, so it has nothing else.
+const DIRECTORY: &str = "clusters";
+/// The state, in the format of `orca swarm backup`.
+const STATE_FILE: &str = "state";
+/// An [`api::backup::ClusterContents`].
+const CONTENTS_FILE: &str = "contents";
+
+/// Returns the key of [`STATE_FILE`], which keeps `restic restore` from writing secrets in the clear. The repository's
+/// own key slows down guessing.
+fn state_key(password: &Password) -> UnlockKey {
+    UnlockKey::new(codec::digest_of(format!("orca cluster state {}", password.0).as_bytes()))
+}
+
+/// One backup of a cluster.
+#[derive(Clone)]
+struct Reader {
+    files: SharedStore,
+    password: Password,
+    snapshot: String,
+}
+
+impl Reader {
+    async fn stream(&self, name: &str, output: mpsc::Sender<Bytes>) -> Result<(), backup::Error> {
+        let Self { files, password, snapshot } = self.clone();
+        backup::run(ReadStream { password, snapshot, name: name.to_owned(), output }, files).await
+    }
+
+    async fn read(&self, name: &str) -> Result<Vec<u8>, backup::Error> {
+        let (output, mut parts) = mpsc::channel::<Bytes>(1);
+        let collect = async move {
+            let mut all = Vec::new();
+            while let Some(part) = parts.recv().await {
+                all.extend_from_slice(&part);
+            }
+            Ok::<_, backup::Error>(all)
+        };
+        tokio::try_join!(self.stream(name, output), collect).map(|((), all)| all)
+    }
+}
+
+/// Starts the backups of the cluster and the restores that are due. Returns when the next one is.
+pub(super) async fn step(session: &Session) -> Result<Option<Timestamp>, Status> {
+    let claims = &session.runner.claims;
+    let busy = claims.activity().busy;
+    let mut ids = id_source().map_err(|error| to_status(&error))?;
+    let plan = plan::plan(&session.state(), session.runner.store.node(), &busy, now(), &mut ids);
+
+    // If the queue is full, the end of an operation causes another plan.
+    for id in plan.backups {
+        let Ok(claim) = claims.claim(Claimant::Cluster, [id].into()) else { break };
+        session.spawn(claim, back_up(session.clone(), vec![id], BackupKind::Scheduled));
+    }
+    for restore in plan.restores {
+        let Ok(claim) = claims.claim(Claimant::Rebuild, repositories_of(&restore)) else { break };
+        session.spawn(claim, restore_lost(session.clone(), restore));
+    }
+
+    session.commit(plan.changes).await?;
+    Ok(plan.wake_at)
+}
+
+fn repositories_of(restore: &Restore) -> BTreeSet<RepositoryId> {
+    restore.volumes.iter().map(|(_, repository)| repository.id).collect()
+}
+
+/// Returns the repositories from which lost volumes have yet to be restored.
+fn awaited_repositories(session: &Session) -> BTreeSet<RepositoryId> {
+    let state = session.state();
+    state.lost_volumes().filter_map(|copy| state.backup_of_lost(copy)).map(|it| it.id).collect()
+}
+
+async fn restore_lost(session: Session, restore: Restore) -> Result<Outcome, Status> {
+    // An operator may have restored or given up a volume during the wait.
+    if !repositories_of(&restore).is_subset(&awaited_repositories(&session)) {
+        return Ok(Outcome::default());
+    }
+
+    let outcome = operations::restore(session, restore).await?;
+    for note in &outcome.notes {
+        tracing::warn!(%note, "restored volumes after a rebuild");
+    }
+    Ok(outcome)
+}
+
+/// Retries the failed restores of a rebuild now. Unless `nodes` is 0, sets how many nodes the cluster gets.
+pub(super) async fn resume(session: &Session, nodes: u32) -> Result<(), Status> {
+    if nodes > 0 {
+        session.commit(vec![BackupChange::AwaitNodes(nodes)]).await?;
+    }
+    for id in awaited_repositories(session) {
+        session.update(&[id], |it| records::clear_failure(it, BackupOperation::Restore)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,154 @@
+use model::{ClusterId, NodeDescription, NodeId, TaskState, Timestamp};
+
+use super::*;
+use crate::backups::cluster::plan::{self as cluster, DEBOUNCE, INTERVAL_MIN};
+use crate::state::rebuild::Rebuild;
+use crate::state::{self, NewCluster};
+use crate::test_fixture::description;
+
+/// Returns the first plan for the cluster that changes no record.
+fn settle(world: &mut TestCluster, delay: Duration) -> cluster::Plan {
+    world.now = world.now.plus(delay);
+    for _ in 0..10 {
+        let next = cluster::plan(&world.state, node(1), &BTreeSet::new(), world.now, &mut world.ids);
+        if next.changes.is_empty() {
+            return next;
+        }
+        commit(world, next.changes);
+    }
+    panic!("the records keep changing");
+}
+
+fn back_up_all(world: &mut TestCluster) {
+    after(world, Duration::ZERO);
+    for set in after(world, FIRST_DELAY).backups {
+        complete(world, set, 1);
+    }
+}
+
+fn lose_all_nodes(world: &mut TestCluster, awaited_nodes: u32) {
+    let plan = Rebuild {
+        source: ClusterId::from_random(1),
+        saved_at: world.now,
+        target: "offsite".into(),
+        places: Vec::new(),
+        volumes: Default::default(),
+        hostnames: Vec::new(),
+        awaited_nodes,
+        notes: Vec::new(),
+    };
+    let id = ClusterId::from_random(2);
+    let new = NewCluster { id, identity: None, node: node(11), until: Timestamp(i64::MAX), plan };
+
+    let rebuilt = state::rebuild(&world.state, new, world.now).unwrap();
+    world.state = codec::decode_state(&codec::encode_state(&rebuilt)).unwrap();
+    assert_eq!(world.state.backups, rebuilt.backups);
+}
+
+fn join(world: &mut TestCluster, number: u128) {
+    let description = NodeDescription { hostname: format!("new{number}"), ..description() };
+    world.apply([Command::RegisterNode { node: node(number), description }]);
+    world.reconcile();
+}
+
+/// Completes the restores that can start, and returns the names of their volumes.
+fn restore_all(world: &mut TestCluster) -> Vec<String> {
+    let mut names = Vec::new();
+    while let Some(restore) = settle(world, Duration::ZERO).restores.pop() {
+        let before = world.state.lost_volumes().count();
+        commit(world, restore.changes());
+        assert!(world.state.lost_volumes().count() < before);
+        names.extend(restore.volumes.into_iter().map(|(name, _)| name));
+    }
+    world.reconcile();
+    names
+}
+
+fn nodes_with_tasks(world: &TestCluster) -> BTreeSet<NodeId> {
+    world.live("db").iter().filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node).collect()
+}
+
+#[test]
+fn cluster_is_backed_up_after_a_volume_but_not_after_itself() {
+    let mut world = deployed(database(&["data"]));
+    back_up_all(&mut world);
+    assert_eq!(settle(&mut world, Duration::ZERO).backups, []);
+    let id = settle(&mut world, DEBOUNCE).backups[0];
+
+    let mut saved = BackupRepository::clone(&world.state.backups.repositories[&id]);
+    saved.backups = world.state.backups.all().flat_map(|it| it.backups.clone()).collect();
+    saved.upkeep.saved_version = world.state.version;
+    saved.due_at = world.now.plus(DAY);
+    put(&mut world, saved);
+    settle(&mut world, INTERVAL_MIN);
+    assert_eq!(settle(&mut world, HOUR).backups, []);
+
+    back_up_all(&mut world);
+    assert_eq!(settle(&mut world, Duration::ZERO).backups, []);
+    assert_eq!(settle(&mut world, DEBOUNCE).backups, [id]);
+}
+
+#[test]
+fn replicas_wait_for_their_own_copies_and_never_share_one() {
+    let mut world = deployed(ServiceSpec { mode: replicas(2), ..database(&["data", "wal"]) });
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 0);
+
+    join(&mut world, 11);
+    assert!(nodes_with_tasks(&world).is_empty());
+    assert_eq!(restore_all(&mut world), ["data", "wal"]);
+    assert_eq!(world.state.unassigned_tasks().count(), 1);
+
+    join(&mut world, 12);
+    assert_eq!(restore_all(&mut world), ["data", "wal"]);
+    assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11), node(12)]));
+    assert_eq!(after(&mut world, DAY * 2).upkeep, None, "the original's repositories are left alone");
+}
+
+#[test]
+fn fewer_nodes_meet_all_constraints_and_rename_volumes() {
+    let mut spec = database(&["data-{{.Node.ID}}"]);
+    spec.placement.constraints = vec![format!("node.id=={}", node(3)).parse().unwrap()];
+    let mut world = deployed(spec);
+    back_up_all(&mut world);
+    lose_all_nodes(&mut world, 2);
+
+    join(&mut world, 11);
+    assert!(restore_all(&mut world).is_empty());
+
+    commit(&mut world, vec![BackupChange::AwaitNodes(1)]);
+    assert_eq!(restore_all(&mut world), [format!("data-{}", node(11))]);
+    assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11)]));
+}
+
+#[test]
+fn global_service_without_a_backup_waits_for_the_operator() {
+    let mut world = deployed(ServiceSpec { mode: ServiceMode::Global, ..database(&["data"]) });
+    let description = NodeDescription { volumes: ["data".into()].into(), ..description() };
+    world.apply([Command::RegisterNode { node: node(1), description }]);
+    lose_all_nodes(&mut world, 1);
+
+    join(&mut world, 11);
+    assert!(restore_all(&mut world).is_empty());
+    assert!(nodes_with_tasks(&world).is_empty());
+
+    world.apply([Command::AbandonVolume { name: "data".into(), node: node(1) }]);
+    world.reconcile();
+    assert_eq!(nodes_with_tasks(&world), BTreeSet::from([node(11)]));
+}
+
+#[test]
+fn completed_jobs_do_not_run_again() {
+    for mode in [ServiceMode::GlobalJob, replicas(1).to_job()] {
+        let mut spec = ServiceSpec { mode, ..database(&[]) };
+        spec.normalize_job_restart();
+        let mut world = deployed(spec);
+        for task in world.live("db") {
+            world.exit(&task, TaskState::Complete, 0);
+        }
+
+        lose_all_nodes(&mut world, 0);
+        join(&mut world, 11);
+        assert!(world.live("db").iter().all(|task| task.status.state == TaskState::Complete), "{mode:?}");
+    }
+}

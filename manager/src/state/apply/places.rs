@@ -1,0 +1,209 @@
+//! Lets the nodes of a rebuilt cluster take the places and the volumes of the lost ones (ADR 122).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::{
+    Attribute, BackupOwner, ClusterVolume, Constraint, FirewallMatch, Node, NodeId, NodeRole, NodeState, RepositoryId,
+    SlotKey, Task, TaskState,
+};
+
+use super::{ApplyError, Draft};
+use crate::state::Event;
+use crate::state::rebuild::{Place, Rebuild, is_backup_of};
+
+impl Draft<'_> {
+    fn change_rebuild(&mut self, change: impl FnOnce(&mut Rebuild)) {
+        if let Some(rebuild) = &mut self.state.backups.rebuild {
+            change(Arc::make_mut(rebuild));
+            self.events.insert(Event::BackupTargets);
+        }
+    }
+
+    /// Gives a node that has just connected for the first time a vacant place, unless the rebuild is over.
+    pub(super) fn offer_place(&mut self, id: NodeId) {
+        let Some(rebuild) = self.state.backups.rebuild.clone() else { return };
+        let Some(node) = self.state.nodes.get(&id).cloned() else { return };
+        let is_open = self.state.is_unconfirmed() || self.state.lost_volumes().next().is_some();
+
+        let vacant = || rebuild.places.iter().filter(|it| is_open && it.successor.is_none()).map(|it| &it.node);
+        let unreserved = vacant().filter(|old| !rebuild.hostnames.contains(&old.name()));
+        let namesake = vacant().find(|old| old.name() == node.name());
+        if let Some(old) = namesake.or_else(|| unreserved.min_by_key(|old| old.spec.role != node.spec.role)) {
+            let mut next = node.clone();
+            // With fewer nodes, those that were drained may have to run tasks.
+            if rebuild.awaited_nodes as usize >= rebuild.places.len() {
+                next.spec.availability = old.spec.availability;
+            }
+            self.take_place(old, next);
+        }
+        self.share_vacant_places();
+    }
+
+    /// Sets how many nodes the cluster gets, unless all places are taken and tasks may start.
+    pub(super) fn await_nodes(&mut self, count: u32) {
+        self.change_rebuild(|rebuild| {
+            if rebuild.awaited_nodes > 0 || rebuild.places.iter().any(|place| place.successor.is_none()) {
+                rebuild.awaited_nodes = count;
+            }
+        });
+        self.share_vacant_places();
+    }
+
+    /// Once all awaited nodes are ready, gives each vacant place to one of them.
+    fn share_vacant_places(&mut self) {
+        let Some(rebuild) = self.state.backups.rebuild.clone().filter(|it| it.awaited_nodes > 0) else { return };
+        let is_ready = |node: &&Node| node.state == NodeState::Ready;
+        if self.state.nodes.values().filter(is_ready).count() < rebuild.awaited_nodes as usize {
+            return;
+        }
+
+        for Place { node: old, .. } in rebuild.places.iter().filter(|place| place.successor.is_none()) {
+            let rank = |node: &&Node| {
+                let places = self.state.backups.rebuild.iter().flat_map(|it| &it.places);
+                (node.spec.role != old.spec.role, places.filter(|place| place.successor == Some(node.id)).count())
+            };
+            if let Some(node) = self.state.nodes.values().filter(is_ready).min_by_key(rank).cloned() {
+                self.drop_second_copies(old, &node);
+                self.take_place(old, node);
+            }
+        }
+        self.change_rebuild(|rebuild| rebuild.awaited_nodes = 0);
+    }
+
+    /// Gives up the copies of `old` that could only go to `node`, where their names are taken.
+    fn drop_second_copies(&mut self, old: &Node, node: &Node) {
+        let state = self.state.clone();
+        let own = state.lost_volumes().filter(|copy| state.successor_of(copy) == Some(node.id));
+        let mut taken = node.description.volumes.clone();
+        taken.extend(own.map(|copy| state.name_after_rebuild(copy, node)));
+
+        let mut dropped = Vec::new();
+        for copy in state.volumes.on(old.id).filter(|copy| copy.users.is_empty()) {
+            if taken.contains(&state.name_after_rebuild(copy, node)) {
+                self.state.volumes.remove(&copy.name, copy.node);
+                dropped.push(copy.name.clone());
+            }
+        }
+
+        let text = format!("These volumes of {} are not restored, because {} has its own", old.name(), node.name());
+        self.change_rebuild(|rebuild| rebuild.note(&text, dropped));
+    }
+
+    fn take_place(&mut self, old: &Node, mut node: Node) {
+        // A server that has survived has newer data than any backup.
+        let is_first_place = !self.state.backups.rebuild.iter().any(|it| it.has_successor(node.id));
+        let names = self.state.volumes.on(old.id).map(|copy| copy.name.clone());
+        let present = Vec::from_iter(names.filter(|name| is_first_place && node.description.volumes.contains(name)));
+        self.change_rebuild(|rebuild| {
+            rebuild.volumes.extend(present.iter().map(|name| ((name.clone(), old.id), None)));
+            rebuild.note(&format!("{} has joined with these volumes, so they are not restored", node.name()), present);
+            for place in rebuild.places.iter_mut().filter(|place| place.node.id == old.id) {
+                place.successor = Some(node.id);
+            }
+        });
+
+        self.inherit_settings(old.id, node.id);
+        self.inherit_completed_jobs(old.id, node.id);
+        self.inherit_labels(old, &mut node);
+        self.put_node(node);
+    }
+
+    /// Adds the labels of `old` to `node`, and lets it meet the constraints that still only `old` meets.
+    fn inherit_labels(&self, old: &Node, node: &mut Node) {
+        for (key, value) in old.spec.labels.iter().filter(|(key, _)| *key != Constraint::MET_LABEL) {
+            node.spec.labels.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+
+        let specs = self.state.service_specs().chain(self.state.release_specs());
+        let granted = self.state.grants.values().flat_map(|grants| &grants.nodes);
+        let constraints = specs.flat_map(|spec| &spec.placement.constraints).chain(granted);
+        let is_inherited = |constraint: &&Constraint| match constraint.attribute() {
+            Attribute::Os | Attribute::Arch => false,
+            // A worker chooses its own hostname, so that must not get it the tasks of managers.
+            Attribute::Role if node.spec.role == NodeRole::Worker => false,
+            _ => constraint.is_met(old) && !constraint.is_met(node),
+        };
+
+        let mut met = BTreeSet::from_iter(constraints.filter(is_inherited).map(ToString::to_string));
+        met.extend(node.spec.labels.remove(Constraint::MET_LABEL));
+        if !met.is_empty() {
+            node.spec.labels.insert(Constraint::MET_LABEL.into(), Vec::from_iter(met).join(";"));
+        }
+    }
+
+    /// Moves the firewall rules and the directory targets of `old` to `new`.
+    fn inherit_settings(&mut self, old: NodeId, new: NodeId) {
+        if let Some(cluster) = &mut self.state.cluster {
+            let rules = cluster.firewall.clone();
+            for rule in rules.rules().iter().filter(|rule| rule.clients.node == Some(old)) {
+                let firewall = &mut Arc::make_mut(cluster).firewall;
+                firewall.set(rule.clients, None);
+                firewall.set(FirewallMatch { node: Some(new), ..rule.clients }, Some(rule.access));
+                self.events.insert(Event::Cluster);
+            }
+        }
+
+        let targets = self.state.backups.targets.clone();
+        for (name, mut stored) in targets.into_iter().filter(|(_, it)| it.target.node == Some(old)) {
+            let changed = Arc::make_mut(&mut stored);
+            changed.target.node = Some(new);
+            changed.version = self.version;
+            self.state.backups.targets.insert(name, stored);
+        }
+    }
+
+    /// Keeps the global jobs that have completed on `old` from running on `new`.
+    fn inherit_completed_jobs(&mut self, old: NodeId, new: NodeId) {
+        let before = self.state.clone();
+        for task in before.tasks_on(old).filter(|task| task.is_live() && task.pinned_node.is_some()) {
+            let is_free = self.state.tasks_in_slot(task.service, SlotKey::Node(new)).next().is_none();
+            if is_free && task.status.state == TaskState::Complete {
+                self.state.drop_task(task.id);
+                self.put_task(Task { node: Some(new), pinned_node: Some(new), ..Task::clone(task) });
+            }
+        }
+    }
+
+    /// Lets the volume `name`, which was restored from `repository` on `node`, take the place of its lost copy.
+    pub(super) fn replace_lost_copy(
+        &mut self,
+        repository: RepositoryId,
+        name: &str,
+        node: NodeId,
+    ) -> Result<(), ApplyError> {
+        let state = self.state.clone();
+        let Some(repository) = state.backups.repositories.get(&repository) else { return Ok(()) };
+        let Some(node) = state.nodes.get(&node) else { return Ok(()) };
+        let is_replaced = |copy: &&ClusterVolume| {
+            (is_backup_of(repository, copy) || state.backup_of_lost(copy).is_some_and(|it| it.id == repository.id))
+                && state.name_after_rebuild(copy, node) == name
+                && (!copy.users.is_empty() || state.successor_of(copy).is_none_or(|it| it == node.id))
+        };
+        let Some(lost) = state.lost_volumes().find(is_replaced) else { return Ok(()) };
+
+        if state.volumes.get(name, node.id).is_some() {
+            let reason = format!("another replica has begun to use it on {}", node.name());
+            return Err(ApplyError::Invalid { kind: "volume", name: name.to_owned(), reason });
+        }
+
+        self.state.volumes.remove(&lost.name, lost.node);
+        self.events.insert(Event::Node(node.id));
+        if !lost.users.is_empty() {
+            let hostname = node.description.hostname.clone();
+            self.state.volumes.insert(ClusterVolume { name: name.to_owned(), node: node.id, hostname, ..lost.clone() });
+        }
+
+        // A later restore or rebuild finds the backups by the new name and node.
+        for mut moved in state.backups.all().filter(|it| it.id == repository.id || is_backup_of(it, lost)).cloned() {
+            if let BackupOwner::Node(owner) = &mut moved.owner {
+                *owner = node.id;
+            }
+            name.clone_into(&mut moved.volume);
+            moved.node = node.id;
+            moved.hostname = node.name();
+            self.put_repository(&moved)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! What remains to be done after the cluster was rebuilt on new servers (ADR 122).
+//!
+//! Each copy of a volume that was lost keeps a record on its old node. Tasks wait until a restore or an operator
+//! removes that record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{
+    BackupId, BackupOperation, BackupOwner, BackupRepository, ClusterId, ClusterVolume, Node, NodeId, RepositoryId,
+    Service, SlotVolume, Task, Timestamp, data_volumes, volume_name,
+};
+
+use super::State;
+
+/// The number of names in one note.
+const NAMES_MAX: usize = 100;
+
+/// The origin of a rebuilt cluster, and its plan.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Rebuild {
+    /// The cluster that made the backup.
+    pub source: ClusterId,
+    pub saved_at: Timestamp,
+    /// The name of the target that had the backup.
+    pub target: String,
+    /// Managers first, and otherwise in the order in which they had joined.
+    pub places: Vec<Place>,
+    /// The lost copies by name and old node, each with the backup to restore.
+    pub volumes: BTreeMap<(String, NodeId), Option<(RepositoryId, BackupId)>>,
+    /// The hostnames of the servers that will join. No other node takes their places.
+    pub hostnames: Vec<String>,
+    /// How many nodes must have joined before tasks start. They then share the vacant places, and this becomes 0.
+    pub awaited_nodes: u32,
+    /// What the operator should know.
+    pub notes: Vec<String>,
+}
+
+impl Rebuild {
+    /// Adds a note that ends with a list of `names`, unless there are none.
+    pub fn note(&mut self, text: &str, names: impl IntoIterator<Item = String>) {
+        let names = BTreeSet::from_iter(names);
+        if !names.is_empty() {
+            let rest = if names.len() > NAMES_MAX { " and more" } else { "" };
+            self.notes.push(format!("{text}: {}{rest}.", Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ")));
+        }
+    }
+
+    pub(super) fn has_successor(&self, node: NodeId) -> bool {
+        self.places.iter().any(|place| place.successor == Some(node))
+    }
+}
+
+/// A node of the old cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Place {
+    pub node: Node,
+    /// The new node that stands in for it.
+    pub successor: Option<NodeId>,
+}
+
+/// Returns whether `repository` has the backups of `copy`.
+pub(super) fn is_backup_of(repository: &BackupRepository, copy: &ClusterVolume) -> bool {
+    repository.volume == copy.name
+        && match &repository.owner {
+            BackupOwner::Cluster => false,
+            BackupOwner::Slot(user) => copy.users.contains(user),
+            BackupOwner::Node(node) => *node == copy.node,
+        }
+}
+
+/// Returns the volumes that a global service or a project mounts on `node`. No slot is bound to them.
+pub(super) fn pinned_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+    if service.spec.belongs_to_node() {
+        return data_volumes(&service.spec).map(str::to_owned).collect();
+    }
+    model::global_volumes(service, node)
+}
+
+impl State {
+    /// Returns whether the cluster was rebuilt, and no operator has confirmed that it replaces the original.
+    pub fn is_unconfirmed(&self) -> bool {
+        let target = self.backups.rebuild.as_ref().and_then(|rebuild| self.backups.targets.get(&rebuild.target));
+        target.is_some_and(|stored| stored.target.is_held)
+    }
+
+    /// Returns the copies that were lost with the old cluster, and are neither restored nor given up.
+    pub fn lost_volumes(&self) -> impl Iterator<Item = &ClusterVolume> {
+        let keys = self.backups.rebuild.iter().flat_map(|rebuild| rebuild.volumes.keys());
+        keys.filter_map(|(name, node)| self.volumes.get(name, *node))
+    }
+
+    fn place_of(&self, copy: &ClusterVolume) -> Option<&Place> {
+        self.backups.rebuild.as_ref()?.places.iter().find(|place| place.node.id == copy.node)
+    }
+
+    /// Returns the node that has taken the place of a lost copy's node.
+    pub fn successor_of(&self, copy: &ClusterVolume) -> Option<NodeId> {
+        self.place_of(copy)?.successor
+    }
+
+    /// Returns the repository from which a lost copy is restored, with only the chosen backup.
+    pub fn backup_of_lost(&self, copy: &ClusterVolume) -> Option<BackupRepository> {
+        let (repository, backup) = (*self.backups.rebuild.as_ref()?.volumes.get(&(copy.name.clone(), copy.node))?)?;
+        let chosen = self.backups.repositories.get(&repository)?.public(|it| it.id == backup);
+        chosen.last_good().is_some().then_some(chosen)
+    }
+
+    /// Returns the name that a lost copy needs on `node`. It differs if the volume is named after its node.
+    pub fn name_after_rebuild(&self, copy: &ClusterVolume, node: &Node) -> String {
+        let renamed = |service: &Service| {
+            let old = &self.place_of(copy)?.node;
+            let slot = copy.users.iter().find(|user| user.service == service.spec.name).map_or(0, |user| user.slot);
+            let spec = service.serving_spec();
+            let mut templates = data_volumes(spec).filter(|name| name.contains("{{"));
+            let template = templates.find(|it| volume_name(service, spec, it, slot, old) == copy.name)?;
+            Some(volume_name(service, spec, template, slot, node))
+        };
+        self.services.values().find_map(renamed).unwrap_or_else(|| copy.name.clone())
+    }
+
+    /// Returns why the rebuild keeps `task` from getting a node.
+    pub fn rebuild_obstacle(&self, task: &Task) -> Option<String> {
+        let nodes = self.backups.rebuild.as_ref()?.awaited_nodes;
+        if nodes > 0 {
+            return Some(format!(
+                "the rebuild waits for {nodes} nodes: join them, or repeat `orca backup rebuild` with fewer"
+            ));
+        }
+
+        let service = self.services.get(&task.service)?;
+        let is_needed = |copy: &&ClusterVolume| match task.pinned_node.or(service.spec.placement.node) {
+            Some(node) => self.place_of(copy).is_some_and(|place| {
+                place.successor == Some(node) && pinned_volumes(service, &place.node).contains(&copy.name)
+            }),
+            None => SlotVolume::of_task(service, task).any(|it| copy.users.contains(&it.user()) && it.matches(copy)),
+        };
+        self.lost_volumes().find(is_needed).map(|copy| self.describe_lost(copy))
+    }
+
+    /// Says what a lost copy waits for. Viewers read this, so it quotes no error.
+    pub fn describe_lost(&self, copy: &ClusterVolume) -> String {
+        let ClusterVolume { name, hostname, .. } = copy;
+        match self.backup_of_lost(copy) {
+            None => format!(
+                "volume {name} of {hostname} has no backup to restore: import its data if you have any, and then run \
+                 `orca volume rm --cluster --accept-data-loss --node {hostname} {name}`"
+            ),
+            Some(repository) if repository.failure(BackupOperation::Restore).is_some() => {
+                format!("the restore of volume {name} of {hostname} has failed: `orca backup ls {name}` shows why")
+            }
+            Some(_) => format!("volume {name} of {hostname} awaits its restore onto a node that suits its services"),
+        }
+    }
+}
