@@ -12,6 +12,9 @@ pub fn metrics(store: &Store) -> Vec<Metric> {
     metrics.extend(store.proposals().metrics());
     metrics.extend(schedule_metrics(&store.snapshot()));
     metrics.extend(certificate_metrics(&store.snapshot()));
+    metrics.extend(backup_metrics(&store.snapshot()));
+    metrics.extend(standby_metrics(&store.snapshot(), crate::store::now()));
+    metrics.push(alert_metric(&store.snapshot()));
     metrics.extend(state_metrics(&store.snapshot()));
     metrics
 }
@@ -65,6 +68,53 @@ fn certificate_metrics(state: &State) -> [Metric; 2] {
             |status| u64::from(!status.error.is_empty()),
         ),
     ]
+}
+
+fn backup_metrics(state: &State) -> [Metric; 3] {
+    use model::BackupOperation::{Backup, Prune, Restore, Verify};
+
+    let mut last =
+        Metric::gauge("orca_backup_last_success_timestamp_seconds", "When the last good backup began, or 0.");
+    let mut failures = Metric::gauge("orca_backup_failures", "Consecutive failed attempts, by operation.");
+    let mut damaged = Metric::gauge("orca_backup_damaged", "Backups that are known to be damaged.");
+
+    for it in state.backups.all() {
+        let labels = vec![
+            ("volume", it.volume.clone()),
+            ("copy", it.copy_name()),
+            ("target", it.target.clone()),
+            ("id", it.id.to_string()),
+        ];
+        for operation in [Backup, Restore, Verify, Prune] {
+            let labels = [labels.clone(), vec![("operation", operation.to_string())]].concat();
+            failures.add(labels, it.failure(operation).map_or(0, |failure| failure.count));
+        }
+
+        let at = it.last_good().and_then(|backup| u64::try_from(backup.at.unix_seconds()).ok());
+        last.add(labels.clone(), at.unwrap_or_default());
+        damaged.add(labels, it.backups.len() - it.good().count());
+    }
+    [last, failures, damaged]
+}
+
+fn standby_metrics(state: &State, now: Timestamp) -> [Metric; 2] {
+    let mut ages = Metric::gauge("orca_standby_age_seconds", "Age of the newest complete standby copy.");
+    let mut healthy = Metric::gauge("orca_standby_healthy", "Whether a standby is not stale and has no error.");
+
+    for it in state.standbys.values().filter(|it| it.is_wanted()) {
+        let labels = vec![("volumes", it.names()), ("id", it.id.to_string())];
+        if let Some(age) = it.age(now) {
+            ages.add(labels.clone(), age.as_secs());
+        }
+        healthy.add(labels, !it.is_stale(now) && it.error().is_none());
+    }
+    [ages, healthy]
+}
+
+fn alert_metric(state: &State) -> Metric {
+    let count = |severity: &str| state.alerts.log.firing().filter(|alert| alert.severity() == severity).count();
+    Metric::gauge("orca_alerts_firing", "Firing alerts, by severity. Always 0 without an alert target.")
+        .with_labeled_values("severity", ["warning", "critical"].map(|it| (it.to_owned(), count(it))))
 }
 
 const NODE_STATES: [(NodeState, &str); 3] =
@@ -205,6 +255,15 @@ mod tests {
         let [success, _, failed, missed, skipped] = metrics.each_ref().map(|metric| metric.samples[0].value);
         assert_eq!([success, failed, missed, skipped], [7200.0, 0.0, 1.0, 0.0]);
         assert!(metrics.iter().all(|metric| include_str!("../../docs/reference/metrics.md").contains(metric.name)));
+    }
+
+    #[test]
+    fn backup_and_standby_metrics_are_documented() {
+        let state = State::default();
+        for metric in backup_metrics(&state).into_iter().chain(standby_metrics(&state, Timestamp(1))) {
+            let line = format!("`{}` (gauge): {}", metric.name, metric.help);
+            assert!(include_str!("../../docs/reference/metrics.md").contains(&line), "{line}");
+        }
     }
 
     #[test]
