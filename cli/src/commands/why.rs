@@ -33,7 +33,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 
     let mut state = fetch_state(&mut client, &services).await?;
     if let Ok(found) = services::find(&services, &args.name) {
-        return print_services(&mut client, &mut state, &[found]).await;
+        return print_services(host, &mut client, &mut state, &[found]).await;
     }
 
     if let Some(node) = state.find_node(&args.name).cloned() {
@@ -44,7 +44,7 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 
     let routed: Vec<&Service> = services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
     if !routed.is_empty() {
-        return print_services(&mut client, &mut state, &routed).await;
+        return print_services(host, &mut client, &mut state, &routed).await;
     }
 
     // The explanation of a task also needs the earlier tasks of its slot.
@@ -101,12 +101,30 @@ async fn explainer<'a>(client: &Client, state: &'a ClusterState, tasks: &[&Task]
     explainer
 }
 
-async fn print_services(client: &mut Client, state: &mut ClusterState, services: &[&Service]) -> Result<()> {
+/// Adds the repositories of the service's backup policies. A project manager has none, so this connects again.
+async fn add_backups(host: &DaemonTarget, state: &mut ClusterState, service: &Service) -> Result<()> {
+    for (name, policy) in service.backup_policies() {
+        let volume = if name.contains("{{") { String::new() } else { name.clone() };
+        let selector = api::backup::Selector { volume, target: policy.target.clone(), ..Default::default() };
+        let mut client = Client::connect(host).await?;
+        let found = client::backups::list(&mut client, selector).await?;
+        found.into_iter().for_each(|repository| state.put_repository(repository));
+    }
+    Ok(())
+}
+
+async fn print_services(
+    host: &DaemonTarget,
+    client: &mut Client,
+    state: &mut ClusterState,
+    services: &[&Service],
+) -> Result<()> {
     add_tasks(client, state, of_services(services.iter().map(|service| service.id))).await?;
     let volumes = ClusterVolumes::fetch_for(client, Vec::new()).await?;
     volumes.standbys.into_iter().for_each(|standby| state.put_standby(standby));
 
     for service in services {
+        let backups = add_backups(host, state, service).await;
         let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
         let mut explainer = explainer(client, state, &tasks).await;
         explainer.leader_time = volumes.now;
@@ -115,6 +133,7 @@ async fn print_services(client: &mut Client, state: &mut ClusterState, services:
             let table = RouteTable::fetch(client, vec![service.spec.name.clone()]).await?;
             explanation.notes = routes::explain(&table, clock::now());
         }
+        explanation.notes.extend(backups.err().map(|error| format!("Its backups cannot be listed here: {error}")));
         format::write(&explanation.to_string())?;
     }
     Ok(())

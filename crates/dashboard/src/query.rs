@@ -8,8 +8,8 @@ use serde::Deserialize;
 use crate::app::App;
 use crate::feed::{self, Feed};
 use crate::views::{
-    audit, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases, routes, secrets,
-    services, stacks, tasks, topology, volumes, why,
+    alerts, audit, backups, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases,
+    routes, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, metrics};
 
@@ -60,6 +60,8 @@ pub enum Query {
     LocalNetworks { node: String },
     Images { node: String },
     Secrets,
+    Backups,
+    Alerts,
     Audit { automatic: bool },
     NodeAudit { node: Option<String> },
 }
@@ -123,6 +125,8 @@ impl Query {
             Self::LocalNetworks { node } => feed::polled(app, INVENTORY, move |app| networks::local(app, node.clone())),
             Self::Images { node } => feed::polled(app, INVENTORY, move |app| images::list(app, node.clone())),
             Self::Secrets => feed::polled(app, INVENTORY, secrets::list),
+            Self::Backups => feed::derived(app, backups::list),
+            Self::Alerts => feed::polled(app, INVENTORY, alerts::list),
             Self::Audit { automatic } => feed::derived(app, move |snapshot| audit::cluster(snapshot, automatic)),
             Self::NodeAudit { node } => feed::streamed(audit::nodes(app.clone(), node)),
         }

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use ts_rs::{Config, TS, TypeVisitor};
 
 use crate::views::{
-    audit, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases, routes, rows,
-    secrets, services, stacks, tasks, topology, volumes, why,
+    alerts, audit, backups, containers, grants, images, log_sources, networks, nodes, overview, per_node, releases,
+    routes, rows, secrets, services, stacks, tasks, topology, volumes, why,
 };
 use crate::{actions, cluster, logs, metrics, query, shell, spec};
 
@@ -54,6 +54,8 @@ struct Views {
     local_networks: Vec<networks::NetworkRow>,
     images: Vec<images::ImageRow>,
     secrets: Vec<secrets::SecretRow>,
+    backups: backups::Backups,
+    alerts: alerts::Alerts,
     audit: Vec<rows::EventRow>,
     node_audit: audit::NodeAudit,
 }

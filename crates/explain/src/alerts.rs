@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use model::{Alert, AlertKind, Availability, Node, NodeState, Service, Task, TaskState};
+use model::{
+    Alert, AlertKind, Availability, BackupOperation, BackupOwner, Node, NodeId, NodeState, Service, Task, TaskState,
+};
 
-use crate::findings::{self, Finding, Severity, Target, rules};
+use crate::findings::{self, Finding, Severity, Target, data, rules};
 use crate::health::{ServiceHealth, task_health};
+use crate::names::list;
 use crate::snapshot::Snapshot;
-
-/// The maximum number of names in a sentence.
-const NAMES_MAX: usize = 12;
 
 /// Returns the current problems. Of those with the same key, the most urgent comes first.
 pub fn find(snapshot: &Snapshot) -> Vec<Alert> {
@@ -34,15 +34,20 @@ pub fn may_persist(snapshot: &Snapshot, alert: &Alert) -> bool {
         return snapshot.node(id).is_some_and(is_silent);
     }
 
+    if let Some(name) = alert.key.strip_prefix("backup/target:") {
+        return snapshot.repositories().any(|it| it.target == name && it.failures.iter().any(data::is_shared));
+    }
+    if let Some(id) = alert.key.strip_prefix("backup/").and_then(|id| id.parse::<model::RepositoryId>().ok()) {
+        return snapshot
+            .repositories()
+            .any(|it| it.id == id && (!it.failures.is_empty() || it.is_overdue(snapshot.now)));
+    }
+    if let Some(id) = alert.key.strip_prefix("standby/").and_then(|id| id.parse::<model::StandbyId>().ok()) {
+        return snapshot.standbys().any(|it| it.id == id && data::standby(it, snapshot.now).is_some());
+    }
+
     let service = snapshot.find_service(&alert.service).filter(|_| alert.kind == AlertKind::Service);
     service.is_some_and(|service| ServiceHealth::new(snapshot, service).health.needs_attention())
-}
-
-/// Joins the first few names, and counts the others.
-pub fn list(names: BTreeSet<String>) -> String {
-    let more = names.len().saturating_sub(NAMES_MAX);
-    let first = Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ");
-    if more == 0 { first } else { format!("{first} and {more} more") }
 }
 
 fn is_lost(node: &Node) -> bool {
@@ -50,8 +55,19 @@ fn is_lost(node: &Node) -> bool {
 }
 
 fn is_part_of_node_alert(snapshot: &Snapshot, finding: &Finding<'_>) -> bool {
+    let is_on_lost = |id: NodeId| snapshot.node(id).is_some_and(is_lost);
     match finding.target {
         Target::Quorum => true,
+        Target::Storage(name) => snapshot.backup_targets.get(name).and_then(|it| it.node).is_some_and(is_on_lost),
+        Target::Standby(standby) => {
+            is_on_lost(standby.source) || standby.waiting.is_empty() && standby.holder().is_some_and(is_on_lost)
+        }
+        Target::Repository(it) => {
+            it.owner != BackupOwner::Cluster
+                && is_on_lost(it.node)
+                && it.failures.iter().all(|failure| failure.operation == BackupOperation::Backup)
+                && it.backups.iter().all(|backup| !backup.is_damaged)
+        }
         Target::Service(service) => finding.kind == AlertKind::Service && only_misses_lost_nodes(snapshot, service),
         _ => false,
     }
@@ -76,6 +92,22 @@ fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
 
     let node = match finding.target {
         Target::Quorum | Target::RootCa | Target::Certificate(_) => None,
+        Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => None,
+        // Volumes change nodes, so their keys contain none.
+        Target::Repository(repository) => {
+            alert.node.clone_from(&repository.hostname);
+            alert.stack = repository.stack.clone().unwrap_or_default();
+            alert.service = repository.services.first().cloned().unwrap_or_default();
+            None
+        }
+        Target::Standby(standby) | Target::Failover(standby) => {
+            alert.node = snapshot.node(standby.source).map(Node::name).unwrap_or_default();
+            alert.service = standby.services.first().cloned().unwrap_or_default();
+            let stack = |name: &String| snapshot.find_service(name).and_then(|it| it.spec.owning_stack());
+            let stacks = BTreeSet::from_iter(standby.services.iter().map(stack));
+            alert.stack = stacks.first().copied().flatten().filter(|_| stacks.len() == 1).unwrap_or_default().into();
+            None
+        }
         Target::Node(node) => Some(node),
         Target::Service(service) => {
             alert.stack = service.spec.owning_stack().unwrap_or_default().into();
@@ -105,8 +137,13 @@ fn consequences(snapshot: &Snapshot, node: &Node) -> String {
         names.insert(format!("{} ({running}/{desired})", service.spec.name));
     }
 
+    let targets = snapshot.backup_targets.values().filter(|it| it.node == Some(node.id)).map(|it| it.name.clone());
     let mut text = String::new();
-    for (label, names) in [("Services below their replicas", impaired), ("Services that still work", others)] {
+    for (label, names) in [
+        ("Services below their replicas", impaired),
+        ("Services that still work", others),
+        ("Backup targets that are unreachable", targets.collect()),
+    ] {
         if !names.is_empty() {
             text += &format!("{label}: {}.\n", list(names));
         }

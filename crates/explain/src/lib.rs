@@ -6,6 +6,7 @@
 //! - [`Snapshot`]: that state and the rest of what `WatchCluster` sends
 //! - [`health`], [`findings`]: how objects are doing, and what needs attention
 //! - [`alerts`]: the findings that are sent to operators
+//! - [`causes`]: what a viewer learns about a failed backup or standby
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
 //! - [`pulls`]: the progress of image pulls
@@ -16,9 +17,11 @@
 
 pub mod alerts;
 pub mod canary;
+pub mod causes;
 mod conflicts;
 pub mod findings;
 pub mod health;
+pub mod names;
 pub mod node_audit;
 pub mod pulls;
 pub mod schedule;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes, TlsNode};
 use client::routes::RouteTable;
-use model::{CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
+use model::{BackupTarget, CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
 use tonic::Status;
 
 use crate::state::ClusterState;
@@ -32,6 +32,8 @@ pub struct Snapshot {
     /// The certificates of routes, by host.
     pub certificates: Arc<BTreeMap<String, CertificateStatus>>,
     pub networks: Arc<BTreeMap<NetworkId, Arc<Network>>>,
+    /// By name.
+    pub backup_targets: Arc<BTreeMap<String, BackupTarget>>,
     pub state: ClusterState,
 }
 
@@ -106,6 +108,13 @@ impl Snapshot {
         for standby in update.standbys {
             self.state.put_standby(standby.try_into()?);
         }
+        for repository in update.repositories {
+            self.state.put_repository(repository.try_into()?);
+        }
+        for target in update.backup_targets {
+            Arc::make_mut(&mut self.backup_targets).insert(target.name.clone(), target.try_into()?);
+        }
+
         for network in update.networks {
             let network = Network::try_from(network)?;
             Arc::make_mut(&mut self.networks).insert(network.id, Arc::new(network));
@@ -124,6 +133,11 @@ impl Snapshot {
         parse_ids(&update.removed_services)?.into_iter().for_each(|id| self.state.remove_service(id));
         parse_ids(&update.removed_tasks)?.into_iter().for_each(|id| self.state.remove_task(id));
         parse_ids(&update.removed_standbys)?.into_iter().for_each(|id| self.state.remove_standby(id));
+        parse_ids(&update.removed_repositories)?.into_iter().for_each(|id| self.state.remove_repository(id));
+
+        for name in &update.removed_backup_targets {
+            Arc::make_mut(&mut self.backup_targets).remove(name);
+        }
         for id in parse_ids::<NetworkId>(&update.removed_networks)? {
             Arc::make_mut(&mut self.networks).remove(&id);
         }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use api::types::AuditEvent;
 use imbl::OrdMap;
-use model::{Node, NodeConditions, NodeId, Service, ServiceId, SlotKey, Standby, StandbyId, Task, TaskId, Timestamp};
+use model::{
+    BackupRepository, Node, NodeConditions, NodeId, RepositoryId, Service, ServiceId, SlotKey, Standby, StandbyId,
+    Task, TaskId, Timestamp,
+};
 
 /// The number of audit events to keep, which is the most that the managers retain.
 const EVENTS_MAX: usize = 2000;
@@ -28,6 +31,7 @@ pub struct ClusterState {
     by_node: OrdMap<NodeId, SortedTasks>,
     waiting: OrdMap<TaskId, String>,
     standbys: OrdMap<StandbyId, Arc<Standby>>,
+    repositories: OrdMap<RepositoryId, Arc<BackupRepository>>,
     events: Arc<VecDeque<Arc<AuditEvent>>>,
 }
 
@@ -50,6 +54,11 @@ impl ClusterState {
     /// Returns the standbys of volumes, ordered by ID.
     pub fn standbys(&self) -> impl Iterator<Item = &Standby> {
         self.standbys.values().map(Arc::as_ref)
+    }
+
+    /// Returns the backup repositories, ordered by ID. They may lack older backups.
+    pub fn repositories(&self) -> impl Iterator<Item = &BackupRepository> {
+        self.repositories.values().map(Arc::as_ref)
     }
 
     /// Returns the audit log, oldest first.
@@ -144,6 +153,16 @@ impl ClusterState {
     /// Removes a standby, if it exists.
     pub fn remove_standby(&mut self, id: StandbyId) {
         self.standbys.remove(&id);
+    }
+
+    /// Adds or replaces a backup repository.
+    pub fn put_repository(&mut self, repository: BackupRepository) {
+        self.repositories.insert(repository.id, Arc::new(repository));
+    }
+
+    /// Removes a backup repository, if it exists.
+    pub fn remove_repository(&mut self, id: RepositoryId) {
+        self.repositories.remove(&id);
     }
 
     /// Adds or replaces a task, together with the reason why it waits.

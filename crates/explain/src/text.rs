@@ -2,7 +2,7 @@
 
 use api::types::AuditEvent;
 use docker_types::convert::human::display_name;
-use model::{Service, Task};
+use model::{BackupOperation, BackupOwner, BackupRepository, Service, Task};
 
 /// Returns Docker's name for a task: the service name followed by the slot number or node ID.
 pub fn short_name(service: &Service, task: &Task) -> String {
@@ -10,6 +10,24 @@ pub fn short_name(service: &Service, task: &Task) -> String {
         (false, _) => task.name.clone(),
         (true, Some(node)) => format!("{}.{node}", service.spec.name),
         (true, None) => format!("{}.{}", service.spec.name, model::slot_name(task.slot)),
+    }
+}
+
+/// Names what a repository holds, such as `volume shop_data (shop_db.1)`.
+pub fn backup_subject(repository: &BackupRepository) -> String {
+    match repository.owner {
+        BackupOwner::Cluster => "the cluster".into(),
+        _ => format!("volume {} ({})", repository.volume, repository.copy_name()),
+    }
+}
+
+/// Returns the noun for an operation on backups.
+pub fn operation_noun(operation: BackupOperation) -> &'static str {
+    match operation {
+        BackupOperation::Backup => "backup",
+        BackupOperation::Restore => "restore",
+        BackupOperation::Verify => "backup verification",
+        BackupOperation::Prune => "backup pruning",
     }
 }
 

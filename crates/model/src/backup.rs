@@ -18,6 +18,8 @@ pub struct BackupTarget {
     pub node: Option<NodeId>,
     /// Whether backups neither expire nor are pruned, until an operator allows it.
     pub is_held: bool,
+    /// When an operator last started a hold.
+    pub held_at: Timestamp,
     pub created_at: Timestamp,
 }
 
@@ -100,6 +102,10 @@ impl BackupRepository {
 
     /// How long a backup may be due before it is overdue.
     pub const OVERDUE_AFTER: Duration = Duration::from_secs(6 * 3600);
+    /// The most repositories of one stack, or of the other volumes of one node.
+    pub const MAX_PER_TENANT: usize = 512;
+    /// The most repositories of a cluster.
+    pub const MAX: usize = 8192;
 
     /// Returns the backups that are not known to be damaged, oldest first.
     pub fn good(&self) -> impl DoubleEndedIterator<Item = &Backup> {
@@ -134,6 +140,12 @@ impl BackupRepository {
         let mut public = Self { upkeep: RepositoryUpkeep::default(), ..self.clone() };
         public.backups.retain(is_included);
         public
+    }
+
+    /// Returns the record as watchers get it, with only the last good and the last damaged backup.
+    pub fn summary(&self) -> Self {
+        let kept = [self.last_good(), self.backups.iter().rfind(|backup| backup.is_damaged)];
+        self.public(|backup| kept.iter().flatten().any(|it| it.id == backup.id))
     }
 
     /// Returns the record as clients get it, with only the last good backup.

@@ -23,9 +23,9 @@ const BACKUPS_MAX: usize = 2500;
 /// The number of backups from which no further ones get a grace period, so that the limit stays out of reach.
 const GRACED_MAX: usize = 1200;
 /// The limit for one stack, or for the other volumes of one node.
-const TENANT_REPOSITORIES_MAX: usize = 512;
+const TENANT_REPOSITORIES_MAX: usize = BackupRepository::MAX_PER_TENANT;
 const TENANT_BACKUPS_MAX: usize = 50_000;
-const REPOSITORIES_MAX: usize = 8192;
+const REPOSITORIES_MAX: usize = BackupRepository::MAX;
 /// Beyond this number, the oldest discarded snapshots are forgotten, and stay in the target.
 const DISCARDED_MAX: usize = BACKUPS_MAX;
 const ERROR_MAX: usize = 1200;

@@ -96,7 +96,7 @@ fn new_target(runner: &Runner, state: &State, request: CreateTargetRequest) -> R
     }
 
     let mut stored = StoredTarget {
-        target: BackupTarget { name, location: url.clone(), node: None, is_held: false, created_at: now() },
+        target: BackupTarget { name, location: url.clone(), created_at: now(), ..BackupTarget::default() },
         url,
         s3: access.unwrap_or_default(),
         password: password.map_or_else(Password::random, |given| Ok(Password(given)))?,
@@ -187,6 +187,9 @@ pub async fn update(runner: &Runner, meta: &RequestMeta, request: UpdateTargetRe
     next.s3.secret_key = secret_key.unwrap_or(next.s3.secret_key);
     next.s3.ca_pem = ca_pem.or(next.s3.ca_pem).filter(|pem| !pem.is_empty());
     next.target.is_held = is_held.unwrap_or(next.target.is_held);
+    if next.target.is_held && !current.target.is_held {
+        next.target.held_at = now();
+    }
     if let Some(node) = node {
         next.target.node = Some(requests::node(&state, &node)?.id);
     }

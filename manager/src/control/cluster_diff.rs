@@ -26,6 +26,7 @@ enum Change {
     Network(NetworkId),
     Standby(model::StandbyId),
     Repository(model::RepositoryId),
+    BackupTarget(String),
     Certificate(String),
     Event(Box<AuditEvent>),
 }
@@ -88,6 +89,7 @@ impl ClusterDiff {
         unsent.extend(changed_keys(&old.nodes, &new.nodes).into_iter().map(Change::Node));
         let repositories = changed_keys(&old.backups.repositories, &new.backups.repositories);
         unsent.extend(repositories.into_iter().map(Change::Repository));
+        unsent.extend(changed_keys(&old.backups.targets, &new.backups.targets).into_iter().map(Change::BackupTarget));
         unsent.extend(changed_keys(&old.networks, &new.networks).into_iter().map(Change::Network));
         unsent.extend(changed_keys(&old.standbys, &new.standbys).into_iter().map(Change::Standby));
         unsent.extend(services.into_iter().map(Change::Service));
@@ -138,8 +140,12 @@ impl ClusterDiff {
                 put(id, standby, &mut update.standbys, &mut update.removed_standbys)
             }
             Change::Repository(id) => {
-                let status = state.backups.repositories.get(&id).map(|it| it.status());
+                let status = state.backups.repositories.get(&id).map(|it| it.summary());
                 put(id, status.as_ref(), &mut update.repositories, &mut update.removed_repositories)
+            }
+            Change::BackupTarget(name) => {
+                let target = state.backups.targets.get(&name).map(|it| &it.target);
+                put(name, target, &mut update.backup_targets, &mut update.removed_backup_targets)
             }
             Change::Task(id) => {
                 let delay = self.delays.get(&id).map(ErrorText::public);
@@ -177,10 +183,10 @@ fn push<W: Message>(list: &mut Vec<W>, item: W) -> usize {
     bytes
 }
 
-fn changed_keys<K: Ord + Copy, V: PartialEq>(old: &OrdMap<K, V>, new: &OrdMap<K, V>) -> Vec<K> {
+fn changed_keys<K: Ord + Clone, V: PartialEq>(old: &OrdMap<K, V>, new: &OrdMap<K, V>) -> Vec<K> {
     let keys = old.diff(new).map(|item| match item {
-        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => *key,
-        DiffItem::Update { new: (key, _), .. } => *key,
+        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key.clone(),
+        DiffItem::Update { new: (key, _), .. } => key.clone(),
     });
     keys.collect()
 }

@@ -32,7 +32,7 @@ pub async fn report_projects(cluster: &ClusterNode) -> Result<ProjectAlerts, Sta
 
     let alerts = found.into_iter().filter(|alert| alert.kind.occurs_in_projects()).take(REPORTED_MAX);
     let names = observer.snapshot.services().filter_map(|service| service.spec.owning_stack()).map(str::to_owned);
-    let projects = explain::alerts::list(names.collect());
+    let projects = explain::names::list(names.collect());
     Ok(ProjectAlerts { alerts: alerts.map(|alert| bound(alert).into()).collect(), projects })
 }
 

@@ -213,7 +213,7 @@ async fn lost_quorum(manager: &Manager) -> Option<Alert> {
     let advice = if missing.is_empty() {
         "All managers are running. Check their free disk space and their logs.".to_owned()
     } else {
-        format!("Start, unlock or reconnect {}.", explain::alerts::list(missing.into_values().collect()))
+        format!("Start, unlock or reconnect {}.", explain::names::list(missing.into_values().collect()))
     };
     let text = format!(
         "This manager finds no leader. Without one, containers keep running, but no task is replaced and no other \

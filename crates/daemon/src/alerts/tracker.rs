@@ -98,7 +98,7 @@ impl Tracker {
 
         for (kind, titles) in excess {
             let title = format!("Too many {kind} alerts to report each one");
-            let summary = self.observe(round, Alert::new(kind, "*", title, explain::alerts::list(titles)));
+            let summary = self.observe(round, Alert::new(kind, "*", title, explain::names::list(titles)));
             self.log.records.extend(summary);
         }
 

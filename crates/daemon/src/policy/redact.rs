@@ -193,7 +193,9 @@ impl Redact for control::ClusterUpdate {
 impl Redact for api::backup::BackupRepository {
     fn redact(&mut self, reader: &Principal) {
         if !owns(reader, self.stack.as_ref()) {
-            self.failures.iter_mut().for_each(|failure| hide(&mut failure.error));
+            for failure in &mut self.failures {
+                failure.error = explain::causes::of_backup(&failure.error).text.into();
+            }
         }
     }
 }
@@ -219,8 +221,12 @@ impl Redact for types::VolumeMove {
 
 impl Redact for types::StandbyReport {
     fn redact(&mut self, _: &Principal) {
-        drop_private(&mut self.error, "");
-        drop_private(&mut self.obstacle, "");
+        if !self.error.is_empty() {
+            self.error = explain::causes::of_standby(&self.error).text.into();
+        }
+        if !self.obstacle.is_empty() {
+            self.obstacle = "the standby node lacks an image, a bind source or a port".into();
+        }
     }
 }
 

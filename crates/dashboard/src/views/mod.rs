@@ -1,6 +1,8 @@
 //! The view models that the browser subscribes to. Times are Unix milliseconds.
 
+pub mod alerts;
 pub mod audit;
+pub mod backups;
 pub mod containers;
 pub mod grants;
 pub mod images;

@@ -38,6 +38,8 @@ struct CopyRow {
     #[cfg_attr(test, ts(type = "'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed'"))]
     status: &'static str,
     moving: bool,
+    standby: Option<String>,
+    backed_up_at: Option<i64>,
     /// The slots whose data this is. `service` is `None` if the service was removed.
     users: Vec<UserRow>,
 }
@@ -95,12 +97,16 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         name: user.to_string(),
         service: snapshot.find_service(&user.service).map(|service| service.spec.name.clone()),
     };
+    let repositories = snapshot.repositories().filter(|it| it.node == copy.node && it.volume == copy.name);
+
     CopyRow {
         name: copy.name.clone(),
         node_id: copy.node.to_string(),
         node: copy.hostname.clone(),
         status: volumes.status(copy),
         moving: volumes.move_of(copy).is_some(),
+        standby: volumes.standby_of(copy).map(|standby| volumes.describe_standby(standby)),
+        backed_up_at: repositories.filter_map(|it| millis(it.last_good()?.at)).max(),
         users: volumes.users(copy).map(user).collect(),
     }
 }

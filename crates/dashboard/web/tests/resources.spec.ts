@@ -111,6 +111,16 @@ test("images are listed for the node in the URL", async ({ page, cluster, unique
   await expect(rows(page, "Images", tag)).toBeVisible();
 });
 
+test("alert targets are listed without their URLs", async ({ page, cluster, unique, defer }) => {
+  const name = unique("hook");
+  await cluster.orca("alert", "target", "create", "--no-test", name, "http://127.0.0.1:9/hunter2");
+  defer(() => cluster.orca("alert", "target", "rm", name));
+
+  await page.goto("/alerts");
+  await expect(rows(page, "Alert targets", name)).toContainText("webhook");
+  await expect(page.getByRole("main")).not.toContainText("hunter2");
+});
+
 test("secrets and configs show their users, and their content is not sent", async ({ page }) => {
   const frames: string[] = [];
   page.on("websocket", (socket) => socket.on("framereceived", ({ payload }) => frames.push(String(payload))));

@@ -1,8 +1,9 @@
 //! What needs attention in a cluster, and why. Pure.
 
+pub(crate) mod data;
 pub mod rules;
 
-use model::{AlertKind, Node, Service, Task};
+use model::{AlertKind, BackupRepository, Node, Service, Standby, Task};
 use serde::{Deserialize, Serialize};
 
 use crate::health::{task_health, worst_first};
@@ -30,6 +31,16 @@ pub enum Target<'a> {
     Service(&'a Service),
     /// The certificate of this host.
     Certificate(&'a str),
+    Repository(&'a BackupRepository),
+    /// The backup target with this name.
+    Storage(&'a str),
+    /// The hold on the backup target with this name.
+    Hold(&'a str),
+    /// The limits on the number of repositories.
+    BackupLimit,
+    Standby(&'a Standby),
+    /// The last failover of this standby.
+    Failover(&'a Standby),
 }
 
 /// Something that needs attention.
@@ -50,6 +61,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
     found.extend(snapshot.services().filter_map(|service| rules::service(snapshot, service)));
     found.extend(snapshot.services().filter_map(|service| rules::rollback(snapshot, service)));
     found.extend(snapshot.certificates.iter().filter_map(|(host, it)| rules::certificate(host, it, snapshot.now)));
+    found.extend(data::all(snapshot));
 
     found.sort_by(|a, b| a.rank().cmp(&b.rank()));
     found
@@ -63,6 +75,12 @@ impl Target<'_> {
             Self::Node(node) => node.id.to_string(),
             Self::Service(service) => service.spec.name.clone(),
             Self::Certificate(host) => host.to_owned(),
+            Self::Repository(repository) => repository.id.to_string(),
+            Self::Storage(name) => format!("target:{name}"),
+            Self::Hold(name) => format!("hold:{name}"),
+            Self::BackupLimit => "limit".into(),
+            Self::Standby(standby) => standby.id.to_string(),
+            Self::Failover(standby) => standby.last_failover.as_ref().map(|it| it.id.to_string()).unwrap_or_default(),
         }
     }
 }
@@ -75,6 +93,9 @@ impl Finding<'_> {
             Target::Node(node) => (1, &node.description.hostname),
             Target::Service(service) => (2, &service.spec.name),
             Target::Certificate(host) => (3, host),
+            Target::Standby(_) | Target::Failover(_) => (4, &self.title),
+            Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => (5, &self.title),
+            Target::Repository(repository) => (6, &repository.volume),
         };
         (self.severity, order, name)
     }
@@ -84,8 +105,12 @@ impl Finding<'_> {
         let mut explainer = Explainer::new(snapshot, snapshot.now);
         explainer.limit = ITEMS_MAX;
 
+        let of_lines = |lines| Explanation { lines, ..Explanation::default() };
         let explanation = match self.target {
             Target::Quorum | Target::RootCa | Target::Certificate(_) => Explanation::default(),
+            Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => Explanation::default(),
+            Target::Repository(repository) => of_lines(explainer.repository(repository)),
+            Target::Standby(standby) | Target::Failover(standby) => of_lines(explainer.standby(standby)),
             Target::Node(node) => explainer.node(node),
             Target::Service(service) => explainer.service(service, &evidence(snapshot, service)),
         };

@@ -1,5 +1,6 @@
 //! Explains why a service, task, node or container is in its current state.
 
+mod backup;
 pub mod container;
 mod node;
 pub mod routes;
@@ -13,6 +14,7 @@ use std::fmt;
 use model::{TaskId, Timestamp};
 
 use crate::state::ClusterState;
+pub(crate) use standby::utc;
 
 /// Writes explanations for one state of the cluster.
 pub struct Explainer<'a> {

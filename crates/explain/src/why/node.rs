@@ -37,7 +37,8 @@ impl Explainer<'_> {
         let mut all = stranded.chain(moved);
         let items = all.by_ref().take(self.limit).collect();
         let omitted = all.count();
-        Explanation { lines: self.describe_node(node), items, omitted, notes: describe_reservations(node, &remaining) }
+        let lines = [self.describe_node(node), self.describe_lost_volumes(node)].concat();
+        Explanation { lines, items, omitted, notes: describe_reservations(node, &remaining) }
     }
 
     fn describe_node(&self, node: &Node) -> Vec<String> {

@@ -20,8 +20,13 @@ impl Explainer<'_> {
         };
 
         Explanation {
-            lines: [self.describe_replicas(service), self.describe_changes(service), self.describe_standbys(service)]
-                .concat(),
+            lines: [
+                self.describe_replicas(service),
+                self.describe_changes(service),
+                self.describe_standbys(service),
+                self.describe_backups(service),
+            ]
+            .concat(),
             items: tasks.iter().take(self.limit).map(item).collect(),
             omitted: tasks.len().saturating_sub(self.limit),
             notes: Vec::new(),

@@ -5,7 +5,7 @@ use model::{Node, Service, Standby, Timestamp};
 
 use super::Explainer;
 
-fn utc(at: Timestamp) -> String {
+pub(crate) fn utc(at: Timestamp) -> String {
     model::rfc3339::format_utc(at.unix_seconds(), 0)
 }
 

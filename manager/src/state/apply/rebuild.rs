@@ -64,7 +64,7 @@ pub fn rebuild(saved: &State, new: NewCluster, now: Timestamp) -> Result<State, 
         ..draft.state
     };
     Arc::make_mut(&mut state.alerts).log = Default::default();
-    inherit_backups(&mut state);
+    inherit_backups(&mut state, now);
     record_lost_copies(saved, &mut state, &mut plan, until);
 
     plan.places = places(saved);
@@ -101,11 +101,12 @@ impl Draft<'_> {
 }
 
 /// Holds all targets, and keeps the repositories of volumes only to restore from them.
-fn inherit_backups(state: &mut State) {
+fn inherit_backups(state: &mut State, now: Timestamp) {
     let saved = std::mem::take(&mut state.backups);
     for (name, stored) in &saved.targets {
         let mut stored = StoredTarget::clone(stored);
         stored.target.is_held = true;
+        stored.target.held_at = now;
         state.backups.targets.insert(name.clone(), Arc::new(stored));
     }
 

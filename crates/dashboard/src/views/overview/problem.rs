@@ -14,7 +14,7 @@ pub struct Problem {
     pub key: String,
     #[cfg_attr(test, ts(as = "crate::test_bindings::Severity"))]
     pub severity: Severity,
-    #[cfg_attr(test, ts(type = "'quorum' | 'node' | 'service' | 'certificate'"))]
+    #[cfg_attr(test, ts(type = "'quorum' | 'node' | 'service' | 'certificate' | 'backup' | 'standby'"))]
     pub kind: &'static str,
     /// The name of the service, the ID of the node, or the host of the certificate. Empty for the quorum.
     pub target: String,
@@ -30,6 +30,8 @@ impl Problem {
             Target::RootCa | Target::Certificate(_) => "certificate",
             Target::Node(_) => "node",
             Target::Service(_) => "service",
+            Target::Repository(_) | Target::Storage(_) | Target::Hold(_) | Target::BackupLimit => "backup",
+            Target::Standby(_) | Target::Failover(_) => "standby",
         };
         let target = finding.target.id();
         let why = finding.explain(snapshot).into();

@@ -10,6 +10,15 @@ export type Action = { "action": "scale", service: string, replicas: number, } |
  */
 export type Address = { network: string | null, address: string, };
 
+export type AlertRow = { key: string, title: string, text: string, critical: boolean, silenced: boolean, since: number | null, resolved: number | null, };
+
+export type AlertTargetRow = { name: string, kind: string, error: string | null, };
+
+/**
+ * What `orca alert` lists.
+ */
+export type Alerts = { alerts: Array<AlertRow>, targets: Array<AlertTargetRow>, silences: Array<SilenceRow>, };
+
 /**
  * A running container. The tasks on a cluster network are listed as their services instead.
  */
@@ -18,6 +27,15 @@ export type Attached = { name: string,
  * The ID of the container's node.
  */
 node: string, };
+
+export type BackupRow = { id: string, name: string, copy: string, target: string, last: number | null, bytes: number | null, due: number | null, problems: Array<string>, };
+
+export type BackupTargetRow = { name: string, location: string, node: string | null, held: boolean, };
+
+/**
+ * The repositories and targets of backups.
+ */
+export type Backups = { repositories: Array<BackupRow>, targets: Array<BackupTargetRow>, };
 
 /**
  * One message to the browser.
@@ -110,7 +128,7 @@ selected: string | null, canListAll: boolean, containers: Array<ContainerRow>, m
 
 export type ContainerRow = { id: string, name: string, node: NodeTarget, image: string, state: string, health: string, exitCode: number | null, service: string | null, task: string | null, ports: Array<string>, createdAt: number | null, };
 
-export type CopyRow = { name: string, nodeId: string, node: string, status: 'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', moving: boolean,
+export type CopyRow = { name: string, nodeId: string, node: string, status: 'available' | 'conflict' | 'missing' | 'disk failed' | 'node down' | 'node removed', moving: boolean, standby: string | null, backedUpAt: number | null,
 /**
  * The slots whose data this is. `service` is `None` if the service was removed.
  */
@@ -206,7 +224,7 @@ node: string, running: boolean, };
 /**
  * A volume as its node describes it.
  */
-export type LocalVolumeRow = { name: string, kind: 'named' | 'anonymous' | 'mounted', containers: number, createdAt: number | null, };
+export type LocalVolumeRow = { name: string, kind: 'named' | 'anonymous' | 'mounted', driver: string, containers: number, createdAt: number | null, };
 
 /**
  * Selects the lines to stream.
@@ -462,7 +480,7 @@ export type Problem = {
 /**
  * Stays the same for as long as the object needs attention.
  */
-key: string, severity: Severity, kind: 'quorum' | 'node' | 'service' | 'certificate',
+key: string, severity: Severity, kind: 'quorum' | 'node' | 'service' | 'certificate' | 'backup' | 'standby',
 /**
  * The name of the service, the ID of the node, or the host of the certificate. Empty for the quorum.
  */
@@ -471,7 +489,7 @@ target: string, title: string, why: Why, };
 /**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -656,6 +674,8 @@ command: string,
  */
 user: string, size: Size, };
 
+export type SilenceRow = { id: string, filter: string, until: number | null, actor: string, comment: string, };
+
 export type Size = { rows: number, cols: number, };
 
 /**
@@ -829,7 +849,7 @@ service: string | null, };
 /**
  * The data that the server sends for each variant of `Query`.
  */
-export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, audit: Array<EventRow>, nodeAudit: NodeAudit, };
+export type Views = { status: ConnectionStatus, inSwarm: boolean, overview: Overview, topology: Topology, why: Why, stacks: Array<StackRow>, stack: StackDetail, grants: Array<GrantRow>, releases: Array<ReleaseRow>, releaseDiff: Array<ObjectDiff>, services: Array<ServiceRow>, service: ServiceDetail, serviceTasks: Array<TaskRow>, serviceSpec: Spec, task: TaskDetail, routes: Routes, authProblems: Array<string>, containers: ContainerList, container: ContainerDetail, logSources: LogSources, serviceActions: Offered, moveTargets: Array<MoveTarget>, usage: Series<Usage>, traffic: Series<Requests>, nodes: Array<NodeRow>, node: NodeDetail, nodeTargets: Array<NodeTarget>, volumes: Volumes, volumeSizes: { [key in string]: { [key in string]: number } }, localVolumes: Array<LocalVolumeRow>, networks: Array<NetworkRow>, localNetworks: Array<NetworkRow>, images: Array<ImageRow>, secrets: Array<SecretRow>, backups: Backups, alerts: Alerts, audit: Array<EventRow>, nodeAudit: NodeAudit, };
 
 /**
  * The named volumes of all nodes.

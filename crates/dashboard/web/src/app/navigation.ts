@@ -1,4 +1,6 @@
 import {
+  Archive,
+  Bell,
   Boxes,
   Container,
   Disc3,
@@ -29,6 +31,7 @@ export const NAVIGATION: { title: string; pages: Destination[] }[] = [
       { label: "Overview", href: "/", icon: LayoutDashboard },
       { label: "Topology", href: "/topology", icon: Waypoints },
       { label: "Logs", href: "/logs", icon: ScrollText },
+      { label: "Alerts", href: "/alerts", icon: Bell },
     ],
   },
   {
@@ -45,6 +48,7 @@ export const NAVIGATION: { title: string; pages: Destination[] }[] = [
     pages: [
       { label: "Nodes", href: "/nodes", icon: Server },
       { label: "Volumes", href: "/volumes", icon: HardDrive },
+      { label: "Backups", href: "/backups", icon: Archive },
       { label: "Networks", href: "/networks", icon: Network },
       { label: "Images", href: "/images", icon: Disc3 },
     ],

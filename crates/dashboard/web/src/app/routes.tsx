@@ -1,6 +1,7 @@
 import { Compass } from "lucide-preact";
 import { Route, Router } from "preact-iso";
 import { EmptyState, LinkButton, Page } from "../components";
+import { AlertsPage } from "../pages/alerts/AlertsPage";
 import { AuditPage } from "../pages/audit/AuditPage";
 import { ContainerPage } from "../pages/containers/ContainerPage";
 import { ContainersPage } from "../pages/containers/ContainersPage";
@@ -8,6 +9,7 @@ import { LogsPage } from "../pages/logs/LogsPage";
 import { NodePage } from "../pages/nodes/NodePage";
 import { NodesPage } from "../pages/nodes/NodesPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
+import { BackupsPage } from "../pages/resources/BackupsPage";
 import { ImagesPage } from "../pages/resources/ImagesPage";
 import { NetworksPage } from "../pages/resources/NetworksPage";
 import { SecretsPage } from "../pages/resources/SecretsPage";
@@ -37,6 +39,8 @@ export function Routes() {
       <Route path="/nodes" component={NodesPage} />
       <Route path="/nodes/:id" component={NodePage} />
       <Route path="/volumes" component={VolumesPage} />
+      <Route path="/backups" component={BackupsPage} />
+      <Route path="/alerts" component={AlertsPage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/images" component={ImagesPage} />
       <Route path="/secrets" component={SecretsPage} />

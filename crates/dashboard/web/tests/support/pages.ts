@@ -7,7 +7,13 @@ export const PHONE = { width: 390, height: 844 };
 
 /** Every page of the dashboard, by area and name. `visit` replaces `:task`, `:node` and `:container`. */
 export const PAGES = {
-  cluster: { overview: "/", topology: "/topology", "not-found": "/no/such/page" },
+  cluster: {
+    overview: "/",
+    topology: "/topology",
+    alerts: "/alerts",
+    backups: "/backups",
+    "not-found": "/no/such/page",
+  },
   stacks: {
     stacks: "/stacks",
     stack: "/stacks/shop",

@@ -23,6 +23,8 @@ const TONES: Record<Problem["severity"], Tone> = { critical: "danger", warning: 
 const LINKS: Record<Problem["kind"], (target: string) => string> = {
   service: paths.service,
   node: paths.node,
+  backup: () => "/backups",
+  standby: () => "/volumes",
   quorum: () => "/nodes",
   certificate: (host) => (host ? `/routes?q=${encodeURIComponent(host)}` : "/nodes"),
 };
@@ -33,7 +35,7 @@ export function Problems({ problems, omitted }: { problems: Problem[]; omitted: 
   if (!worst)
     return (
       <Callout tone="ok" title="Nothing needs attention">
-        No problems were found with services, nodes or certificates.
+        No problems were found with services, nodes, backups or certificates.
       </Callout>
     );
 

@@ -11,7 +11,9 @@ import {
   Page,
   paths,
   Status,
+  safeText,
   Table,
+  Time,
   useQueryParam,
   View,
 } from "../../components";
@@ -88,6 +90,8 @@ function Copies({ copies, sizes }: { copies: CopyRow[]; sizes: Views["volumeSize
     { id: "status", header: "Status", cell: (copy) => <CopyStatus {...copy} />, sort: (copy) => copy.status },
     sizeColumn((copy) => sizes[copy.nodeId]?.[copy.name]),
     { id: "users", header: "Used by", cell: (copy) => <Slots {...copy} /> },
+    { id: "standby", header: "Standby", cell: ({ standby }) => standby && safeText(standby), secondary: true },
+    { id: "backup", header: "Last backup", cell: (copy) => <Time value={copy.backedUpAt} />, secondary: true },
     {
       id: "actions",
       header: "Actions",

@@ -1,0 +1,275 @@
+//! The rules for backups and standby copies. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{AlertKind, BackupFailure, BackupOperation, BackupRepository, BackupTarget, Standby, Timestamp};
+
+use super::Severity::{self, Critical, Warning};
+use super::{Finding, Target};
+use crate::causes;
+use crate::names::list;
+use crate::snapshot::Snapshot;
+use crate::text::{backup_subject, operation_noun};
+use crate::why::utc;
+
+/// How long pruning may be on hold before it is reported.
+const HOLD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How long a failover is reported.
+const FAILOVER_WARNING: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns the findings about backups and standby copies.
+pub fn all(snapshot: &Snapshot) -> Vec<Finding<'_>> {
+    let now = snapshot.now;
+    let mut found = Vec::from_iter(limit(snapshot));
+    found.extend(snapshot.repositories().filter_map(|it| repository(it, now)));
+    found.extend(snapshot.backup_targets.values().filter_map(|it| hold(it, now)));
+    found.extend(snapshot.standbys().flat_map(|it| [standby(it, now), failover(it, now)]).flatten());
+
+    let mut failing = BTreeMap::<&str, Vec<&BackupRepository>>::new();
+    for it in snapshot.repositories().filter(|it| it.failures.iter().any(is_shared)) {
+        failing.entry(&it.target).or_default().push(it);
+    }
+    found.extend(failing.into_iter().map(|(name, affected)| storage(name, &affected, now)));
+    found
+}
+
+/// Returns whether a failure is reported for the target instead of the volume.
+pub fn is_shared(failure: &BackupFailure) -> bool {
+    failure.operation != BackupOperation::Restore && causes::of_backup(&failure.error).is_shared
+}
+
+fn backup_finding(severity: Severity, target: Target<'_>, title: String, notes: Vec<String>) -> Finding<'_> {
+    Finding { kind: AlertKind::Backup, severity, target, title, notes }
+}
+
+/// Reports the problems of a repository that its target does not explain.
+fn repository(repository: &BackupRepository, now: Timestamp) -> Option<Finding<'_>> {
+    let subject = || backup_subject(repository);
+    let (severity, title) = if repository.backups.iter().any(|backup| backup.is_damaged) {
+        (Critical, format!("Backups of {} are damaged", subject()))
+    } else if repository.is_overdue(now) && !repository.failure(BackupOperation::Backup).is_some_and(is_shared) {
+        (Critical, format!("The backup of {} is overdue", subject()))
+    } else if let Some(failure) = repository.failures.iter().find(|failure| !is_shared(failure)) {
+        (Warning, format!("The {} of {} failed", operation_noun(failure.operation), subject()))
+    } else if repository.last_good()?.is_incomplete {
+        (Warning, format!("The last backup of {} lacks files or attributes", subject()))
+    } else {
+        return None;
+    };
+    Some(backup_finding(severity, Target::Repository(repository), title, Vec::new()))
+}
+
+fn storage<'a>(name: &'a str, affected: &[&BackupRepository], now: Timestamp) -> Finding<'a> {
+    let last = affected.iter().flat_map(|it| &it.failures).filter(|it| is_shared(it)).max_by_key(|it| it.at);
+    let mut notes =
+        Vec::from_iter(last.map(|it| format!("The last {} failed: {}.", operation_noun(it.operation), it.error)));
+    notes.push(format!("This affects {}.", list(affected.iter().copied().map(backup_subject).collect())));
+
+    let severity = if affected.iter().any(|it| it.is_overdue(now)) { Critical } else { Warning };
+    backup_finding(severity, Target::Storage(name), format!("Backup target {name} is failing"), notes)
+}
+
+fn hold(target: &BackupTarget, now: Timestamp) -> Option<Finding<'_>> {
+    if !target.is_held || now.since(target.held_at.max(target.created_at)) <= HOLD_MAX {
+        return None;
+    }
+
+    let name = &target.name;
+    let title = format!("Pruning of backup target {name} is still on hold");
+    let advice = format!("The target grows until you run `orca backup target confirm {name}`.");
+    Some(backup_finding(Warning, Target::Hold(name), title, vec![advice]))
+}
+
+/// Reports where no repository can be added. A volume without one has no record of its failures.
+fn limit(snapshot: &Snapshot) -> Option<Finding<'_>> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut full = BTreeSet::new();
+    for it in snapshot.repositories() {
+        let count = counts.entry(it.stack.as_ref().ok_or(it.node)).or_default();
+        *count += 1;
+        if *count == BackupRepository::MAX_PER_TENANT {
+            full.insert(
+                it.stack.as_ref().map_or_else(|| format!("node {}", it.hostname), |name| format!("stack {name}")),
+            );
+        }
+    }
+    full.extend((counts.values().sum::<usize>() >= BackupRepository::MAX).then(|| "the cluster".to_owned()));
+    if full.is_empty() {
+        return None;
+    }
+
+    let notes = vec![
+        format!("The number of volumes with backups has reached its limit for {}.", list(full)),
+        "Remove the backups of former volumes with `orca backup rm --all --force --volume NAME`.".into(),
+    ];
+    Some(backup_finding(Critical, Target::BackupLimit, "Further volumes are not backed up".into(), notes))
+}
+
+/// Reports a failover that waits, and a standby copy that is stale or has an error.
+pub fn standby(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
+    let names = standby.names();
+    let (severity, title) = if !standby.waiting.is_empty() {
+        (Critical, format!("The failover of volume {names} is waiting"))
+    } else if standby.is_stale(now) {
+        let state = if standby.newest().is_some() { "stale" } else { "incomplete" };
+        (Warning, format!("The standby copy of volume {names} is {state}"))
+    } else {
+        (Warning, standby.error().map(|_| format!("The standby of volume {names} needs attention"))?)
+    };
+    Some(Finding { kind: AlertKind::Standby, severity, target: Target::Standby(standby), title, notes: Vec::new() })
+}
+
+fn failover(standby: &Standby, now: Timestamp) -> Option<Finding<'_>> {
+    let last = standby.last_failover.as_ref().filter(|it| now.since(it.at) < FAILOVER_WARNING)?;
+    let end = if last.lost_at.is_set() { last.lost_at } else { last.at };
+    let seconds = end.since(last.as_of).as_secs();
+
+    Some(Finding {
+        kind: AlertKind::Standby,
+        severity: Warning,
+        target: Target::Failover(standby),
+        title: format!("Volume {} failed over to {}", standby.names(), last.to),
+        notes: vec![format!("It lacks the writes between {} and {} ({seconds} s).", utc(last.as_of), utc(end))],
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{
+        Backup, BackupId, BackupKind, BackupOwner, FailoverRecord, MoveId, Node, NodeId, NodeState, RepositoryId,
+        StandbyCopy, StandbyId,
+    };
+
+    use super::*;
+    use crate::alerts;
+    use crate::test_fixture::node;
+
+    const START: Timestamp = Timestamp(1_000_000_000);
+    const SOURCE: NodeId = NodeId::from_random(1);
+
+    fn record(number: u128, error: Option<&str>) -> BackupRepository {
+        let failure = |error: &str| BackupFailure {
+            operation: BackupOperation::Backup,
+            at: START,
+            count: 1,
+            error: error.into(),
+        };
+        let backup = Backup {
+            id: BackupId::from_random(1),
+            at: START,
+            snapshot: String::new(),
+            kind: BackupKind::Scheduled,
+            files: 1,
+            bytes: 1,
+            added_bytes: 1,
+            is_damaged: false,
+            is_incomplete: false,
+            grace: Duration::ZERO,
+        };
+
+        BackupRepository {
+            id: RepositoryId::from_random(number),
+            version: 1,
+            target: "nas".into(),
+            path: String::new(),
+            volume: format!("v{number}"),
+            owner: BackupOwner::Node(SOURCE),
+            stack: None,
+            node: SOURCE,
+            hostname: "n1".into(),
+            services: BTreeSet::new(),
+            backups: vec![backup],
+            failures: Vec::from_iter(error.map(failure)),
+            due_at: START,
+            verified_at: START,
+            restored_at: START,
+            upkeep: Default::default(),
+        }
+    }
+
+    fn cluster(volumes: u128, error: Option<&str>) -> Snapshot {
+        let mut snapshot = Snapshot { now: START, ..Snapshot::default() };
+        (1..=volumes).for_each(|number| snapshot.state.put_repository(record(number, error)));
+        snapshot
+    }
+
+    fn copied() -> Standby {
+        let id = StandbyId::from_random(1);
+        let mut copy = StandbyCopy::new(id, NodeId::from_random(2));
+        copy.report.as_of = START;
+        copy.report.volumes.insert("v1".into());
+        Standby { copies: vec![copy], ..Standby::new(id, SOURCE, [("v1".to_owned(), None)].into(), START) }
+    }
+
+    fn titles(snapshot: &Snapshot) -> Vec<String> {
+        alerts::find(snapshot).into_iter().map(|alert| alert.title).collect()
+    }
+
+    #[test]
+    fn failing_target_is_one_alert_even_when_backups_are_overdue() {
+        let snapshot = Snapshot { now: START.plus(HOLD_MAX), ..cluster(3, Some("the target is full")) };
+        assert_eq!(titles(&snapshot), ["Backup target nas is failing"]);
+        assert!(alerts::find(&snapshot)[0].is_critical);
+    }
+
+    #[test]
+    fn backups_that_never_start_are_reported() {
+        assert!(titles(&cluster(511, None)).is_empty());
+        assert_eq!(titles(&cluster(512, None)), ["Further volumes are not backed up"]);
+
+        let late = Snapshot { now: START.plus(HOLD_MAX), ..cluster(1, None) };
+        assert_eq!(titles(&late), ["The backup of volume v1 (n1) is overdue"]);
+    }
+
+    #[test]
+    fn lost_node_is_one_alert_that_says_how_to_recover_its_volumes() {
+        let mut snapshot = cluster(2, Some("the node does not respond"));
+        snapshot.state.put_standby(Standby { waiting: "failover is manual".into(), ..copied() });
+        let earlier = alerts::find(&snapshot);
+        assert_eq!(earlier.len(), 3);
+
+        snapshot.state.put_node(Node { state: NodeState::Down, ..node(1, "n1") });
+        assert_eq!(titles(&snapshot), ["Node n1 is down"]);
+        assert!(earlier.iter().all(|alert| alerts::may_persist(&snapshot, alert)));
+        assert!(!earlier.iter().any(|alert| alerts::may_persist(&cluster(2, None), alert)));
+
+        let text = alerts::find(&snapshot).remove(0).text;
+        assert!(text.contains("promote VOLUME`: v1 ("), "{text}");
+        assert!(text.contains("restore --node NODE VOLUME`: v2 ("), "{text}");
+    }
+
+    #[test]
+    fn failover_is_reported_for_a_day_with_its_loss() {
+        let at = START.plus(Duration::from_secs(40));
+        let last = FailoverRecord {
+            id: MoveId::from_random(1),
+            at,
+            from: "n1".into(),
+            to: "n2".into(),
+            as_of: START,
+            lost_at: at,
+            is_automatic: true,
+        };
+        let moved = Standby { last_failover: Some(last), ..copied() };
+
+        assert!(failover(&moved, at).unwrap().notes[0].ends_with("(40 s)."));
+        assert!(failover(&moved, at.plus(FAILOVER_WARNING)).is_none());
+    }
+
+    #[test]
+    fn incomplete_backup_is_reported() {
+        let mut partial = record(1, None);
+        assert!(repository(&partial, START).is_none());
+
+        partial.backups[0].is_incomplete = true;
+        assert!(repository(&partial, START).unwrap().title.contains("lacks files"));
+    }
+
+    #[test]
+    fn only_a_long_hold_is_reported() {
+        let target = BackupTarget { is_held: true, held_at: START, ..BackupTarget::default() };
+        assert!(hold(&target, START.plus(HOLD_MAX)).is_none());
+        assert!(hold(&target, START.plus(HOLD_MAX * 2)).is_some());
+    }
+}
