@@ -20,6 +20,7 @@ use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
 use crate::executor::{self, ContainerSocket, Executor, ExecutorDeps, Logging, UsernsConfig};
+use crate::history::{Recorder, Sources};
 use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
@@ -243,6 +244,12 @@ impl Agent {
             volumes,
             barrier: Arc::new(crate::barrier::DescriptionBarrier::new(managers.clone())),
             events,
+            history: Recorder::new(Sources {
+                containers: containers.clone(),
+                networks: networks.clone(),
+                proxy: proxy.clone(),
+                paths: own_paths.clone(),
+            }),
             host,
             conditions: watch::Sender::new(model::NodeConditions { safe_mode, ..Default::default() }),
             unreachable_peers: watch::Sender::default(),
@@ -275,6 +282,7 @@ impl Agent {
         let (assigned, assignments) = watch::channel(restored.map(|saved| ManagerUpdates::restored(node_id, saved)));
 
         loops.spawn(containers.clone().run_timer());
+        loops.spawn(node.history.clone().run());
         loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(node.volumes.plugins.clone().run(node.description.clone()));
         loops.spawn(containers.clone().retry_addresses());
@@ -381,6 +389,7 @@ impl Agent {
     pub fn clean_up(&self) {
         let _ = std::fs::remove_file(self.paths.init());
         let _ = std::fs::remove_file(self.paths.crashes());
+        let _ = std::fs::remove_file(self.paths.metrics());
         let _ = std::fs::remove_file(self.paths.closed_ports());
         let _ = image::fs_archive::remove_directory(&self.node.volumes.shadows());
         let _ = nix::mount::umount2(&self.paths.secrets(), nix::mount::MntFlags::MNT_DETACH);

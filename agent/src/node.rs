@@ -11,6 +11,7 @@ use crate::bundle::HostInfo;
 use crate::capture::Captures;
 use crate::containers::ContainerManager;
 use crate::events::Events;
+use crate::history::Recorder;
 use crate::images::ImageSources;
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
@@ -35,6 +36,8 @@ pub struct Node {
     pub barrier: Arc<DescriptionBarrier>,
     /// The user-visible event log (`orca events`).
     pub events: Arc<Events>,
+    /// The metrics of the last day.
+    pub history: Recorder,
     /// The problems that the node currently observes on itself.
     pub conditions: tokio::sync::watch::Sender<model::NodeConditions>,
     /// The nodes that have backends for this node and do not respond through the mesh.

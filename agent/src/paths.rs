@@ -123,6 +123,11 @@ impl Paths {
         self.data.join("crashes")
     }
 
+    /// Returns the path of the node's metrics history.
+    pub fn metrics(&self) -> PathBuf {
+        self.data.join("metrics")
+    }
+
     /// Returns the path of the list of ports that are closed to confined services.
     pub fn closed_ports(&self) -> PathBuf {
         self.data.join("closed-ports.json")

@@ -23,10 +23,14 @@ pub struct Sample {
 pub struct HostSample {
     /// Total elapsed CPU time across all CPUs, in nanoseconds.
     pub cpu: u64,
+    /// The part of `cpu` in which the CPUs were idle or waited for I/O.
+    pub idle: u64,
     /// The number of CPUs.
     pub cpus: u32,
     /// Total memory in bytes.
     pub memory: u64,
+    /// The part of `memory` that is free or can be reclaimed.
+    pub available: u64,
 }
 
 /// Samples containers and the host repeatedly. A missing file counts as zero.
@@ -43,10 +47,26 @@ impl Reader {
 
     /// Samples the host's counters.
     pub fn host(&mut self) -> HostSample {
-        let ticks = rustix::param::clock_ticks_per_second().max(1);
-        let memory = value_of(self.files.text(Path::new("/proc/meminfo")), "MemTotal:").unwrap_or(0) * 1024;
-        let (busy, cpus) = host_cpu(self.files.text(Path::new("/proc/stat")));
-        HostSample { cpu: busy.saturating_mul(1_000_000_000 / ticks), cpus, memory }
+        let meminfo = self.files.text(Path::new("/proc/meminfo"));
+        let memory = value_of(meminfo, "MemTotal:").unwrap_or(0) * 1024;
+        let available = value_of(meminfo, "MemAvailable:").unwrap_or(0) * 1024;
+
+        let tick_nanos = 1_000_000_000 / rustix::param::clock_ticks_per_second().max(1);
+        let stat = self.files.text(Path::new("/proc/stat"));
+        let (ticks, cpus) = host_cpu(stat);
+        let idle = idle_ticks(stat).saturating_mul(tick_nanos);
+        HostSample { cpu: ticks.saturating_mul(tick_nanos), idle, cpus, memory, available }
+    }
+
+    /// Returns the bytes received and sent by the host's network cards. Bridges and tunnels would count them again.
+    pub fn host_traffic(&mut self) -> (u64, u64) {
+        // A host that is itself a container has only a virtual `eth0`.
+        traffic(self.files.text(Path::new("/proc/self/net/dev")), |name| name == "eth0" || is_hardware("net", name))
+    }
+
+    /// Returns the bytes read from and written to the host's disks. Partitions and arrays would count them again.
+    pub fn host_block_io(&mut self) -> (u64, u64) {
+        block_io(self.files.text(Path::new("/proc/diskstats")), |name| is_hardware("block", name))
     }
 
     /// Samples a container's counters. `network` is the PID of its init process, or `None` if it uses the host's
@@ -80,6 +100,30 @@ fn host_cpu(text: &str) -> (u64, u32) {
     (ticks, cpus)
 }
 
+/// Sums `idle` and `iowait` in the first line of `/proc/stat`.
+fn idle_ticks(text: &str) -> u64 {
+    text.split_ascii_whitespace().skip(4).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
+}
+
+fn is_hardware(class: &str, name: &str) -> bool {
+    Path::new(&format!("/sys/class/{class}/{name}/device")).exists()
+}
+
+/// Sums the bytes read and written on the selected devices in the text of `/proc/diskstats`.
+fn block_io(text: &str, is_selected: impl Fn(&str) -> bool) -> (u64, u64) {
+    let bytes = |sectors: &str| sectors.parse::<u64>().unwrap_or(0) * 512;
+    let mut sum = (0, 0);
+    for line in text.lines() {
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        if let [_, _, name, _, _, read, _, _, _, written, ..] = fields[..]
+            && is_selected(name)
+        {
+            sum = (sum.0 + bytes(read), sum.1 + bytes(written));
+        }
+    }
+    sum
+}
+
 /// Sums the bytes received and sent on the selected interfaces in the text of `/proc/net/dev`.
 fn traffic(text: &str, is_selected: impl Fn(&str) -> bool) -> (u64, u64) {
     let lines = text.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| is_selected(name.trim()));
@@ -99,6 +143,10 @@ mod tests {
         let dev = "Inter-| Receive | Transmit\n face |bytes\n    lo: 9 9 0 0 0 0 0 0 9 9\n  eth0: 100 1 0 0 0 0 0 0 50 1 0\n eth1:5 1 0 0 0 0 0 0 7 1\n";
         assert_eq!(traffic(dev, |name| name != "lo"), (105, 57));
         assert_eq!(traffic(dev, |name| name == "eth1"), (5, 7));
+
+        assert_eq!(idle_ticks("cpu  1 2 3 4 5 6 7 8 9 10\n"), 9);
+        let disks = " 8 0 sda 9 9 1 9 9 9 2 9\n 8 1 sda1 9 9 1 9 9 9 2 9\n";
+        assert_eq!(block_io(disks, |name| name == "sda"), (512, 1024));
     }
 
     #[test]

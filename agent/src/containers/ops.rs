@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cgroup::Cgroup;
-use model::{ContainerId, NetworkMode, check_object_name};
+use model::{ContainerId, Limits, NetworkMode, TaskId, check_object_name};
 
 use super::state::Entry;
 use super::{ContainerManager, wait};
 use crate::offload::blocking;
-use crate::record::BUILD_LABEL;
+use crate::record::{BUILD_LABEL, Owner};
 use crate::task::{ContainerState, Event, StopOptions};
 use crate::{Error, Result, docker_files, signal, top};
 
@@ -209,9 +209,15 @@ impl ContainerManager {
         })
     }
 
-    /// Returns a container's resource limits, or `None` if it no longer exists.
-    pub(crate) fn limits(&self, id: ContainerId) -> Option<model::Limits> {
-        self.shared.state.lock().entries.get(&id).map(|entry| entry.record.spec.resources.limits.clone())
+    /// Returns a container's resource limits, task and owner, or `None` if it no longer exists.
+    pub(crate) fn limits_and_owner(&self, id: ContainerId) -> Option<(Limits, Option<TaskId>, Option<Owner>)> {
+        let state = self.shared.state.lock();
+        let record = &state.entries.get(&id)?.record;
+        Some((
+            record.spec.resources.limits.clone(),
+            record.task.map(|it| it.task),
+            Owner::of(record.task, &record.spec),
+        ))
     }
 
     /// Lists a container's processes, with the columns selected by the ps(1) arguments in `args`.

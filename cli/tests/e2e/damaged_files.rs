@@ -8,11 +8,12 @@ use std::process::{Output, Stdio};
 
 use crate::support::{Node, orca_binary};
 
-/// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
-const STATELESS: [&str; 11] = [
+/// Files that hold no state: locks, markers, metrics, reserved space, and the copy of the binary.
+const STATELESS: [&str; 12] = [
     "crashes",
     "daemon.lock",
     "init",
+    "metrics",
     "origin",
     "reserve",
     "image/lock",

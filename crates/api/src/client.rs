@@ -288,7 +288,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/Preflight",
     "orca.node.v1.Node/TopContainer",
     "orca.node.v1.Node/Stats",
-    "orca.node.v1.Node/ReadCounters",
+    "orca.node.v1.Node/ReadMetrics",
     "orca.node.v1.Node/Events",
     "orca.node.v1.Node/ListContainers",
     "orca.node.v1.Node/InspectContainer",

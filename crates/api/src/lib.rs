@@ -10,6 +10,7 @@
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
 //! - [`diff_parts`]: the transfer of a large diff of assignments in several messages
 //! - [`held_task`]: the tasks that a node reports when it connects
+//! - [`metrics`]: the values in the history of a node
 //! - [`read_scope`]: the stacks to which the handler of a request must limit its response
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`port_forward`]: a TCP connection inside a gRPC stream
@@ -37,6 +38,7 @@ pub mod feature_level;
 pub mod held_task;
 pub mod identity;
 pub mod listener;
+pub mod metrics;
 pub mod missing;
 mod network_requests;
 pub mod overload;

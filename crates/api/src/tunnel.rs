@@ -33,7 +33,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/AccessLogs",
     "/orca.node.v1.Node/Stats",
-    "/orca.node.v1.Node/ReadCounters",
+    "/orca.node.v1.Node/ReadMetrics",
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",
     "/orca.node.v1.Node/ListVolumes",

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use api::client::Connection;
 use api::daemon::GetDaemonRequest;
 use model::access::{Principal, Role};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::cluster::Cluster;
 use crate::error::{ApiError, Error, Result};
-use crate::metrics::Metrics;
+
+/// The most requests that all charts together have in progress. Each takes one of the leader's tunnels.
+const MAX_CHART_REQUESTS: usize = 16;
 
 /// The CLI context that the dashboard uses.
 #[derive(Debug, Clone, Default)]
@@ -25,7 +27,8 @@ pub struct Context {
 #[derive(Clone)]
 pub struct App {
     pub cluster: Cluster,
-    pub metrics: Metrics,
+    /// Limits the requests for charts.
+    pub chart_requests: Arc<Semaphore>,
     /// The identity that the daemon reported. It only decides what the UI offers: the daemon authorizes every request.
     pub principal: Arc<Principal>,
     pub context: Arc<Context>,
@@ -39,7 +42,7 @@ impl App {
     pub fn new(connection: Connection, context: Context, principal: Principal) -> Self {
         let cluster = Cluster::spawn(connection.clone());
         Self {
-            metrics: Metrics::spawn(connection.clone(), cluster.clone()),
+            chart_requests: Arc::new(Semaphore::new(MAX_CHART_REQUESTS)),
             cluster,
             principal: Arc::new(principal),
             context: Arc::new(context),

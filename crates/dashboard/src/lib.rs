@@ -4,7 +4,7 @@
 //! - `routes` lists the API's paths, whose handlers share an `app::App`
 //! - `live` sends the views that a browser subscribes to, `query` lists them, and `feed` keeps them current
 //! - `cluster` caches the cluster state, from which most `views` are derived
-//! - `actions` previews and performs changes, and `metrics` keeps the history for the charts
+//! - `actions` previews and performs changes, and `metrics` reads the history for the charts
 //! - `spec` lists and compares the settings of services
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]

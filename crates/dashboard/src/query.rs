@@ -1,6 +1,5 @@
 //! The views that a browser can subscribe to.
 
-use futures::StreamExt;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -47,8 +46,8 @@ pub enum Query {
     // Actions and charts.
     ServiceActions { name: String },
     MoveTargets,
-    Usage { source: metrics::Source },
-    Traffic { source: metrics::Source },
+    Usage { source: metrics::Source, range: metrics::Range },
+    Traffic { source: metrics::Source, range: metrics::Range },
     // Nodes and other resources.
     Nodes,
     Node { id: String },
@@ -108,12 +107,8 @@ impl Query {
             // Actions and charts.
             Self::ServiceActions { name } => feed::derived(app, move |snapshot| actions::offered(snapshot, &name)),
             Self::MoveTargets => feed::derived(app, actions::targets),
-            Self::Usage { source } => {
-                feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::usage(&it, &source))))
-            }
-            Self::Traffic { source } => {
-                feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::traffic(&it, &source))))
-            }
+            Self::Usage { source, range } => metrics::watch::<metrics::Usage>(app, source, range),
+            Self::Traffic { source, range } => metrics::watch::<metrics::Requests>(app, source, range),
             // Nodes and other resources.
             Self::Nodes => feed::derived(app, nodes::list),
             Self::Node { id } => feed::derived(app, move |snapshot| nodes::detail(snapshot, &id)),

@@ -83,7 +83,7 @@ const READS: &[(&str, Reads)] = &[
     ("/orca.node.v1.Node/GetNode", Scoped),
     ("/orca.node.v1.Node/TopContainer", Scoped),
     ("/orca.node.v1.Node/Stats", Scoped),
-    ("/orca.node.v1.Node/ReadCounters", Scoped),
+    ("/orca.node.v1.Node/ReadMetrics", Scoped),
     ("/orca.node.v1.Node/Events", Scoped),
     ("/orca.node.v1.Node/ListContainers", Scoped),
     ("/orca.node.v1.Node/InspectContainer", Scoped),

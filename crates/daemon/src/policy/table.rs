@@ -93,7 +93,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/GetNode", VIEWER),
     ("/orca.node.v1.Node/TopContainer", VIEWER.restrict::<node::TopContainerRequest>()),
     ("/orca.node.v1.Node/Stats", VIEWER),
-    ("/orca.node.v1.Node/ReadCounters", VIEWER),
+    ("/orca.node.v1.Node/ReadMetrics", VIEWER),
     ("/orca.node.v1.Node/Events", VIEWER.restrict::<node::EventsRequest>().redact::<node::Event>()),
     (
         "/orca.node.v1.Node/ListContainers",

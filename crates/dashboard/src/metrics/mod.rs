@@ -1,17 +1,13 @@
-//! The history behind the charts.
+//! The data of the charts.
 //!
-//! `sampler` reads the counters of all nodes in rounds, `rates` compares them with the previous round, and `history`
-//! keeps the results in memory. `series` sums them for one chart, so the cost for the cluster does not depend on the
-//! number of open charts.
+//! Nodes keep their own history (ADR 123). `poller` reads it while a chart is open, and `series` sums the responses.
 
-mod history;
-mod rates;
-mod sampler;
+mod poller;
 mod series;
 #[cfg(test)]
 mod tests;
 
-pub use sampler::Metrics;
+pub use poller::watch;
 #[cfg(test)]
-pub use series::{Requests, Series, Usage};
-pub use series::{Source, traffic, usage};
+pub use series::Series;
+pub use series::{Range, Requests, Source, Usage};

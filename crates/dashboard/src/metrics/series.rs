@@ -1,10 +1,23 @@
-//! Sums the history for the charts of one object. Pure.
+//! Sums the nodes' histories for the charts of one object. The histories are untrusted. Pure.
 
+use std::time::Duration;
+
+use api::metrics::{MAX_SAMPLE_AGE_MS, REQUEST_VALUES, STATUS_CLASSES, add, usage};
+use api::node::{MetricsPoint, ReadMetricsRequest};
 use model::proxy::LATENCY_BOUNDS_MICROS;
 use model::{ContainerId, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 
-use super::history::{Amount, ContainerSample, History, NodeSample, Owner, RequestRates, Round, ServiceName};
+use crate::views::per_node::MissingNode;
+
+/// The poll interval per node. Each request makes the leader open a tunnel.
+const INTERVAL_PER_NODE_MS: u64 = 300;
+/// The poll interval of long ranges in a small cluster.
+const SLOW_INTERVAL_MS: u32 = 60_000;
+/// The time that a new node may take to start recording.
+const STARTUP_MS: i64 = 10_000;
+/// Larger than any real value, and small enough that no sum overflows.
+const MAX_VALUE: f32 = 1e20;
 
 /// The object of a chart. Stacks and services are given by name, so that their history survives a redeployment.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Deserialize)]
@@ -25,6 +38,7 @@ pub enum Source {
     Container {
         #[cfg_attr(test, ts(type = "string"))]
         id: ContainerId,
+        node: String,
     },
     Node {
         #[cfg_attr(test, ts(type = "string"))]
@@ -32,26 +46,88 @@ pub enum Source {
     },
 }
 
-impl Source {
-    fn has_service(&self, service: &ServiceName) -> bool {
+/// How far back a chart reaches.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS), ts(rename = "MetricsRange"))]
+pub enum Range {
+    #[serde(rename = "15m")]
+    QuarterHour,
+    #[serde(rename = "1h")]
+    Hour,
+    #[serde(rename = "6h")]
+    SixHours,
+    #[serde(rename = "24h")]
+    Day,
+}
+
+impl Range {
+    /// Returns the length of a point in milliseconds, and the number of points.
+    fn steps(self) -> (u32, u32) {
         match self {
-            Self::Cluster => true,
-            Self::Stack { id } => service.stack.as_ref() == Some(id),
-            Self::Service { id } => service.name == *id,
-            Self::Task { .. } | Self::Container { .. } | Self::Node { .. } => false,
+            Self::QuarterHour => (5_000, 180),
+            Self::Hour => (30_000, 120),
+            Self::SixHours => (120_000, 180),
+            Self::Day => (300_000, 288),
         }
     }
 
-    fn has_container(&self, owner: &Owner) -> bool {
-        match self {
-            Self::Container { id } => owner.container == *id,
-            Self::Task { id } => owner.task.as_ref().is_some_and(|(task, _)| task == id),
-            _ => owner.task.as_ref().is_some_and(|(_, service)| self.has_service(service)),
-        }
+    /// Returns the points to show at `now_ms`. They start at round times, so that they stay the same between polls.
+    pub fn window(self, now_ms: i64) -> Window {
+        let (step_ms, count) = self.steps();
+        // Every node must have a sample within the last point.
+        let last = (now_ms - MAX_SAMPLE_AGE_MS - 1) / i64::from(step_ms);
+        Window { start_ms: (last + 1 - i64::from(count)) * i64::from(step_ms), step_ms, count, now_ms }
     }
 
-    fn has_whole_node(&self, node: &NodeSample) -> bool {
-        *self == Self::Cluster || *self == Self::Node { id: node.id }
+    /// Returns the time between polls. It grows with the number of nodes, so that the load stays constant.
+    pub fn poll_interval(self, nodes: usize) -> Duration {
+        let (step_ms, _) = self.steps();
+        Duration::from_millis(u64::from(step_ms.min(SLOW_INTERVAL_MS)).max(nodes as u64 * INTERVAL_PER_NODE_MS))
+    }
+}
+
+/// The times of a chart's points, as Unix time on this computer.
+#[derive(Debug, Clone, Copy)]
+pub struct Window {
+    pub start_ms: i64,
+    pub step_ms: u32,
+    pub count: u32,
+    pub now_ms: i64,
+}
+
+impl Window {
+    /// Returns the time at which a point starts.
+    pub fn start_of(self, index: u32) -> i64 {
+        self.start_ms + i64::from(index) * i64::from(self.step_ms)
+    }
+}
+
+/// One node's part of a chart.
+#[derive(Debug, Default)]
+pub struct Share {
+    /// Whether the object is known to have used the node. The gaps of other nodes do not matter.
+    pub is_involved: bool,
+    /// When the node joined the cluster.
+    pub joined_ms: Option<i64>,
+    /// When the first of `points` starts.
+    pub start_ms: i64,
+    pub points: Vec<MetricsPoint>,
+}
+
+impl Share {
+    /// Replaces the points with the node's response for `window`.
+    pub fn update(&mut self, window: Window, points: Vec<MetricsPoint>) {
+        self.is_involved |= points.iter().any(|point| !point.values.is_empty());
+        self.start_ms = window.start_ms;
+        self.points = points;
+    }
+
+    fn point_at(&self, start_ms: i64, step_ms: u32) -> Option<&MetricsPoint> {
+        self.points.get(usize::try_from((start_ms - self.start_ms) / i64::from(step_ms)).ok()?)
+    }
+
+    fn is_expected_at(&self, start_ms: i64) -> bool {
+        self.is_involved && self.joined_ms.is_some_and(|joined| joined + STARTUP_MS <= start_ms)
     }
 }
 
@@ -59,12 +135,12 @@ impl Source {
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 pub struct Series<T> {
-    /// The current time between rounds, in seconds.
-    pub interval: u64,
+    /// The length of a point, in seconds.
+    pub interval: u32,
     /// Oldest first.
     pub points: Vec<Point<T>>,
     /// The nodes that the latest point lacks.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingNode>,
 }
 
 /// The values at one time. An unknown value is `None`, never zero.
@@ -78,15 +154,7 @@ pub struct Point<T> {
     pub values: T,
 }
 
-/// A node that could not be read.
-#[derive(Debug, Serialize)]
-#[cfg_attr(test, derive(ts_rs::TS))]
-pub struct Missing {
-    pub node: String,
-    pub reason: String,
-}
-
-/// CPU in cores and memory in bytes. A sum has a limit only if each container has one. A node's limit is its capacity.
+/// Cores, bytes and bytes per second. A sum has a limit only if each container has one. A node's limit is its capacity.
 #[derive(Debug, Default, Serialize)]
 #[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(rename_all = "camelCase")]
@@ -95,6 +163,12 @@ pub struct Usage {
     pub cpu_limit: Option<f32>,
     pub memory: Option<f32>,
     pub memory_limit: Option<f32>,
+    pub received: Option<f32>,
+    pub sent: Option<f32>,
+    pub read: Option<f32>,
+    pub written: Option<f32>,
+    pub disk: Option<f32>,
+    pub disk_limit: Option<f32>,
 }
 
 /// Responses per second, and percentiles of the time until the response header in milliseconds.
@@ -110,85 +184,77 @@ pub struct Requests {
     pub p99: Option<f32>,
 }
 
-/// Returns the CPU and memory usage of `source`.
-pub fn usage(history: &History, source: &Source) -> Series<Usage> {
-    series(history, |round| usage_at(round, source))
+/// The values of a group of charts. By default, all are unknown.
+pub trait Values: Default + Serialize + Send + 'static {
+    /// Whether the values describe requests rather than resource usage.
+    const IS_REQUESTS: bool;
+
+    /// Converts the sum of the nodes' points, which is empty if there were no containers or requests.
+    fn from_sum(sum: &[f32]) -> Self;
 }
 
-/// Returns the requests to the routes of `source`, through the proxies of all nodes.
-pub fn traffic(history: &History, source: &Source) -> Series<Requests> {
-    series(history, |round| traffic_at(round, source))
-}
+impl Values for Usage {
+    const IS_REQUESTS: bool = false;
 
-fn series<T: Default>(history: &History, point_at: impl Fn(&Round) -> (Point<T>, Vec<Missing>)) -> Series<T> {
-    let mut series: Series<T> = Series { interval: 0, points: Vec::new(), missing: Vec::new() };
-    for round in &history.rounds {
-        // Interrupt the lines where several rounds are absent, for example because this computer was suspended.
-        let gap =
-            series.points.last().map(|last| last.at).filter(|at| round.at.abs_diff(*at) > 4 * 1000 * series.interval);
-        series.points.extend(gap.map(|at| Point { at: at + 1, partial: false, values: T::default() }));
-        let (point, missing) = point_at(round);
-        series.points.push(point);
-        (series.interval, series.missing) = (round.interval().as_secs(), missing);
-    }
-    series
-}
-
-fn usage_at(round: &Round, source: &Source) -> (Point<Usage>, Vec<Missing>) {
-    let mut used = Vec::new();
-    let mut limits = Vec::new();
-    let mut missing = Vec::new();
-    for node in &round.nodes {
-        let is_whole = source.has_whole_node(node);
-        let containers: Vec<&ContainerSample> =
-            node.containers.iter().filter(|it| is_whole || source.has_container(&it.owner)).collect();
-        if containers.is_empty() && !is_whole {
-            continue;
-        }
-
-        if let Some(reason) = node.error.clone() {
-            missing.push(Missing { node: node.name.clone(), reason });
-            continue;
-        }
-
-        used.extend(containers.iter().map(|it| it.used));
-        used.extend(containers.is_empty().then_some(Amount { cpu: Some(0.0), memory: Some(0.0) }));
-        match is_whole {
-            true => limits.push(node.capacity),
-            false => limits.extend(containers.iter().map(|it| it.limit)),
+    fn from_sum(sum: &[f32]) -> Self {
+        let value = |index: usize| sum.get(index).copied().filter(|value| value.is_finite());
+        Self {
+            cpu: value(usage::CPU),
+            cpu_limit: value(usage::CPU_LIMIT),
+            memory: value(usage::MEMORY),
+            memory_limit: value(usage::MEMORY_LIMIT),
+            received: value(usage::RECEIVED),
+            sent: value(usage::SENT),
+            read: value(usage::READ),
+            written: value(usage::WRITTEN),
+            disk: value(usage::DISK),
+            disk_limit: value(usage::DISK_LIMIT),
         }
     }
-
-    let used = total(&used);
-    let limit = total(&limits);
-    let values = Usage { cpu: used.cpu, cpu_limit: limit.cpu, memory: used.memory, memory_limit: limit.memory };
-    (Point { at: round.at, partial: !missing.is_empty(), values }, missing)
 }
 
-/// Sums amounts. A sum is `None` if it has no terms, or if one of them is `None`.
-fn total(amounts: &[Amount]) -> Amount {
-    if amounts.is_empty() {
-        return Amount::default();
+impl Values for Requests {
+    const IS_REQUESTS: bool = true;
+
+    fn from_sum(sum: &[f32]) -> Self {
+        let (responses, latencies) = sum.split_first_chunk::<STATUS_CLASSES>().unwrap_or((&[0.0; STATUS_CLASSES], &[]));
+        let [.., client_errors, server_errors] = responses.map(Some);
+        let [p50, p95, p99] = [0.5, 0.95, 0.99].map(|fraction| percentile(latencies, fraction));
+        Self { requests: Some(responses.iter().sum()), client_errors, server_errors, p50, p95, p99 }
     }
-    Amount { cpu: amounts.iter().map(|it| it.cpu).sum(), memory: amounts.iter().map(|it| it.memory).sum() }
 }
 
-fn traffic_at(round: &Round, source: &Source) -> (Point<Requests>, Vec<Missing>) {
-    let missing = Vec::from_iter(round.nodes.iter().filter(|node| !node.has_proxy).map(|node| Missing {
-        node: node.name.clone(),
-        reason: node.error.clone().unwrap_or_else(|| "its proxy does not respond".into()),
-    }));
-    let included = round.nodes.iter().filter(|node| node.has_traffic).count();
-    if included == 0 {
-        return (Point { at: round.at, partial: !missing.is_empty(), values: Requests::default() }, missing);
+/// Returns whether a node's points have the requested size, and numbers that can be summed.
+pub fn is_valid(request: &ReadMetricsRequest, points: &[MetricsPoint]) -> bool {
+    let is_valid_value = |(index, value): (usize, f32)| {
+        let is_limit = !request.requests && matches!(index, usage::CPU_LIMIT | usage::MEMORY_LIMIT);
+        index < REQUEST_VALUES && value >= 0.0 && (is_limit || value <= MAX_VALUE)
+    };
+    points.len() == request.count as usize
+        && points.iter().flat_map(|point| point.values.iter().copied().enumerate()).all(is_valid_value)
+}
+
+/// Sums the shares for each point of `window`.
+pub fn sum<T: Values>(window: Window, shares: &[&Share]) -> Vec<Point<T>> {
+    (0..window.count).map(|index| sum_at(window, index, shares)).collect()
+}
+
+fn sum_at<T: Values>(window: Window, index: u32, shares: &[&Share]) -> Point<T> {
+    let start_ms = window.start_of(index);
+    let mut sum = Vec::new();
+    let mut is_known = false;
+    let mut partial = false;
+    for share in shares {
+        let point = share.point_at(start_ms, window.step_ms);
+        partial |= share.is_expected_at(start_ms) && point.is_none_or(|point| !point.complete);
+        if let Some(point) = point {
+            add(&mut sum, &point.values, 1.0);
+            is_known |= point.complete || !point.values.is_empty();
+        }
     }
 
-    let mut sum = RequestRates::default();
-    round.traffic.iter().filter(|(service, _)| source.has_service(service)).for_each(|(_, rates)| sum.add(rates));
-    let [p50, p95, p99] = [0.5, 0.95, 0.99].map(|fraction| percentile(&sum.latencies, fraction));
-    let [.., client_errors, server_errors] = sum.responses.map(Some);
-    let values = Requests { requests: Some(sum.responses.iter().sum()), client_errors, server_errors, p50, p95, p99 };
-    (Point { at: round.at, partial: included < round.nodes.len(), values }, missing)
+    let values = if is_known { T::from_sum(&sum) } else { T::default() };
+    Point { at: window.start_of(index + 1).min(window.now_ms), partial, values }
 }
 
 /// Estimates a percentile in milliseconds, as Prometheus's `histogram_quantile` does: it interpolates within a bucket,

@@ -1,140 +1,92 @@
-use api::node::{ContainerCounters, ProxyCounters, ReadCountersResponse, RouteCounters};
-use model::proxy::RequestCounts;
-use model::{ContainerId, NodeId, TaskId};
+use api::metrics::{MAX_POINTS, MAX_SAMPLE_AGE_MS, REQUEST_VALUES, STATUS_CLASSES, usage};
+use api::node::{MetricsPoint, ReadMetricsRequest};
 
-use super::history::{History, MAX_BYTES, Owner, RETENTION_MS, Round, ServiceName};
-use super::rates::{Baseline, Reading, Traffic};
-use super::{Source, traffic, usage};
+use super::series::{Range, Requests, Share, Usage, Values, Window, is_valid, sum};
 
-const SECOND: u64 = 1_000_000_000;
+const WINDOW: Window = Window { start_ms: 600_000, step_ms: 60_000, count: 3, now_ms: 770_000 };
 
-/// The PID of a node's container and proxy, and a counter for CPU seconds and requests. `None` if the node is down.
-type Counter = Option<(u32, u64)>;
-
-fn name() -> ServiceName {
-    ServiceName { name: "web".into(), stack: Some("shop".into()) }
+/// Returns the share of a node whose points have one value each. `None` is a gap.
+fn share(values: [Option<f32>; 3]) -> Share {
+    let points = values.map(|value| MetricsPoint { values: Vec::from_iter(value), complete: value.is_some() });
+    let mut share = Share { joined_ms: Some(0), ..Share::default() };
+    share.update(WINDOW, points.to_vec());
+    share
 }
 
-fn web() -> Source {
-    Source::Service { id: "web".into() }
-}
-
-/// Returns the reading of a node with one task of `web`. Only the task on node 0 has a CPU limit.
-fn reading(node: u8, seconds: u64, counter: Counter) -> Reading {
-    let container = ContainerId::from_random([node; 32]);
-    let counters = counter.ok_or_else(|| "down".to_owned()).map(|(pid, count)| {
-        let mut counts = RequestCounts::default();
-        (counts.responses[4], counts.latencies[2]) = (count, count);
-        let routes = vec![RouteCounters { service: "web".into(), route: "a".into(), counts: Some(counts.into()) }];
-        let id = container.to_string();
-        let cpu = count * SECOND;
-        let cpu_limit = (node == 0).then_some(SECOND);
-        let containers = vec![ContainerCounters { id, pid, cpu, memory: 10, cpu_limit, memory_limit: Some(64) }];
-
-        ReadCountersResponse {
-            uptime: seconds * SECOND,
-            cpus: 8,
-            memory: 1000,
-            containers,
-            proxy: Some(ProxyCounters { pid, routes }),
-        }
-    });
-
-    let owner = Owner { container, task: Some((TaskId::from_random(node.into()), name())) };
-    Reading {
-        id: NodeId::from_random(node.into()),
-        name: format!("n{node}"),
-        tasks: [(container, owner)].into(),
-        counters,
-    }
-}
-
-/// Records rounds that are 4 seconds apart.
-fn record<const NODES: usize>(rounds: &[[Counter; NODES]]) -> History {
-    let mut history = History::default();
-    let mut baselines: [Baseline; NODES] = std::array::from_fn(|_| Baseline::default());
-    for (counters, number) in rounds.iter().zip(1_u32..) {
-        let mut traffic = Traffic::new();
-        let readings = counters.iter().zip(0..).map(|(counter, node)| reading(node, u64::from(number) * 4, *counter));
-        let nodes = readings.zip(&mut baselines).map(|(reading, it)| it.advance(reading, &mut traffic)).collect();
-        let traffic = traffic.into_values().map(|rates| (name(), rates)).collect();
-        history.push(Round { at: i64::from(number) * 4000, nodes, traffic });
-    }
-    history
-}
-
-fn cpu(history: &History) -> Vec<Option<f32>> {
-    usage(history, &web()).points.iter().map(|point| point.values.cpu).collect()
-}
-
-fn requests(history: &History) -> Vec<Option<f32>> {
-    traffic(history, &web()).points.iter().map(|point| point.values.requests).collect()
+fn cpu(window: Window, shares: &[&Share]) -> Vec<(Option<f32>, bool)> {
+    sum::<Usage>(window, shares).iter().map(|point| (point.values.cpu, point.partial)).collect()
 }
 
 #[test]
-fn counters_start_from_zero_after_a_restart_or_a_decrease() {
-    let history = record(&[(1, 100), (1, 104), (1, 2), (2, 8), (2, 8)].map(|counter| [Some(counter)]));
-    let expected = [None, Some(1.0), Some(0.5), Some(2.0), Some(0.0)];
-    assert_eq!(cpu(&history), expected);
-    assert_eq!(requests(&history), expected);
+fn gap_marks_only_the_sums_that_the_node_belongs_to() {
+    let first = share([Some(1.0), Some(1.0), None]);
+    let mut second = share([None, Some(2.0), None]);
+    let unrelated = share([None; 3]);
+    assert_eq!(cpu(WINDOW, &[&first, &second, &unrelated]), [(Some(1.0), true), (Some(3.0), false), (None, true)]);
+
+    second.joined_ms = Some(650_000);
+    assert_eq!(cpu(WINDOW, &[&first, &second])[0], (Some(1.0), false));
 }
 
 #[test]
-fn outage_leaves_a_gap_and_no_spike() {
-    let history = record(&[[Some((1, 0))], [None], [Some((1, 900))], [Some((1, 904))]]);
-    assert_eq!(cpu(&history), [None, None, None, Some(1.0)]);
-    assert_eq!(requests(&history), cpu(&history));
-}
-
-#[test]
-fn unreachable_node_marks_only_the_sums_that_it_belongs_to() {
-    let history = record(&[[Some((1, 0)); 2], [Some((1, 4)); 2], [Some((1, 8)), None]]);
-    assert_eq!(cpu(&history), [None, Some(2.0), Some(1.0)]);
-    let service = usage(&history, &web());
-    assert_eq!(Vec::from_iter(service.points.iter().map(|point| point.partial)), [false, false, true]);
-    assert_eq!(service.missing[0].node, "n1");
-    assert!(traffic(&history, &web()).points[2].partial);
-    assert!(usage(&history, &Source::Task { id: TaskId::from_random(0) }).missing.is_empty());
+fn failed_node_keeps_its_past() {
+    let later = Window { start_ms: 660_000, ..WINDOW };
+    let failed = share([1.0, 2.0, 3.0].map(Some));
+    assert_eq!(cpu(later, &[&failed]), [(Some(2.0), false), (Some(3.0), false), (None, true)]);
 }
 
 #[test]
 fn sum_has_a_limit_only_if_every_container_has_one() {
-    let history = record(&[[Some((1, 0)); 2]]);
-    let limits =
-        |source| usage(&history, &source).points.pop().map(|it| (it.values.cpu_limit, it.values.memory_limit)).unwrap();
-    assert_eq!(limits(Source::Stack { id: "shop".into() }), (None, Some(128.0)));
-    assert_eq!(limits(Source::Stack { id: "other".into() }), (None, None));
-    assert_eq!(limits(Source::Container { id: ContainerId::from_random([0; 32]) }), (Some(1.0), Some(64.0)));
-    assert_eq!(limits(Source::Node { id: NodeId::from_random(1) }), (Some(8.0), Some(1000.0)));
+    let mut values = vec![64.0; usage::DISK];
+    values[usage::CPU_LIMIT] = f32::INFINITY;
+    api::metrics::add(&mut values, &[64.0; usage::DISK], 1.0);
+
+    let total = Usage::from_sum(&values);
+    assert_eq!(total.cpu_limit, None);
+    assert_eq!(total.memory_limit, Some(128.0));
 }
 
 #[test]
 fn latency_is_interpolated_and_unknown_without_requests() {
-    let points = traffic(&record(&[0, 4, 4].map(|count| [Some((1, count))])), &Source::Cluster).points;
-    assert_eq!((points[1].values.p50, points[1].values.server_errors), (Some(1.5), Some(1.0)));
-    assert_eq!(points[2].values.p50, None);
+    let mut values = [0.0; REQUEST_VALUES];
+    values[4] = 1.0;
+    values[STATUS_CLASSES + 2] = 1.0;
+    assert_eq!(Requests::from_sum(&values).p50, Some(1.5));
+    assert_eq!(Requests::from_sum(&values).server_errors, Some(1.0));
+
+    assert_eq!(Requests::from_sum(&[]).p50, None);
+    assert_eq!(Requests::from_sum(&[]).requests, Some(0.0));
+    assert_eq!(sum::<Requests>(WINDOW, &[&share([None; 3])])[0].values.requests, None);
+}
+
+#[test]
+fn hostile_responses_are_rejected() {
+    let request = ReadMetricsRequest { count: 1, ..ReadMetricsRequest::default() };
+    let accepts = |values: Vec<f32>, count| is_valid(&request, &vec![MetricsPoint { values, complete: true }; count]);
+    let mut unlimited = vec![1.0; usage::DISK];
+    unlimited[usage::CPU_LIMIT] = f32::INFINITY;
+    assert!(accepts(unlimited, 1));
+
+    assert!(!accepts(vec![1.0], 2));
+    assert!(!accepts(vec![1.0; 1000], 1));
+    for value in [f32::NAN, f32::INFINITY, f32::MAX, -1.0] {
+        assert!(!accepts(vec![value], 1), "{value}");
+    }
+}
+
+#[test]
+fn window_covers_the_range_and_its_last_point_has_a_sample() {
+    for (range, minutes) in [(Range::QuarterHour, 15), (Range::Hour, 60), (Range::SixHours, 360), (Range::Day, 1440)] {
+        for now_ms in (900_000_000..900_010_000).step_by(500) {
+            let window = range.window(now_ms);
+            assert_eq!(window.count * window.step_ms, minutes * 60_000);
+            assert!(window.count <= MAX_POINTS);
+            assert!(now_ms - window.start_of(window.count - 1) > MAX_SAMPLE_AGE_MS);
+        }
+    }
 }
 
 #[test]
 fn interval_grows_with_the_cluster() {
-    assert_eq!(usage(&record(&[[None; 3]]), &web()).interval, 5);
-    assert_eq!(usage(&record(&[[None; 100]]), &web()).interval, 30);
-}
-
-#[test]
-fn history_is_ordered_and_bounded_by_age_and_size() {
-    let times = |history: &History| Vec::from_iter(history.rounds.iter().map(|round| round.at));
-    let mut history = History::default();
-    for at in [1, 9, RETENTION_MS + 5, RETENTION_MS + 2] {
-        history.push(Round { at, ..Round::default() });
-    }
-
-    assert_eq!(times(&history), [9, RETENTION_MS + 2]);
-    assert_eq!(cpu(&history).len(), 3, "an empty point separates distant rounds");
-    for at in 1..=5 {
-        let mut node = Baseline::default().advance(reading(0, 1, None), &mut Traffic::new());
-        node.new_owners = MAX_BYTES / 600;
-        history.push(Round { at, nodes: vec![node], traffic: Vec::new() });
-    }
-    assert_eq!(times(&history), [4, 5]);
+    assert_eq!([3, 100, 500].map(|nodes| Range::QuarterHour.poll_interval(nodes).as_secs()), [5, 30, 150]);
 }

@@ -4,7 +4,12 @@ import { expect, expectAccessible, test } from "./support";
 const chart = (page: Page, name: string) => page.getByRole("figure", { name, exact: true });
 const lastIndex = async (figure: Locator) => Number(await figure.getByRole("slider").getAttribute("max"));
 
-test("usage is charted against the limits, and survives a reload", async ({ page, cluster, unique }) => {
+test("usage is charted against the limits, and a new dashboard shows it after the tasks have ended", async ({
+  page,
+  cluster,
+  unique,
+  startDashboard,
+}) => {
   const name = unique("busy");
   await cluster.createService(
     name,
@@ -18,17 +23,19 @@ test("usage is charted against the limits, and survives a reload", async ({ page
   await expect(cpu.locator("canvas")).toBeVisible();
   await expectAccessible(page);
 
+  await cluster.host(1).orca("service", "scale", `${name}=0`);
+  await expect(cpu.getByRole("definition").first()).toHaveText("–");
+  const later = await startDashboard();
+  await later.signIn(page);
+  await page.goto(`${later.url}/services/${name}`);
+  await expect(cpu.locator("canvas")).toBeVisible();
+
+  await page.getByRole("button", { name: "24 h" }).click();
+  await expect(page).toHaveURL(/range=24h/);
+  await expect.poll(() => lastIndex(cpu)).toBe(287);
   const slider = cpu.getByRole("slider");
   await slider.press("Home");
-  await expect(slider).toHaveValue("0");
-  const [oldest, count] = [await slider.getAttribute("aria-valuetext"), await lastIndex(cpu)];
-  await page.reload();
-  expect(await lastIndex(cpu)).toBeGreaterThanOrEqual(count);
-  await slider.press("Home");
-  await expect(slider).toHaveAttribute("aria-valuetext", oldest ?? "");
-
-  await page.getByRole("button", { name: "1h" }).click();
-  await expect(page).toHaveURL(/range=1h/);
+  await expect(slider).toHaveAttribute("aria-valuetext", /Used –/);
   await page.setViewportSize({ width: 360, height: 800 });
   await expect.poll(async () => (await cpu.locator("canvas").boundingBox())?.width).toBeLessThan(360);
 });

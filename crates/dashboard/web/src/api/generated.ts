@@ -283,14 +283,14 @@ omitted: number,
 error: string | null, };
 
 /**
- * The object of a chart. Stacks and services are given by name, so that their history survives a redeployment.
+ * How far back a chart reaches.
  */
-export type MetricsSource = { "kind": "cluster" } | { "kind": "stack", id: string, } | { "kind": "service", id: string, } | { "kind": "task", id: string, } | { "kind": "container", id: string, } | { "kind": "node", id: string, };
+export type MetricsRange = "15m" | "1h" | "6h" | "24h";
 
 /**
- * A node that could not be read.
+ * The object of a chart. Stacks and services are given by name, so that their history survives a redeployment.
  */
-export type Missing = { node: string, reason: string, };
+export type MetricsSource = { "kind": "cluster" } | { "kind": "stack", id: string, } | { "kind": "service", id: string, } | { "kind": "task", id: string, } | { "kind": "container", id: string, node: string, } | { "kind": "node", id: string, };
 
 /**
  * A node whose data is missing from a view.
@@ -489,7 +489,7 @@ target: string, title: string, why: Why, };
 /**
  * A view and its parameters, such as `{"view": "service", "name": "web"}`.
  */
-export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, } | { "view": "traffic", source: MetricsSource, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
+export type Query = { "view": "status" } | { "view": "inSwarm" } | { "view": "overview" } | { "view": "topology" } | { "view": "why", kind: Subject, id: string, } | { "view": "stacks" } | { "view": "stack", name: string, } | { "view": "grants", stack: string, } | { "view": "releases", stack: string, } | { "view": "releaseDiff" } & Comparison | { "view": "services" } | { "view": "service", name: string, } | { "view": "serviceTasks", name: string, } | { "view": "serviceSpec", name: string, reveal: boolean, } | { "view": "task", id: string, } | { "view": "routes", service?: string | null, stack?: string | null, } | { "view": "authProblems" } | { "view": "containers", node?: string | null, } | { "view": "container", node: string, id: string, } | { "view": "logSources" } | { "view": "serviceActions", name: string, } | { "view": "moveTargets" } | { "view": "usage", source: MetricsSource, range: MetricsRange, } | { "view": "traffic", source: MetricsSource, range: MetricsRange, } | { "view": "nodes" } | { "view": "node", id: string, } | { "view": "nodeTargets" } | { "view": "volumes" } | { "view": "volumeSizes" } | { "view": "localVolumes", node: string, } | { "view": "networks" } | { "view": "localNetworks", node: string, } | { "view": "images", node: string, } | { "view": "secrets" } | { "view": "backups" } | { "view": "alerts" } | { "view": "audit", automatic: boolean, } | { "view": "nodeAudit", node?: string | null, };
 
 /**
  * The state of a container's reader.
@@ -572,7 +572,7 @@ services: Array<string>, createdAt: number | null, };
  */
 export type Series<T> = {
 /**
- * The current time between rounds, in seconds.
+ * The length of a point, in seconds.
  */
 interval: number,
 /**
@@ -582,7 +582,7 @@ points: Array<Point<T>>,
 /**
  * The nodes that the latest point lacks.
  */
-missing: Array<Missing>, };
+missing: Array<MissingNode>, };
 
 export type ServiceChange = { service: string, action: DiffAction, keys: Array<string>, };
 
@@ -832,9 +832,9 @@ weight: number,
 duration: number | null, minRequests: number, maxErrorRate: number, maxLatencyIncrease: number, };
 
 /**
- * CPU in cores and memory in bytes. A sum has a limit only if each container has one. A node's limit is its capacity.
+ * Cores, bytes and bytes per second. A sum has a limit only if each container has one. A node's limit is its capacity.
  */
-export type Usage = { cpu: number | null, cpuLimit: number | null, memory: number | null, memoryLimit: number | null, };
+export type Usage = { cpu: number | null, cpuLimit: number | null, memory: number | null, memoryLimit: number | null, received: number | null, sent: number | null, read: number | null, written: number | null, disk: number | null, diskLimit: number | null, };
 
 export type UserRow = {
 /**

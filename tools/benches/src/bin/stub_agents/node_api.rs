@@ -1,10 +1,11 @@
-//! The node API of a stub agent. It has only `ReadCounters`, which the dashboard calls on every node.
+//! The node API of a stub agent. It has only `ReadMetrics`, which the dashboard calls on every node.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use api::node::{ContainerCounters, ProxyCounters, ReadCountersRequest, ReadCountersResponse};
+use api::metrics::usage;
+use api::node::{MetricsPoint, ReadMetricsRequest, ReadMetricsResponse};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tonic::body::Body;
@@ -32,38 +33,40 @@ impl tower::Service<http::Request<Body>> for NodeApi {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let method = ReadCounters(self.0.clone());
+        let method = ReadMetrics(self.0.clone());
         Box::pin(async move {
-            if !request.uri().path().ends_with("/ReadCounters") {
+            if !request.uri().path().ends_with("/ReadMetrics") {
                 return Ok(Status::unimplemented("this node is a stub agent without containers").into_http());
             }
-            let codec = ProstCodec::<ReadCountersResponse, ReadCountersRequest>::default();
+            let codec = ProstCodec::<ReadMetricsResponse, ReadMetricsRequest>::default();
             Ok(Grpc::new(codec).unary(method, request).await)
         })
     }
 }
 
-struct ReadCounters(Arc<Mutex<Tasks>>);
+struct ReadMetrics(Arc<Mutex<Tasks>>);
 
-impl UnaryService<ReadCountersRequest> for ReadCounters {
-    type Response = ReadCountersResponse;
-    type Future = std::future::Ready<Result<Response<ReadCountersResponse>, Status>>;
+impl UnaryService<ReadMetricsRequest> for ReadMetrics {
+    type Response = ReadMetricsResponse;
+    type Future = std::future::Ready<Result<Response<ReadMetricsResponse>, Status>>;
 
-    fn call(&mut self, _: Request<ReadCountersRequest>) -> Self::Future {
-        std::future::ready(Ok(Response::new(read_counters(&self.0.lock()))))
+    fn call(&mut self, request: Request<ReadMetricsRequest>) -> Self::Future {
+        std::future::ready(Ok(Response::new(read_metrics(&self.0.lock(), request.get_ref()))))
     }
 }
 
-/// Reports a twentieth of a core and 128 MiB for each running container.
-fn read_counters(tasks: &Tasks) -> ReadCountersResponse {
-    let uptime = u64::try_from(agent::clock::now().monotonic.as_nanos()).unwrap_or_default();
-    let containers = tasks.running().map(|container| ContainerCounters {
-        id: container.id.to_string(),
-        pid: container.pid.unwrap_or_default(),
-        cpu: uptime / 20,
-        memory: 128 << 20,
-        ..ContainerCounters::default()
-    });
-    let proxy = Some(ProxyCounters::default());
-    ReadCountersResponse { uptime, cpus: CPUS, memory: MEMORY, containers: containers.collect(), proxy }
+/// Reports no requests, and a twentieth of a core and 128 MiB for each running container, whatever the subject.
+fn read_metrics(tasks: &Tasks, request: &ReadMetricsRequest) -> ReadMetricsResponse {
+    let mut values = Vec::new();
+    if !request.requests {
+        let running = tasks.running().count() as f32;
+        values.resize(usage::DISK, 0.0);
+        values[usage::CPU] = running / 20.0;
+        values[usage::MEMORY] = running * 128.0 * 1024.0 * 1024.0;
+        values[usage::CPU_LIMIT] = CPUS as f32;
+        values[usage::MEMORY_LIMIT] = MEMORY as f32;
+    }
+
+    let points = vec![MetricsPoint { values, complete: true }; request.count as usize];
+    ReadMetricsResponse { points, problem: None }
 }

@@ -2,7 +2,7 @@ import { ChartLine } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { formatPercent, Spinner, useTheme } from "../../components";
 import type { Plot } from "./plot";
-import { formatClock } from "./scale";
+import { formatMoment } from "./scale";
 import type { ChartSpec, Line, Point } from "./types";
 
 interface Props<K extends string> {
@@ -23,13 +23,13 @@ export function Chart<K extends string>({ spec, points }: Props<K>) {
   const index = Math.min(selected ?? Infinity, points.length - 1);
   const point = points[index];
   const [main] = spec.lines;
-  const hasValues = points.length > 1 && points.some((it) => it[main.key] !== null);
+  const hasValues = points.some((it) => it[main.key] !== null);
   const description = spec.lines.map((line) => `${line.label} ${text(spec, line, point)}`).join(", ");
   return (
     <figure class="card chart" aria-label={spec.title}>
       <div class="chart-title">
         <h3>{spec.title}</h3>
-        {selected !== null && point && <span>{formatClock(point.at)}</span>}
+        {selected !== null && point && <span>{formatMoment(point.at)}</span>}
       </div>
       <dl class="chart-legend">
         {spec.lines.map((line) => (
@@ -51,7 +51,7 @@ export function Chart<K extends string>({ spec, points }: Props<K>) {
             max={points.length - 1}
             value={index}
             aria-label={`${spec.title} history`}
-            aria-valuetext={`${formatClock(point.at)}: ${description}${point.partial ? ", incomplete" : ""}`}
+            aria-valuetext={`${formatMoment(point.at)}: ${description}${point.partial ? ", incomplete" : ""}`}
             onFocus={() => select(index)}
             onInput={(event) => select(event.currentTarget.valueAsNumber)}
             onBlur={() => select(null)}
@@ -65,13 +65,13 @@ export function Chart<K extends string>({ spec, points }: Props<K>) {
 }
 
 function Placeholder<K extends string>({ spec, points }: Props<K>) {
-  const collecting = points.length < 2;
+  const loading = points.length === 0;
   const absent = points.at(-1)?.partial ? "No data" : spec.empty;
   return (
     <div class="chart-area chart-placeholder">
       <p>
-        {collecting ? <Spinner /> : <ChartLine size={14} />}
-        {collecting ? "Collecting the first samples" : absent}
+        {loading ? <Spinner /> : <ChartLine size={14} />}
+        {loading ? "Loading the history" : absent}
       </p>
     </div>
   );

@@ -1,14 +1,24 @@
 import type { ViewState } from "../../api";
+import type { MetricsRange } from "../../api/generated";
 import { Callout, ErrorState, Grid, plural, Segmented, useQueryParam } from "../../components";
 import { Chart } from "./Chart";
 import type { ChartSpec, Series } from "./types";
 import "./charts.css";
 
-const RANGES = [
-  { value: "5m", label: "5m", ms: 300_000 },
-  { value: "15m", label: "15m", ms: 900_000 },
-  { value: "1h", label: "1h", ms: 3_600_000 },
-] as const;
+const RANGES: { value: MetricsRange; label: string }[] = [
+  { value: "15m", label: "15 min" },
+  { value: "1h", label: "1 h" },
+  { value: "6h", label: "6 h" },
+  { value: "24h", label: "24 h" },
+];
+
+/** The time range that all charts of a page share. */
+export function useRange(): [MetricsRange, (range: string) => void] {
+  const [name, setName] = useQueryParam("range", "15m");
+  return [RANGES.find(({ value }) => value === name)?.value ?? "15m", setName];
+}
+
+const formatStep = (seconds: number) => (seconds < 60 ? `${seconds} s` : `${seconds / 60} min`);
 
 /** The number of missing nodes whose reasons are shown. */
 const MAX_REASONS = 3;
@@ -22,12 +32,10 @@ interface Props<K extends string> {
 
 /** A row of charts over the same samples, with the choice of a time range. */
 export function ChartGroup<K extends string>({ title, hint, result: { data, error }, charts }: Props<K>) {
-  const [name, setName] = useQueryParam("range", "15m");
-  const range = RANGES.find(({ value }) => value === name) ?? RANGES[1];
+  const [range, setRange] = useRange();
   if (error && !data) return <ErrorState title={`Cannot load the ${title.toLowerCase()}`} message={error.message} />;
 
-  const end = data?.points.at(-1)?.at ?? 0;
-  const points = data?.points.filter(({ at }) => end - at <= range.ms) ?? [];
+  const points = data?.points ?? [];
   const missing = data?.missing ?? [];
   const reasons = missing.slice(0, MAX_REASONS).map(({ node, reason }) => `${node}: ${reason}.`);
   return (
@@ -36,22 +44,18 @@ export function ChartGroup<K extends string>({ title, hint, result: { data, erro
         <h2>{title}</h2>
         <p class="muted small">
           {hint}
-          {!!data?.interval && ` · sampled every ${data.interval} s`}
+          {data && ` · one point every ${formatStep(data.interval)}`}
           {points.some(({ partial }) => partial) && " · shaded periods lack a node"}
         </p>
-        <Segmented
-          label={`Time range of ${title.toLowerCase()}`}
-          value={range.value}
-          options={[...RANGES]}
-          onChange={setName}
-        />
+        <Segmented label={`Time range of ${title.toLowerCase()}`} value={range} options={RANGES} onChange={setRange} />
       </div>
       {missing.length > 0 && (
         <Callout tone="warn" title={`No data from ${plural(missing.length, "node")}`}>
           {reasons.join(" ")}
         </Callout>
       )}
-      <Grid min={300}>
+      {/* Four charts form two rows of two. */}
+      <Grid min={charts.length === 4 ? 420 : 300}>
         {charts.map((spec) => (
           <Chart key={spec.title} spec={spec} points={points} />
         ))}

@@ -1,5 +1,5 @@
 import { useView } from "../../api";
-import { ChartGroup } from "./ChartGroup";
+import { ChartGroup, useRange } from "./ChartGroup";
 import { formatNumber } from "./scale";
 import type { ChartSpec, TrafficKey } from "./types";
 
@@ -31,6 +31,7 @@ const CHARTS: ChartSpec<TrafficKey>[] = [
 
 /** The requests to the routes of the cluster, or of the stack or service with the name `id`. */
 export function TrafficCharts({ source }: { source: { kind: "cluster" } | { kind: "stack" | "service"; id: string } }) {
-  const result = useView({ view: "traffic", source });
+  const [range] = useRange();
+  const result = useView({ view: "traffic", source, range });
   return <ChartGroup title="Traffic" hint="Through the proxies of all nodes" result={result} charts={CHARTS} />;
 }

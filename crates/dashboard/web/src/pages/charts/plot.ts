@@ -3,7 +3,7 @@
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import { cssColor } from "../../components";
-import { axisTop, formatClock } from "./scale";
+import { axisTop, formatTick } from "./scale";
 import type { ChartSpec, Line, Point } from "./types";
 
 export interface Plot<K extends string> {
@@ -13,7 +13,7 @@ export interface Plot<K extends string> {
   destroy(): void;
 }
 
-const MIN_SPAN_MS = 60_000;
+const TIME_STEPS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((minutes) => minutes * 60_000);
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
 
 const translucent = (color: string, percent: number) =>
@@ -55,9 +55,10 @@ function axes<K extends string>(element: HTMLElement, spec: ChartSpec<K>): uPlot
       ...common,
       size: 22,
       gap: 8,
-      space: 80,
+      space: 50,
+      incrs: TIME_STEPS_MS,
       grid: { show: false },
-      values: (_plot, ticks, _axis, _space, step) => ticks.map((at) => formatClock(at, step < 60_000)),
+      values: (_plot, ticks) => ticks.map(formatTick),
     },
     {
       ...common,
@@ -111,7 +112,7 @@ export function createPlot<K extends string>(
       points: { size: (_plot, index) => (lines[index - 1]?.limit ? 0 : 7) },
     },
     scales: {
-      x: { range: (_plot, first, last) => [Math.min(first, last - MIN_SPAN_MS), last] },
+      x: { range: (_plot, first, last) => [first, last] },
       y: { range: () => [0, axisTop(spec, points)] },
     },
     axes: axes(element, spec),

@@ -7,8 +7,21 @@ export function formatNumber(value: number): string {
   return value.toLocaleString("en", { maximumFractionDigits: value < 1 ? 2 : value < 100 ? 1 : 0 });
 }
 
-export function formatClock(ms: number, seconds = true): string {
+function formatClock(ms: number, seconds: boolean): string {
   return new Date(ms).toLocaleTimeString(undefined, { hourCycle: "h23", timeStyle: seconds ? "medium" : "short" });
+}
+
+const formatDay = (ms: number) => new Date(ms).toLocaleDateString(undefined, { month: "short", day: "numeric" });
+
+/** Formats the time of a point, with its date unless that is today. */
+export function formatMoment(ms: number): string {
+  const clock = formatClock(ms, true);
+  return formatDay(ms) === formatDay(Date.now()) ? clock : `${formatDay(ms)}, ${clock}`;
+}
+
+/** Formats a tick of the time axis. Midnight shows the date. */
+export function formatTick(ms: number): string {
+  return new Date(ms).setHours(0, 0, 0, 0) === ms ? formatDay(ms) : formatClock(ms, false);
 }
 
 /** Returns the highest value of the vertical axis. */

@@ -79,7 +79,7 @@ export function ContainerOverview({ container }: { container: ContainerDetail })
           />
         </Card>
       </Grid>
-      {state === "running" && <UsageCharts source={{ kind: "container", id, node: node.id }} />}
+      {state !== "created" && <UsageCharts source={{ kind: "container", id, node: node.id }} />}
       {container.mounts.length > 0 && (
         <Card title="Mounts" flush>
           <Table label="Mounts" rows={container.mounts} rowKey={(mount) => mount.target} columns={MOUNT_COLUMNS} />

@@ -112,9 +112,7 @@ function Overview({ task }: { task: TaskDetail }) {
         </Card>
       )}
       <Details task={task} />
-      {task.live && task.container && task.health !== "complete" && (
-        <UsageCharts source={{ kind: "task", id: task.id }} />
-      )}
+      {task.container && <UsageCharts source={{ kind: "task", id: task.id }} />}
       {task.history.length > 0 && (
         <Card title="Other tasks of this replica" flush>
           <TaskTable tasks={task.history} />
