@@ -15,6 +15,7 @@ EXTERNAL_PACKAGES := apparmor binutils buildah cpio kmod lintian nfs-kernel-serv
 	fuse3 rclone secilc systemd user-mode-linux wireguard-go wireguard-tools
 BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
 PROXY_PACKAGES := fcgiwrap gunicorn nghttp2-client nginx-light python3-grpcio python3-websockets
+CHAOS_PACKAGES := e2fsprogs iproute2 mount nftables python3 util-linux
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
@@ -25,7 +26,7 @@ PROFILE := release
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check check-cross test test-release test-client test-external test-cgroup-v2 test-docker-cli test-clients record-docker test-all sim sim-scale \
-	test-arm test-public test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
+	test-arm test-public test-rebuild test-proxy record-proxies test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-host bench-net bench-swarm bench-images bench-data bench-scale bench-servers bench-tenants leaks partition faults power-cuts chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -112,6 +113,10 @@ test-clients: quick ## Test the Engine API with Docker's CLI and other real clie
 	@tools/scripts/need $(TEST_PACKAGES) openssh-server python3-venv
 	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
 
+test-rebuild: quick ## Destroy a cluster and rebuild it from a real S3 server (needs root and micromamba)
+	@tools/scripts/need $(CHAOS_PACKAGES) prometheus-alertmanager restic
+	chaos-tests/rebuild $(QUICK_ORCA)
+
 test-public: build ## Pull and start 100 popular images (needs root and the internet): make test-public [ARGS=postgres]
 	@tools/scripts/need curl iproute2 mount nftables slirp4netns util-linux
 	chaos-tests/compat/public/run $(ORCA) $(ARGS)
@@ -128,7 +133,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests
 	@tools/scripts/need $(TEST_PACKAGES)
 	chaos-tests/compat/run --record $(ARGS)
 
-test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
+test-all: deny check-cross record-docker test sim test-release test-client test-dashboard test-docker-cli test-external test-cgroup-v2 test-clients test-proxy test-rebuild test-arm power-cuts ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) check PROPTEST_RNG_SEED=$$(date +%s)
 	$(MAKE) chaos MINUTES=0 SEED=1
 
@@ -188,6 +193,10 @@ bench-images: bench-peers build ## Benchmark builds, pulls and image distributio
 	cargo build --locked -q -p testkit --bin cluster
 	@tools/benches/run images $(ORCA) $(ARGS)
 
+bench-data: build ## Benchmark backups against restic, standbys and failover (needs root): make bench-data [ARGS=pause_xfs]
+	@tools/scripts/need $(CHAOS_PACKAGES) restic xfsprogs
+	@tools/benches/run data $(ORCA) $(ARGS)
+
 bench-scale: build ## Benchmark three managers with stub agents (needs root): make bench-scale [NODES="100 1000"]
 	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(BUILD_BENCHES) --bin stub_agents --bin overload
@@ -218,7 +227,7 @@ power-cuts: build ## Cut a host's power during pulls, builds, deployments and vo
 		$(CLIPPY) tools/scripts/test power-cuts --no-capture
 
 chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
-	@tools/scripts/need e2fsprogs iproute2 mount nftables python3 util-linux
+	@tools/scripts/need $(CHAOS_PACKAGES)
 	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(CHAOS_ARGS)
 
 man: build ## Write man pages into target/man

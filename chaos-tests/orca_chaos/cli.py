@@ -15,16 +15,16 @@ from pathlib import Path
 from orca_bench.measure import Failed
 from orca_bench.sandbox import Sandbox, enter_mount_namespace
 
-from . import faults, release_faults, report, sabotage, volume_faults, waiting
+from . import faults, release_faults, report, sabotage, standby_faults, volume_faults, waiting
 from .application import Application
 from .client import Client
-from .cluster import IMAGES, Cluster
+from .cluster import IMAGES, STACK, Cluster
 from .databases import DATABASES
 from .trial import Trial
 
 ROOT = Path(__file__).resolve().parents[2]
 OUTPUT = ROOT / "target/chaos"
-FAULTS = {fault.__name__: fault for fault in faults.FAULTS + volume_faults.FAULTS + release_faults.FAULTS}
+FAULTS = {fault.__name__: fault for module in (faults, volume_faults, standby_faults, release_faults) for fault in module.FAULTS}
 SABOTAGE = {fault.__name__: fault for fault in sabotage.FAULTS}
 # Seconds of undisturbed writes before each fault.
 QUIET_SECONDS = 2
@@ -34,11 +34,14 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description="Run databases and a web application on five nodes under random faults.")
     parser.add_argument("orca", type=Path, help="the binary to test")
     parser.add_argument("--minutes", type=float, default=10, help="duration; 0 runs each fault once (default: 10)")
+    parser.add_argument("--rounds", type=int, help="run each fault this often, regardless of --minutes")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="default: random")
     parser.add_argument("--faults", default=",".join(FAULTS), help=f"a comma-separated subset of: {', '.join(FAULTS)}")
     parser.add_argument("--sabotage", choices=SABOTAGE, help="cause damage that must make the run fail")
     options = parser.parse_args()
     options.faults = options.faults.split(",")
+    if options.rounds:
+        options.minutes = 0
     if unknown := set(options.faults) - set(FAULTS):
         parser.error(f"unknown fault {min(unknown)!r}; see --help")
     if not options.orca.is_file():
@@ -61,13 +64,20 @@ def build_images():
     return directory
 
 
+def create_output():
+    """Creates the directory for the logs of a run."""
+    output = OUTPUT / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+    output.mkdir(parents=True, exist_ok=True)
+    return output
+
+
 def schedule(options):
     """Yields faults in shuffled rounds, so that every kind occurs equally often."""
     if options.sabotage:
         yield SABOTAGE[options.sabotage]
         return
     generator, end = random.Random(options.seed), time.monotonic() + options.minutes * 60
-    for _ in itertools.count() if options.minutes else range(1):
+    for _ in itertools.count() if options.minutes else range(options.rounds or 1):
         for name in generator.sample(options.faults, len(options.faults)):
             yield FAULTS[name]
             if options.minutes and time.monotonic() > end:
@@ -99,16 +109,15 @@ def run_trials(options, cluster, result):
 def main():
     options = parse_arguments()
     enter_mount_namespace()
-    output = OUTPUT / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
-    output.mkdir(parents=True)
+    output = create_output()
     print(f"chaos: seed {options.seed}, logs in {output}", flush=True)
     result, cluster = report.Result(options.seed), None
     with Sandbox("chaos") as sandbox:
         waiting.catch_signals()
         try:
-            images = build_images()
-            cluster = Cluster(sandbox, options.orca, output)
-            cluster.deploy(images)
+            cluster = Cluster(sandbox, options.orca, output, build_images())
+            cluster.form()
+            cluster.deploy("stack.yml", STACK)
             run_trials(options, cluster, result)
             result.verdict = "passed"
         except Exception as error:

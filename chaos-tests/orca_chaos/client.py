@@ -22,6 +22,8 @@ class Client:
         self.durable, self.rolled_back = set(), set()
         # The monotonic time of each acknowledgement.
         self.acknowledged = []
+        # The Unix time at which each value was acknowledged.
+        self.committed_at = {}
         self.last_error = self.violation = None
         # Held during each write. Another thread takes it to pause the client.
         self.lock = threading.RLock()
@@ -55,6 +57,7 @@ class Client:
             self.sent += 1
             self.database.write(connection, self.sent)
             self.durable.add(self.sent)
+            self.committed_at[self.sent] = time.time()
             self.acknowledged.append(time.monotonic())
             self.last_error = None
 
@@ -85,6 +88,11 @@ class Client:
         with self.lock:
             self.rolled_back |= {value for value in self.durable if value > last_sent}
             self.durable = set(kept)
+
+    def accept_loss(self, begin, end):
+        """Allows the writes that were acknowledged between two Unix times to be missing."""
+        with self.lock:
+            self.durable -= {value for value, at in self.committed_at.items() if begin <= at <= end}
 
     def read(self):
         """Waits until the database responds, and returns its values."""

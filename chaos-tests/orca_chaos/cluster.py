@@ -1,4 +1,4 @@
-"""Five nodes on a private switch, and the stack that they run."""
+"""Nodes on a private switch, and the stack that they run."""
 
 import contextlib
 import shutil
@@ -7,48 +7,74 @@ from pathlib import Path
 from orca_bench import hosts
 from orca_bench.measure import Failed
 
+from .machine import Storage
 from .node import Command, Node
 from .waiting import eventually, require
 
 NODES, MANAGERS = 5, 3
+SWITCH_ADDRESS = "10.98.0.254"
 IMAGES = ["postgres", "redis"]
 STACK = "chaos"
 SERVICES = [f"{STACK}_{name}" for name in IMAGES]
 APPLICATION = "shop"
 WEB = f"{APPLICATION}_web"
 JOBS = [f"{APPLICATION}_migrate", f"{APPLICATION}_report"]
+LEDGER_STACK = "ledger"
+LEDGER_SERVICE = f"{LEDGER_STACK}_db"
 # Timeout for each command that collects diagnostics, in seconds.
 DIAGNOSTICS_TIMEOUT = 15
 
 
 class Cluster:
-    def __init__(self, sandbox, program, output):
+    def __init__(self, sandbox, program, output, images, size=NODES, storage=Storage()):
+        self.images = images
         # A build may replace the original during the run.
         program = shutil.copy(program, sandbox.dir / "orca")
         self.switch = hosts.Switch(sandbox)
         # The clients run on the switch, so no packet reaches the host's network.
         self.switch.run("ip", "link", "set", "switch", "address", "02:00:00:00:00:fe")
-        self.switch.run("ip", "address", "add", "10.98.0.254/24", "dev", "switch")
+        self.switch.run("ip", "address", "add", f"{SWITCH_ADDRESS}/24", "dev", "switch")
         hosts.enter_thread(self.switch.pid)
-        self.nodes = [Node(sandbox, self.switch, number, program, output) for number in range(1, NODES + 1)]
+        self.nodes = [Node(sandbox, self.switch, number, program, output, storage) for number in range(1, size + 1)]
         self.managers = self.nodes[:MANAGERS]
         self.by_name = {node.name: node for node in self.nodes}
 
-    def deploy(self, images):
-        """Forms the cluster and deploys the stack. The other nodes fetch PostgreSQL's image from their peers."""
-        first = self.nodes[0]
-        for node in self.nodes:
+    def boot(self, nodes):
+        """Starts nodes that have empty disks."""
+        for node in nodes:
             node.start()
-        for node in self.nodes:
+        for node in nodes:
             node.wait_for_daemon()
-            node.orca("import", images / "redis.tar", "redis")
+            node.orca("import", self.images / "redis.tar", "redis")
             node.find_cgroups("redis")
-        first.orca("import", images / "postgres.tar", "postgres")
+
+    def join(self, node, manager):
+        token = manager.orca("swarm", "join-token", "-q", "manager" if node in self.managers else "worker")
+        node.orca("swarm", "join", "--token", token.strip(), manager.address)
+
+    def form(self):
+        """Forms the cluster. Only the first node has PostgreSQL's image, and the others fetch it from their peers."""
+        first, *others = self.nodes
+        self.boot(self.nodes)
+        first.orca("import", self.images / "postgres.tar", "postgres")
         first.orca("swarm", "init", "--advertise-addr", first.address)
-        for node in self.nodes[1:]:
-            token = first.orca("swarm", "join-token", "-q", "manager" if node in self.managers else "worker")
-            node.orca("swarm", "join", "--token", token.strip(), first.address)
-        first.orca("stack", "deploy", "--quiet", "-c", Path(__file__).with_name("stack.yml"), STACK)
+        for node in others:
+            self.join(node, first)
+
+    def deploy(self, file, stack, **variables):
+        path = Path(__file__).parent / file
+        Command(self.nodes[0], "stack", "deploy", "--quiet", "-c", path, stack, **variables).check()
+
+    def replace(self, node, manager):
+        """Removes a destroyed node from the cluster, and adds its machine as a new node."""
+        if node in self.managers:
+            eventually(f"the demotion of {node}", lambda: manager.orca("node", "demote", node))
+        eventually(f"the removal of {node}", lambda: manager.orca("node", "rm", node))
+
+        self.boot([node])
+        if node is self.nodes[0]:
+            node.orca("import", self.images / "postgres.tar", "postgres")
+        self.join(node, manager)
 
     def leader(self):
         def find():
@@ -122,10 +148,10 @@ class Cluster:
     def write_diagnostics(self, path):
         """Saves the state of the cluster, as far as the daemons still respond."""
         running = [node for node in self.nodes if node.init and node.daemon and node.daemon.poll() is None]
-        queries = ["node ls", "service ls", "volume ls --cluster"]
-        queries += [f"stack ps --no-trunc {name}" for name in (STACK, APPLICATION)]
-        queries += [f"why {name}" for name in [*SERVICES, WEB, *JOBS, *self.nodes]]
-        queries += [f"service logs --tail 60 {name}" for name in [*SERVICES, WEB, *JOBS]]
+        queries = ["node ls", "service ls", "volume ls --cluster", "backup ls", "alert ls -a"]
+        queries += [f"stack ps --no-trunc {name}" for name in (STACK, APPLICATION, LEDGER_STACK)]
+        queries += [f"why {name}" for name in [*SERVICES, WEB, *JOBS, LEDGER_SERVICE, *self.nodes]]
+        queries += [f"service logs --tail 60 {name}" for name in [*SERVICES, WEB, *JOBS, LEDGER_SERVICE]]
         commands = [(node, query) for node in running[:1] for query in queries]
         commands += [(node, query) for node in running for query in ("ps -a", "volume ls", "network doctor")]
         with path.open("w") as file:

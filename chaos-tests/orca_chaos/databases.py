@@ -17,13 +17,14 @@ SHARD_ATTEMPTS = 20
 class Postgres:
     name, task = "postgres", f"{STACK}_postgres.1"
     replicas = 1
+    port = PostgresConnection.port
 
     def __str__(self):
         return self.name
 
     @contextlib.contextmanager
     def connect(self, node):
-        with PostgresConnection(node.address) as connection:
+        with PostgresConnection(node.address, self.port) as connection:
             connection.log_in()
             yield connection
 

@@ -1,4 +1,4 @@
-"""A simulated machine: namespaces, a port on the switch, and an ext4 disk that can fill up or lose power."""
+"""A simulated machine: namespaces, a port on the switch, and a disk that can fill up or lose power."""
 
 import contextlib
 import errno
@@ -9,13 +9,14 @@ import struct
 import subprocess
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 from orca_bench import hosts
 from orca_bench.sandbox import CGROUPS, remove_cgroups
 
 from .waiting import TIMEOUT, eventually, require
 
-DISK_SIZE = "2G"
+MKFS = {"ext4": ["mkfs.ext4", "-q", "-m", "0", "-J", "size=16"], "xfs": ["mkfs.xfs", "-q", "-m", "reflink=1"]}
 # Stops a file system without writing its dirty pages or its journal (linux/ext4.h).
 EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH = 0x8004587D, 2
 NAMESPACES = ["--net", "--mount", "--pid", "--uts", "--ipc"]
@@ -30,20 +31,30 @@ while :; do sleep 3600 & wait; done
 """
 
 
+class Storage(NamedTuple):
+    """The kind of a machine's disk. Its image is a sparse file."""
+
+    file_system: str = "ext4"
+    size: str = "2G"
+    in_memory: bool = True
+
+
 def children(pid):
     return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 class Machine:
-    def __init__(self, sandbox, switch, number):
+    def __init__(self, sandbox, switch, number, storage):
         self.switch, self.number = switch, number
         self.name, self.port = f"node{number}", f"port{number}"
-        self.image, self.disk = sandbox.run_dir / f"{self.name}.img", sandbox.dir / self.name
+        self.storage = storage
+        self.image = (sandbox.run_dir if storage.in_memory else sandbox.dir) / f"{self.name}.img"
+        self.disk = sandbox.dir / self.name
         self.unshare = self.init = self.address = None
         # The top-level cgroups of the machine's containers.
         self.cgroups = set()
         self.disk.mkdir()
-        switch.run("mkfs.ext4", "-q", "-m", "0", "-J", "size=16", self.image, DISK_SIZE)
+        self._format()
         sandbox.at_exit(self.halt)
 
     def __str__(self):
@@ -56,6 +67,16 @@ class Machine:
     def command(self, *argv):
         """Wraps a command so that it runs on the machine, as a child of the returned command."""
         return ["nsenter", "--target", str(self.init), *NAMESPACES, "--", *map(str, argv)]
+
+    def _format(self):
+        self.switch.run("truncate", "--size", self.storage.size, self.image)
+        self.switch.run(*MKFS[self.storage.file_system], self.image)
+
+    def destroy(self):
+        """Cuts the power, and replaces the disk with an empty one."""
+        self.power_off()
+        self.image.unlink()
+        self._format()
 
     def power_on(self):
         eventually(f"the disk of {self}", lambda: require(not self.switch.run("losetup", "-j", self.image), "in use"))

@@ -61,8 +61,8 @@ class Command:
 
 
 class Node(Machine):
-    def __init__(self, sandbox, switch, number, program, output):
-        super().__init__(sandbox, switch, number)
+    def __init__(self, sandbox, switch, number, program, output, storage):
+        super().__init__(sandbox, switch, number, storage)
         self.program, self.output = program, output
         self.daemon = None
 

@@ -16,8 +16,8 @@ class Connection:
 
     port: int
 
-    def __init__(self, address):
-        self.socket = socket.create_connection((address, self.port), CONNECT_TIMEOUT)
+    def __init__(self, address, port=None):
+        self.socket = socket.create_connection((address, port or self.port), CONNECT_TIMEOUT)
         self.socket.settimeout(READ_TIMEOUT)
         self.reader = self.socket.makefile("rb")
 

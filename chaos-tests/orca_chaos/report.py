@@ -48,7 +48,7 @@ def clock(seconds):
 
 def headline(result):
     text = f"Seed {result.seed}, duration {clock(result.seconds)}, faults injected: {len(result.trials)}."
-    return text + (" No acknowledged write was lost." if result.verdict == "passed" else "")
+    return text + (" No acknowledged write was lost, except as stated for a failover." if result.verdict == "passed" else "")
 
 
 def database_rows(result):
