@@ -9,9 +9,9 @@ from pathlib import Path
 from . import environment, peers
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
-from .suites import engine, host, images, net, scale, servers, swarm, tenants
+from .suites import data, engine, host, images, net, scale, servers, swarm, tenants
 
-SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "servers": servers, "tenants": tenants}
+SUITES = {"engine": engine, "host": host, "net": net, "swarm": swarm, "images": images, "scale": scale, "servers": servers, "tenants": tenants, "data": data}
 RESULTS = Path(__file__).resolve().parents[3] / "target/bench/results.jsonl"
 # Timeout for one measurement, in seconds.
 MEASUREMENT_TIMEOUT = 1800
@@ -74,8 +74,8 @@ def main():
     if not orca.is_file():
         sys.exit(f"bench: {orca} does not exist; run: make build")
     enter_mount_namespace()
-    # These suites measure only Orca.
-    if suite not in ("scale", "servers", "tenants"):
+    # These suites need no private copy of a peer.
+    if suite not in ("scale", "servers", "tenants", "data"):
         try:
             peers.install(only_docker=suite == "host")
         except Failed as error:

@@ -13,6 +13,7 @@ VERSION_COMMANDS = {
     "runc": ["runc", "--version"],
     "buildah": ["buildah", "--version"],
     "nginx": ["sh", "-c", "/usr/sbin/nginx -v 2>&1"],
+    "restic": ["restic", "version"],
     "rsync": ["rsync", "--version"],
 }
 

@@ -1,0 +1,67 @@
+"""Measures backups and standbys. Each measurement has its own machines, so that their disk space is freed."""
+
+import contextlib
+
+from orca_chaos.cli import build_images, create_output
+from orca_chaos.cluster import LEDGER_STACK, Cluster
+from orca_chaos.machine import Storage
+
+from .. import backups, standbys
+from ..sandbox import Sandbox
+
+
+class Suite:
+    def __init__(self, orca_binary, _sandbox):
+        self.orca_binary = orca_binary
+        self.images = build_images()
+
+    @contextlib.contextmanager
+    def _machines(self, count, file_system):
+        storage = Storage(file_system, size="8G", in_memory=False)
+        with Sandbox("data") as sandbox:
+            yield Cluster(sandbox, self.orca_binary, create_output(), self.images, count, storage)
+
+    def _backups(self, file_system):
+        with self._machines(1, file_system) as cluster:
+            cluster.boot(cluster.nodes)
+            return backups.measure(cluster.nodes[0])
+
+    def _standbys(self, measure, file_system):
+        with self._machines(3, file_system) as cluster:
+            cluster.form()
+            cluster.deploy("ledger.yml", LEDGER_STACK)
+            return measure(cluster)
+
+    def backup_ext4(self):
+        """Backup and restore of 1 GB, compared with restic. Orca's time includes making the shadow copy."""
+        return self._backups("ext4")
+
+    def backup_xfs(self):
+        """The same with reflinks."""
+        return self._backups("xfs")
+
+    def standby_bytes(self):
+        """The transfer after 1% of 1 GB has changed in place."""
+        return {**self._standbys(standbys.transferred, "ext4"), "target_percent": 5}
+
+    def pause_xfs(self):
+        """The pause of a transfer under pgbench, with reflinks."""
+        return {**self._standbys(standbys.pauses, "xfs"), "target_ms": 200}
+
+    def pause_ext4(self):
+        """The same without reflinks. The target is the default `max_pause`."""
+        return {**self._standbys(standbys.pauses, "ext4"), "target_ms": 5000}
+
+    def auto_failover(self):
+        """The time from the loss of PostgreSQL's node until a write succeeds."""
+        return {**self._standbys(standbys.failovers, "ext4"), "target_s": 30}
+
+
+MEASUREMENTS = [
+    Suite.backup_ext4,
+    Suite.backup_xfs,
+    Suite.standby_bytes,
+    Suite.pause_xfs,
+    Suite.pause_ext4,
+    Suite.auto_failover,
+]
