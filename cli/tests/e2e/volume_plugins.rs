@@ -134,6 +134,8 @@ mod rclone {
         node.file("compose.yml", &project);
         node.ok(&words("up -d"));
         node.ok(&["exec", "shop-app-1", "sh", "-c", "echo hello >/d/file"]);
+        node.ok(&words(&format!("cp shop-app-1:/d/file {root}/copy")));
+        assert_eq!(fs::read_to_string(dir.path().join("copy")).unwrap(), "hello\n");
         node.ok(&words("down -v"));
 
         assert_eq!(fs::read_to_string(dir.path().join("remote/file")).unwrap(), "hello\n");

@@ -1,5 +1,7 @@
 //! Reads a file's extended attributes (xattrs), and recognizes those that belong to the host or to overlayfs.
 
+use std::os::fd::AsFd;
+
 use rustix::io::Errno;
 
 /// The Linux limit on the size of an xattr value or name list, in bytes.
@@ -16,6 +18,12 @@ pub fn belongs_to_file(name: &[u8]) -> bool {
     name == b"security.capability"
         || starts(b"system.posix_acl_")
         || ((starts(b"user.") || starts(b"trusted.")) && !is_overlay(name))
+}
+
+/// Returns whether `file` is on a FUSE file system. Some, such as rclone's, report that they lack xattrs with `EIO`.
+pub fn is_on_fuse(file: impl AsFd) -> bool {
+    // `FUSE_SUPER_MAGIC`, whose type depends on the platform.
+    rustix::fs::fstatfs(file).is_ok_and(|it| it.f_type == 0x6573_5546)
 }
 
 /// An xattr's name and value.

@@ -3,7 +3,7 @@
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use image_io::xattr::{Attribute, read_value};
-pub use image_io::xattr::{belongs_to_file, is_overlay, read_with};
+pub use image_io::xattr::{belongs_to_file, is_on_fuse, is_overlay, read_with};
 use rustix::io::Errno;
 
 /// The xattr that marks a directory as opaque: overlayfs then hides its contents in lower layers.
@@ -14,7 +14,10 @@ pub fn read(node: &OwnedFd, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<Attribut
     // xattr calls do not work on an `O_PATH` descriptor, but its link in `/proc` refers to exactly the same file.
     let path = format!("/proc/self/fd/{}", node.as_raw_fd());
     read_with(
-        |buffer| rustix::fs::listxattr(path.as_str(), buffer),
+        |buffer| match rustix::fs::listxattr(path.as_str(), buffer) {
+            Err(Errno::IO) if is_on_fuse(node) => Ok(0),
+            listed => listed,
+        },
         |name, buffer| rustix::fs::getxattr(path.as_str(), name, buffer),
         is_wanted,
     )

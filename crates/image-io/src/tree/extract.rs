@@ -15,7 +15,7 @@ use crate::create::{self, open_dir, set_owner_and_mode, stat_at, times};
 use crate::entry_path::{c_string, components};
 use crate::error::{Error, Result};
 use crate::remove::remove_at;
-use crate::xattr::is_overlay;
+use crate::xattr::{is_on_fuse, is_overlay};
 
 /// Maximum number of entries in one archive. A copy may have more entries than an image layer.
 const ENTRIES_MAX: u64 = 20_000_000;
@@ -378,6 +378,7 @@ impl<'a> Extraction<'a> {
             }
             match rustix::fs::fsetxattr(&fd, name.as_slice(), value, XattrFlags::empty()) {
                 Err(Errno::NOTSUP | Errno::PERM) => self.stats.dropped_attributes += 1,
+                Err(Errno::IO) if is_on_fuse(&fd) => self.stats.dropped_attributes += 1,
                 set => set.map_err(failed)?,
             }
         }

@@ -208,6 +208,7 @@ pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -
         match rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty()) {
             // As in Docker, a volume on a file system without xattrs, such as NFS, still gets the files.
             Err(Errno::NOTSUP) => {}
+            Err(Errno::IO) if xattr::is_on_fuse(&target) => {}
             set => set?,
         }
     }
