@@ -101,7 +101,10 @@ impl Volumes {
                     copy_through(staging, root, copy, data)
                 }
                 // As in Docker, an interruption leaves the directory half-populated.
-                _ => copy_files(root, copy, &opened),
+                _ => copy_files(root, copy, &opened).map_err(|error| Error::Volume {
+                    name: copy.volume.into(),
+                    reason: format!("{error} (to skip the image's files, mount the volume with `nocopy`)"),
+                }),
             }
         })
     }

@@ -31,6 +31,8 @@ impl MergedRoot {
     ///
     /// A running container may modify `dst` during the copy, so symlinks in `dst` are never followed.
     ///
+    /// A failed copy removes what it has created, but nothing that others have added.
+    ///
     /// A crash leaves a partial copy. Callers should copy to a temporary directory next to the volume and rename it, or
     /// mark the copy complete afterwards.
     ///
@@ -49,7 +51,8 @@ impl MergedRoot {
         let target = open_dir(CWD, dst).map_err(|error| Error::io("open", dst.display(), error))?;
 
         let root = target.try_clone().map_err(|error| Error::io("open", dst.display(), error))?;
-        TreeCopier { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
+        let mut copier = TreeCopier { root, links: HashMap::new(), created: Vec::new() };
+        copier.directory(&source, &target, path, &mut Vec::new()).inspect_err(|_| copier.undo())?;
         Ok(true)
     }
 
@@ -72,9 +75,18 @@ struct TreeCopier {
     root: OwnedFd,
     /// Hard-linked files copied so far: maps device and inode to the path of the first copy, relative to `root`.
     links: HashMap<(u64, u64), Vec<u8>>,
+    /// The paths created so far, relative to `root`, each with the flags that remove it.
+    created: Vec<(Vec<u8>, AtFlags)>,
 }
 
 impl TreeCopier {
+    /// Removes as much of the copy as possible, because a volume that has any file counts as populated.
+    fn undo(&self) {
+        for (path, flags) in self.created.iter().rev() {
+            let _ = open_parent(&self.root, path).and_then(|(dir, name)| rustix::fs::unlinkat(&dir, name, *flags));
+        }
+    }
+
     fn directory(&mut self, source: &MergedDir, target: &OwnedFd, path: &str, at: &mut Vec<Vec<u8>>) -> Result<()> {
         if at.len() > DEPTH_LIMIT {
             return Err(Error::Rootfs {
@@ -92,11 +104,16 @@ impl TreeCopier {
                 MergedEntry::Dir(dir) => {
                     let name = CString::new(name).map_err(|_| failed(Errno::INVAL))?;
                     rustix::fs::mkdirat(target, &name, Mode::RWXU).map_err(failed)?;
+                    self.created.push((at.join(&b'/'), AtFlags::REMOVEDIR));
                     let created = open_dir(target, &name).map_err(failed)?;
                     self.directory(&dir, &created, &child_path, at)?;
                 }
                 MergedEntry::Leaf(leaf) => {
-                    self.leaf(&leaf, target, at).map_err(|error| Error::io("copy", &child_path, error))?
+                    let copied = self.leaf(&leaf, target, at);
+                    if !copied.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists) {
+                        self.created.push((at.join(&b'/'), AtFlags::empty()));
+                    }
+                    copied.map_err(|error| Error::io("copy", &child_path, error))?;
                 }
             }
             at.pop();
@@ -127,13 +144,19 @@ impl TreeCopier {
 /// Hard-links `name` in `target` to the earlier copy at the path `first` under `root`. Does not follow symlinks,
 /// because a directory in that path may since have been replaced by a symlink to the host.
 pub(super) fn hard_link(root: &OwnedFd, first: &[u8], target: &OwnedFd, name: &CStr) -> Result<(), Errno> {
-    let (dir, file) = match first.iter().rposition(|&byte| byte == b'/') {
-        Some(slash) => (&first[..slash], &first[slash + 1..]),
-        None => (&b"."[..], first),
+    let (dir, file) = open_parent(root, first)?;
+    rustix::fs::linkat(&dir, file, target, name, AtFlags::empty())
+}
+
+/// Opens the parent of `path` under `root` without following symlinks, and returns it with the last component.
+fn open_parent<'a>(root: &OwnedFd, path: &'a [u8]) -> Result<(OwnedFd, &'a [u8]), Errno> {
+    let (dir, file) = match path.iter().rposition(|&byte| byte == b'/') {
+        Some(slash) => (&path[..slash], &path[slash + 1..]),
+        None => (&b"."[..], path),
     };
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let dir = rustix::fs::openat2(root, dir, flags, Mode::empty(), ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS)?;
-    rustix::fs::linkat(&dir, file, target, name, AtFlags::empty())
+    Ok((dir, file))
 }
 
 /// Sets the permissions of the FIFO or device `name`. Fails with `ESTALE` if its file type no longer matches `mode`.

@@ -127,3 +127,19 @@ fn copy_up_does_not_follow_symlinks_swapped_into_the_volume() {
     assert_eq!(fs::metadata(volume.join("link")).unwrap().nlink(), 2);
     assert_eq!(fs::metadata(volume.join("fifo")).unwrap().mode(), fifo_mode);
 }
+
+#[test]
+fn failed_copy_removes_only_its_own_files() {
+    let layer = tempfile::tempdir().unwrap();
+    fs::create_dir(layer.path().join("dir")).unwrap();
+    for name in ["a", "dir/b", "z"] {
+        fs::write(layer.path().join(name), "image").unwrap();
+    }
+    let volume = tempfile::tempdir().unwrap();
+    fs::write(volume.path().join("z"), "another writer").unwrap();
+
+    assert!(MergedRoot::new(vec![layer.path().to_owned()]).copy_tree("/", volume.path()).is_err());
+
+    assert_eq!(fs::read_dir(volume.path()).unwrap().count(), 1);
+    assert_eq!(fs::read_to_string(volume.path().join("z")).unwrap(), "another writer");
+}
