@@ -85,9 +85,20 @@ fn only_misses_lost_nodes(snapshot: &Snapshot, service: &Service) -> bool {
     service.quarantine.is_none() && troubled.peek().is_some() && troubled.all(is_stranded)
 }
 
+/// Returns the object in an alert's key. Each release is its own, so that one failure does not hide the next.
+fn object_of(finding: &Finding<'_>) -> String {
+    let id = finding.target.id();
+    match finding.target {
+        Target::Service(Service { update: Some(update), .. }) if finding.kind == AlertKind::Release => {
+            format!("{id}:{}", update.started_at.0)
+        }
+        _ => id,
+    }
+}
+
 fn describe(snapshot: &Snapshot, finding: &Finding<'_>) -> Alert {
     let text = finding.explain(snapshot).to_string().trim_end().to_owned();
-    let mut alert = Alert::new(finding.kind, &finding.target.id(), finding.title.clone(), text);
+    let mut alert = Alert::new(finding.kind, &object_of(finding), finding.title.clone(), text);
     alert.is_critical = finding.severity == Severity::Critical;
 
     let node = match finding.target {
@@ -214,5 +225,17 @@ mod tests {
         assert!(may_persist(&cluster(), &Alert { service: "web".into(), ..alert(AlertKind::Service) }));
         assert!(may_persist(&cluster(), &alert(AlertKind::Disk).on_node(&node(2, "n2"))));
         assert!(!may_persist(&cluster(), &alert(AlertKind::Disk).on_node(&node(1, "n1"))));
+    }
+
+    #[test]
+    fn each_failed_release_is_its_own_alert() {
+        let key = |started_at| {
+            let mut snapshot = cluster();
+            let mut service = snapshot.find_service("web").unwrap().clone();
+            service.update = Some(model::UpdateStatus::started(model::UpdateState::Paused, Timestamp(started_at)));
+            snapshot.state.put_service(service);
+            find(&snapshot).into_iter().find(|alert| alert.kind == AlertKind::Release).unwrap().key
+        };
+        assert_ne!(key(1), key(2));
     }
 }
